@@ -278,8 +278,10 @@ def test_the_next_url_is_tried_after_a_failure(run: Run) -> None:
                     b.transport.add_peer(A, [a.url])
                     await a.until(lambda: len(a.logged("established TCP streaming")) == before + 4)  # noqa: B023
                     assert a.transport.active_peers() == 1
+                    # If B has connected first, the failure at the dead URL has been counted, too.
+                    disconnected = a.transport.metrics.disconnected["b"]
                 await a.until(lambda: a.transport.active_peers() == 0)
-            assert a.transport.metrics.disconnected["b"] == 2
+                assert a.transport.metrics.disconnected["b"] == disconnected + 1
 
     run(talk())
 
