@@ -2,7 +2,7 @@
 
 While the request runs, three clients repeat a small call: ``/health``, a linearizable get and a put. The
 value of a ``wait`` row is the longest time that any of these calls took. All work on the two cores adds to
-it, including the load generator.
+it, including the load generator. Gets and puts must wait for a big write, so only ``/health`` counts there.
 """
 
 import http.client
@@ -10,7 +10,8 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, final
@@ -29,7 +30,7 @@ VALUE: Final = b"value"
 SMALL_KEY: Final = b"waits/small"
 PIPELINED: Final = 1_000
 BRACKETS: Final = 3_000_000
-LEASE: Final = 77
+_V2_DIRECTORIES: Final = 50
 _FIRST: Final = messages.PREFIX
 _END: Final = messages.after(messages.PREFIX)
 _PAUSE_SECONDS: Final = 0.001
@@ -98,6 +99,8 @@ class Big:
     name: str
     title: str
     send: Callable[[Bench], None]
+    writes: bool = False
+    prepare: Callable[[Bench], None] | None = None
 
 
 def _grpc(path: str, request: Message) -> Callable[[Bench], None]:
@@ -173,6 +176,27 @@ def _at_old_revision(bench: Bench) -> None:
     _range(count_only=True, revision=bench.sizes.keys // messages.KEYS_IN_TXN // 2)(bench)
 
 
+def _load_v2(bench: Bench) -> None:
+    """Write a fifth as many v2 nodes as there are v3 keys, into several directories."""
+    each = bench.sizes.keys // 5 // _V2_DIRECTORIES
+
+    def fill(directory: int) -> None:
+        put = b"PUT /v2/keys/waits/%d/%d?value=%b HTTP/1.1\r\nHost: x\r\n\r\n"
+        _http(b"".join(put % (directory, number, VALUE) for number in range(each)), each)(bench)
+
+    with ThreadPoolExecutor(_V2_DIRECTORIES) as pool:
+        list(pool.map(fill, range(_V2_DIRECTORIES)))
+
+
+def _list_v2(bench: Bench) -> None:
+    with closing(http.client.HTTPConnection(*bench.address, timeout=_ANSWER_SECONDS)) as connection:
+        connection.request("GET", "/v2/keys/waits?recursive=true")
+        response = connection.getresponse()
+        found = sum(piece.count(b"{") for piece in iter(partial(response.read, 256 * 1024), b""))
+    if found < bench.sizes.keys // 5:
+        raise LoadError(f"the v2 listing has only {found} nodes")
+
+
 _HEADS: Final = b"HEAD /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * PIPELINED
 _NESTED: Final = (
     b"POST /v2/members HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
@@ -203,13 +227,15 @@ READS: Final = (
     Big("txn-ranges", "read-only transaction: the newest of all keys, 10 times", _txn(_ranges(10))),
     Big("heads", f"{PIPELINED:,} pipelined HEAD /metrics", _http(_HEADS, PIPELINED)),
     Big("nested", "3 MB of [ posted to /v2/members", _http(_NESTED, 1)),
+    Big("v2-all", "recursive v2 GET of a fifth as many nodes", _list_v2, prepare=_load_v2),
 )
 WRITES: Final = (
-    Big("compares", "transaction with 3 compares of all values", _txn(_compares(3))),
+    Big("compares", "transaction with 3 compares of all values", _txn(_compares(3)), writes=True),
     Big(
         "delete",
         "deletion of all keys",
         _grpc(_DELETE_PATH, pb.DeleteRangeRequest(key=_FIRST, range_end=_END)),
+        writes=True,
     ),
 )
 
@@ -228,14 +254,29 @@ def measure(big: Big, bench: Bench) -> tuple[Sample, Sample]:
 
     Returns their longest wait, and the time of the big request.
     """
+    if big.prepare is not None:
+        big.prepare(bench)
     bench.client.put(SMALL_KEY, VALUE)
     with Probes(bench) as probes:
         started = time.perf_counter()
         big.send(bench)
+        if big.writes:
+            _wait_until_applied(bench)
         seconds = time.perf_counter() - started
-    waits = [1000 * wait for waits in probes.seconds.values() for wait in waits]
+    counted = ["health"] if big.writes else [*probes.seconds]
+    waits = [1000 * wait for name in counted for wait in probes.seconds[name]]
     p50, p99 = percentiles(waits)
     return Sample(max(waits), p50, p99, max(waits)), Sample(seconds)
+
+
+def _wait_until_applied(bench: Bench) -> None:
+    """Wait until a later put succeeds. A write times out after 7 s, but the member continues to apply it."""
+    deadline = time.monotonic() + _ANSWER_SECONDS
+    while time.monotonic() < deadline:
+        with suppress(grpc.RpcError):
+            bench.client.put(SMALL_KEY, VALUE)
+            return
+    raise LoadError(f"a big write was not applied in {_ANSWER_SECONDS:g} s")
 
 
 def _wait(big: Big, bench: Bench) -> Sample:
@@ -256,7 +297,7 @@ def _rows(requests: Sequence[Big]) -> tuple[Row, ...]:
         for row in (
             Row(
                 f"wait-{big.name}",
-                f"{big.title}: longest wait of others",
+                f"{big.title}: longest wait of {'/health' if big.writes else 'others'}",
                 COST,
                 "ms",
                 None,
