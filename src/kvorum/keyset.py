@@ -147,6 +147,26 @@ class KeySet:
             # Keys added in ascending order fill their blocks and never return to them.
             self._split(at, 2 * LOAD - 1)
 
+    def add_sorted(self, keys: list[bytes]) -> None:
+        """Add ascending keys that are not in the set.
+
+        Many keys that all belong between the same two neighbours are inserted together.
+        """
+        if len(keys) < _SPARSE or self.count(keys[0], keys[-1]):
+            for key in keys:
+                self.add(key)
+            return
+        self.covered = None
+        at = bisect_left(self._lasts, keys[0])
+        block = self._blocks[at] if at < len(self._blocks) else []
+        place = bisect_left(block, keys[0])
+        block[place:place] = keys
+        blocks = [block[start : start + LOAD] for start in range(0, len(block), LOAD)]
+        self._blocks[at : at + 1] = blocks
+        self._lasts[at : at + 1] = [block[-1] for block in blocks]
+        self._size += len(keys)
+        self._recount(at)
+
     def _split(self, at: int, keep: int) -> None:
         block = self._blocks[at]
         self._blocks.insert(at + 1, block[keep:])
@@ -156,18 +176,25 @@ class KeySet:
 
     def remove(self, key: bytes) -> None:
         """Remove a key that is in the set."""
-        lasts = self._lasts
-        at = bisect_left(lasts, key)
-        block = self._blocks[at]
-        place = bisect_left(block, key)
-        assert block[place] == key
-        del block[place]
-        self._size -= 1
-        self._groups[at >> _SHIFT] -= 1
-        if len(block) < _SPARSE:
-            self._merge_sparse(at)
-        elif place == len(block):
-            lasts[at] = block[-1]
+        self.remove_page([key])
+
+    def remove_page(self, keys: list[bytes]) -> None:
+        """Remove keys that follow each other in the set, such as a result of ``page``."""
+        done = 0
+        while done < len(keys):
+            at = bisect_left(self._lasts, keys[done])
+            block = self._blocks[at]
+            place = bisect_left(block, keys[done])
+            count = min(len(keys) - done, len(block) - place)
+            done += count
+            assert block[place + count - 1] == keys[done - 1]
+            del block[place : place + count]
+            self._size -= count
+            self._groups[at >> _SHIFT] -= count
+            if len(block) < _SPARSE:
+                self._merge_sparse(at)
+            else:
+                self._lasts[at] = block[-1]
 
     def _merge_sparse(self, at: int) -> None:
         """Remove an empty block, or merge a sparse one with a neighbour if both fit into one block."""

@@ -77,6 +77,21 @@ def test_deleting_and_adding_ranges_keeps_blocks_valid() -> None:
     assert keys.count(b"", None) == 19 * LOAD
 
 
+@settings(max_examples=examples(200))
+@given(st.lists(st.tuples(st.booleans(), st.integers(0, 6 * LOAD), st.integers(1, 3 * LOAD)), max_size=12))
+def test_pages_move_between_two_key_sets(moves: list[tuple[bool, int, int]]) -> None:
+    everything = [b"%04d" % number for number in range(6 * LOAD)]
+    sets, twins = (KeySet.of(everything), KeySet()), (set(everything), set[bytes]())
+    for source, start, limit in moves:
+        page = sets[source].page(b"%04d" % start, None, limit)
+        sets[source].remove_page(page)
+        sets[not source].add_sorted(page)
+        for keys, twin in zip(sets, twins, strict=True):
+            twin.symmetric_difference_update(page)
+            keys.check_invariants()
+            assert list(keys) == sorted(twin)
+
+
 names = st.sampled_from([b"a", b"b", b"ba", b"c", b"d"])
 
 
@@ -97,7 +112,7 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
         sub += 1
         twin.setdefault(key, []).append(packed)
         if delete:
-            index.tombstone(key, packed)
+            index.tombstone([key], [packed])
             del version[key]
             records.append((packed, encode_key(key)))
         else:

@@ -136,13 +136,14 @@ class KeyIndex:
         else:
             pasts[key] = bytearray(past + revision)
 
-    def tombstone(self, key: bytes, revision: bytes) -> None:
-        """Record the deletion of a key that exists."""
-        state = self._head.pop(key)
-        assert state is not None, "only keys that exist are deleted"
-        self._append_past(key, state[:REVISION_BYTES] + revision)
-        self._live.remove(key)
-        self._dead.add(key)
+    def tombstone(self, keys: list[bytes], revisions: list[bytes]) -> None:
+        """Record the deletion of all existing keys of a range, in order, each with its revision."""
+        heads = self._head.parts
+        for at, key in enumerate(keys):
+            state = heads[hash(key) & MASK].pop(key)
+            self._append_past(key, state[:REVISION_BYTES] + revisions[at])
+        self._live.remove_page(keys)
+        self._dead.add_sorted(keys)
 
     def undo(self, key: bytes, record: Callable[[bytes], bytes]) -> None:
         """Remove the newest revision of a key, a put or a deletion.

@@ -55,7 +55,8 @@ def encode_around(key: bytes, revisions: bytes, value: bytes, lease: int) -> byt
 
 def encode_key(key: bytes) -> bytes:
     """Serialize a KeyValue that has only a key, the stored form of a tombstone."""
-    return b"\x0a" + varint(len(key)) + key if key else b""
+    size = len(key)
+    return b"\n" + (SHORT_VARINTS[size] if size < 0x4000 else varint(size)) + key if key else b""
 
 
 def key_of(kv: bytes) -> bytes:

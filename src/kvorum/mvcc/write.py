@@ -163,12 +163,14 @@ class WriteTxn:
         changes = self.changes
         main = self.main
         mod = b"\x18" + varint(main)
+        revisions = []
         for key in keys:
             packed = pack_revision(main, len(changes) << 1 | 1)
             kv = encode_key(key)
-            self._index.tombstone(key, packed)
             self._append(packed, kv)
+            revisions.append(packed)
             changes.append(kv + mod)
+        self._index.tombstone(keys, revisions)
 
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
         """Call ``read_small_range`` with this transaction's own changes."""
