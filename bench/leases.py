@@ -109,9 +109,7 @@ def expiring(bench: Bench) -> Sample:
     fleet = watches.open_watches(bench, PREFIX, [messages.watch_prefix(PREFIX)])
     putter = Connection(*bench.address, messages.PUT_PATH, in_flight=1, timed=True)
     with Loop([*fleet, putter]) as loop:
-        _wait(loop, due)
-        if any(wire.marks for wire in fleet):
-            raise LoadError("a lease expired before it was due")
+        _wait(loop, fleet, due)
         busy = time.process_time()
         _put_until_gone(loop, fleet, putter, due, len(leases))
         share = (time.process_time() - busy) / (time.perf_counter() - due)
@@ -123,11 +121,14 @@ def expiring(bench: Bench) -> Sample:
     return Sample(p99, p50, p99, worst_ms=max(latencies), generator_share=share)
 
 
-def _wait(loop: Loop, due: float) -> None:
+def _wait(loop: Loop, fleet: Sequence[Streams], due: float) -> None:
+    """Wait until the leases are due. The last turn ends later than that, so its events are not too early."""
     left = due - time.perf_counter()
     if left <= 0:
         raise LoadError(f"granting took more than the {_SHORT_TTL_SECONDS} s that the leases have")
     while left > 0:
+        if any(wire.marks for wire in fleet):
+            raise LoadError("a lease expired before it was due")
         loop.turn(left)
         left = due - time.perf_counter()
 
