@@ -346,6 +346,8 @@ NAMED: Final = LeaderKey(name=MILLION, key=b"k/1", rev=1, lease=1)
         ("MAX_QUEUED_REQUEST_BYTES", CampaignRequest(name=b"k", value=MILLION)),
         ("MAX_QUEUED_REQUEST_BYTES", ProclaimRequest(leader=LeaderKey(key=b"k/1", rev=1), value=MILLION)),
         ("MAX_QUEUED_REQUEST_BYTES", ResignRequest(leader=LeaderKey(key=MILLION, rev=1))),
+        # While its transaction waits, a call has several copies of the value.
+        ("MAX_QUEUED_REQUEST_BYTES", CampaignRequest(name=b"k", value=bytes(300_000), lease=1)),
     ],
 )
 def test_waiting_calls_have_a_bound_for_long_requests(

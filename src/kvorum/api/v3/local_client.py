@@ -45,6 +45,10 @@ NO_LEASE: Final = 0
 _SUCCEEDED: Final = b"\x10\x01"
 """The first field of a TxnResponse without its header, if the conditions were true."""
 
+_COPIES: Final = 4
+"""Copies of a value that a call has while its transaction waits, beside the log entry: in the client's
+request, as an argument, in the transaction, and serialized."""
+
 _USERS_CHANGED: Final = (errors.ERR_AUTH_OLD_REVISION, errors.ERR_USER_EMPTY)
 _NOT_APPLIED: Final = (
     *_USERS_CHANGED,
@@ -142,7 +146,9 @@ class LocalClient:
                 if entry is not None:
                     entry.created(result.revision)
 
-        result = await self._apply(call, requests.TXN, request.SerializeToString(), opened, applied)
+        body = request.SerializeToString()
+        with self.node.background_jobs.reads.keep(_COPIES * len(body)):
+            result = await self._apply(call, requests.TXN, body, opened, applied)
         response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
         return result.revision or self.node.revision, response
 
