@@ -24,7 +24,7 @@ from kvorum.proto.wire import delimited
 from tests.conftest import StartMember
 from tests.rpc.grpc_kit import prefixed
 from tests.support import process
-from tests.support.client import Client
+from tests.support.client import Client, op_range
 from tests.support.process import Member
 from tests.support.streams import Bidi
 from tests.support.waiting import wait_until
@@ -265,3 +265,19 @@ def test_calls_without_a_leader_do_not_keep_unknown_fields(start_member: StartMe
     status = Path(f"/proc/{member.pid}/status").read_text()
     (highest,) = (line.split()[1] for line in status.splitlines() if line.startswith("VmHWM:"))
     assert int(highest) < 150 * 1024  # KiB
+
+
+def test_waiting_transactions_do_not_keep_replaced_operations(start_member: StartMember) -> None:
+    """Of the fields of an operation, the last one counts. The parser allocates memory for all of them."""
+    member = start_member(process.kvorum(), flags=["--strict-reconfig-check=false"])
+    empty_range, empty_put = b"\x0a\0", b"\x12\0"
+    request = delimited(b"\x12", 1000 * (empty_range + empty_put) + op_range(b"k").SerializeToString())
+    with Client(member.endpoint) as client:
+        client.member_add("http://127.0.0.1:1")  # without this member there is no majority
+        before = member.rss_bytes()
+        txn = client.channel.unary_unary("/etcdserverpb.KV/Txn")
+        waiting = [txn.future(request) for _ in range(300)]
+        client.get(bytes(len(request)), serializable=True)  # arrives after them
+        assert member.rss_bytes() < before + 20 * MEBIBYTE
+        for call in waiting:
+            call.cancel()

@@ -11,6 +11,7 @@ from kvorum.api.gate import Gate
 from kvorum.apply.applier import Result
 from kvorum.errors import EtcdError, KnownError
 from kvorum.proto.elements import takes_long_to_parse
+from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.rpc.call_counters import BIDI_STREAM
 from kvorum.rpc.connection import StreamHandler, UnaryHandler
 from kvorum.rpc.grpc import UnaryCall, unreadable_message
@@ -125,12 +126,15 @@ def parse(
 ) -> M:
     """Parse a request. A long one keeps no memory for unknown fields, because its call may wait.
 
+    A transaction of any size keeps none for operations that later fields have replaced. Each of them has two
+    bytes in the request, and eighty in memory.
+
     Raises:
         EtcdError: INTERNAL, with grpc-go's text, if the body can't be parsed; ``too_many`` if it is large and
             has more than ``max_elements`` fields.
     """
     try:
-        if len(body) <= limits.SHORT_REQUEST_BYTES:
+        if len(body) <= limits.SHORT_REQUEST_BYTES and kind is not TxnRequest:
             return kind.FromString(body)
         if takes_long_to_parse(body, kind, max_elements):
             raise too_many
