@@ -169,6 +169,11 @@ class ReadView:
         """Whether the index represents this view, so that counting needs no scan."""
         return self._store.head == self.revision
 
+    def shared_key(self, key: bytes) -> bytes:
+        """Return an equal key. If the key exists, this is the index's object, which needs no more memory."""
+        found = self._store.index.keys(key, key + b"\0", 1)
+        return found[0] if found else key
+
     def estimate_count(self, key: bytes, range_end: bytes) -> int:
         """Return how many keys a range has, possibly including changes of an open transaction."""
         return self._store.index.count(key, None if range_end == b"\0" else range_end) if range_end else 1

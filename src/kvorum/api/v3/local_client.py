@@ -368,7 +368,11 @@ class LocalClient:
         )
         if serialized is None:
             return revision, None
-        return revision, (ranges.key_of(serialized), ranges.create_revision_of(serialized))
+        return revision, (self.shared_key(serialized), ranges.create_revision_of(serialized))
+
+    def shared_key(self, kv: bytes) -> bytes:
+        """Return the key of a serialized KeyValue as the index has it. Thousands of calls may keep it."""
+        return self.node.view().shared_key(ranges.key_of(kv))
 
     async def _deletion(self, call: UnaryCall, key: bytes) -> None:
         """Wait until a key that exists is deleted."""

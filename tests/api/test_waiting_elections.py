@@ -1,0 +1,56 @@
+"""Short requests for locks and elections must not keep copies of the long keys and values that they read."""
+
+import tracemalloc
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from kvorum.proto.v3lock_pb2 import LockRequest
+from tests.rpc.grpc_kit import RawClient, prefixed
+from tests.support.client import Client
+from tests.support.inside import Inside, running_inside
+from tests.support.waiting import wait_until
+
+LONG: Final = bytes(1_000_000)
+CALLS: Final = 60
+
+
+@pytest.fixture
+def inside(tmp_path: Path) -> Iterator[Inside]:
+    with running_inside(tmp_path) as inside:
+        yield inside
+
+
+@pytest.fixture
+def client(inside: Inside) -> Iterator[Client]:
+    with Client(inside.endpoint) as client:
+        client.grant(1000, 1)
+        yield client
+
+
+@pytest.fixture
+def raw(inside: Inside) -> Iterator[RawClient]:
+    with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        yield raw
+
+
+@contextmanager
+def few_copies() -> Iterator[None]:
+    """Check that the calls which begin in the block don't have a copy each at its end."""
+    tracemalloc.start()
+    try:
+        yield
+        assert tracemalloc.get_traced_memory()[0] < CALLS // 4 * len(LONG)
+    finally:
+        tracemalloc.stop()
+
+
+def test_calls_share_the_key_that_they_wait_for(inside: Inside, client: Client, raw: RawClient) -> None:
+    client.put(b"k/" + LONG, b"")
+    with few_copies():
+        for _ in range(CALLS):
+            raw.request("/v3lockpb.Lock/Lock", prefixed(LockRequest(name=b"k", lease=1).SerializeToString()))
+        wait_until(lambda: inside.call(lambda: inside.node.key_observers.size) == CALLS)
