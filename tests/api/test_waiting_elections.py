@@ -8,6 +8,7 @@ from typing import Final
 
 import pytest
 
+from kvorum.proto.v3election_pb2 import LeaderRequest, LeaderResponse
 from kvorum.proto.v3lock_pb2 import LockRequest
 from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client
@@ -54,3 +55,24 @@ def test_calls_share_the_key_that_they_wait_for(inside: Inside, client: Client, 
         for _ in range(CALLS):
             raw.request("/v3lockpb.Lock/Lock", prefixed(LockRequest(name=b"k", lease=1).SerializeToString()))
         wait_until(lambda: inside.call(lambda: inside.node.key_observers.size) == CALLS)
+
+
+@pytest.mark.parametrize(("key", "value"), [(b"k/1", LONG), (b"k/" + LONG, b"")], ids=["value", "key"])
+def test_observers_do_not_keep_what_they_have_sent(client: Client, key: bytes, value: bytes) -> None:
+    client.put(key, value)
+    method = "v3electionpb.Election/Observe"
+    streams = [client.stream(method, LeaderRequest(name=b"k"), LeaderResponse) for _ in range(CALLS)]
+    with few_copies():
+        for stream in streams:
+            assert next(stream).kv.key == key
+
+
+def test_observers_share_what_they_cannot_send(inside: Inside, client: Client, raw: RawClient) -> None:
+    client.put(b"k/1", LONG)
+    request = prefixed(LeaderRequest(name=b"k").SerializeToString())
+    before = inside.call(lambda: inside.node.store.ranges)
+    with few_copies():
+        for _ in range(CALLS):
+            raw.request("/v3electionpb.Election/Observe", request)
+        wait_until(lambda: inside.call(lambda: inside.node.store.ranges) >= before + CALLS)
+        client.get(b"later")

@@ -9,8 +9,10 @@ Source: etcd ``server/etcdserver/api/v3election/election.go``, ``client/v3/concu
 """
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, final
+from weakref import WeakValueDictionary
 
 from kvorum import errors, limits
 from kvorum.api.gate import Gate
@@ -20,6 +22,7 @@ from kvorum.api.v3.local_client import LocalClient, QueueEntry, created_at, get,
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
+from kvorum.apply.range import mod_revision_of
 from kvorum.errors import EtcdError, known_error
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from kvorum.proto.v3election_pb2 import (
@@ -44,6 +47,14 @@ _KV_TAG: Final = b"\x12"
 
 
 @final
+@dataclass(frozen=True)
+class _Leader:
+    """A leader's serialized KeyValue. Unlike bytes, it can have weak references."""
+
+    kv: bytes
+
+
+@final
 class ElectionService(V3Service):
     """Handles Campaign, Proclaim, Leader, Observe, Resign."""
 
@@ -62,6 +73,8 @@ class ElectionService(V3Service):
         self._streams: Final = streams
         self._woken_observers: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
         """The Observe calls that can continue. Campaigns don't wait for them."""
+        self._unsent: Final[WeakValueDictionary[tuple[bytes, int], _Leader]] = WeakValueDictionary()
+        """The leaders that Observe calls have read and not yet sent, by key and revision."""
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -219,6 +232,7 @@ class ElectionService(V3Service):
             leadership = Leadership(
                 partial(self._woken_observers.add, woken.set, call.connection),
                 limits.ELECTION_OBSERVER_QUEUE_BYTES,
+                self._client.shared_key,
             )
             observer = self.node.key_observers.observe_prefix(prefix, leadership.key_changed)
             try:
@@ -232,24 +246,38 @@ class ElectionService(V3Service):
         self, call: StreamCall, prefix: bytes, leadership: Leadership, woken: asyncio.Event
     ) -> None:
         while True:
-            led = leadership.take()
-            if led is not None:
-                revision, kv = led
-                # All observers share the value, which may be long.
-                head = self._header(revision) + _KV_TAG + varint(len(kv))
-                while not call.write_pieces([head, kv]):
-                    await call.drained()
-                if leadership.queued:  # thousands of observers may have as many values
-                    woken.clear()
-                    self._woken_observers.add(woken.set, call.connection)
-                    await woken.wait()
+            if leadership.queued:
+                await self._send_queued(call, leadership, woken)
             elif leadership.state == UNSURE:
-                await self._client.linearizable_read(call)
-                leadership.start_read()
-                revision, leader = await self._client.first_created(call, prefix)
-                if leader is not None:
-                    leadership.start_read()  # the answer is current, whatever changed during the read
-                leadership.store_read(revision, leader)
+                shared = await self._read_leader(call, prefix, leadership)
+                await self._send_queued(call, leadership, woken)
+                del shared
             else:
                 woken.clear()
+                await woken.wait()
+
+    async def _read_leader(self, call: StreamCall, prefix: bytes, leadership: Leadership) -> _Leader | None:
+        """Queue the current leader. While the caller keeps the result, other calls get the same copy."""
+        await self._client.linearizable_read(call)
+        leadership.start_read()
+        revision, kv = await self._client.first_created(call, prefix)
+        if kv is None:
+            leadership.store_read(revision, None)
+            return None
+        leader = self._unsent.setdefault((self._client.shared_key(kv), mod_revision_of(kv)), _Leader(kv))
+        leadership.start_read()  # the answer is current, whatever changed during the read
+        leadership.store_read(revision, leader.kv)
+        return leader
+
+    async def _send_queued(self, call: StreamCall, leadership: Leadership, woken: asyncio.Event) -> None:
+        """Send all queued values. None of them is kept afterwards."""
+        while led := leadership.take():
+            revision, kv = led
+            # All observers share the value, which may be long.
+            head = self._header(revision) + _KV_TAG + varint(len(kv))
+            while not call.write_pieces([head, kv]):
+                await call.drained()
+            if leadership.queued:  # thousands of observers may have as many values
+                woken.clear()
+                self._woken_observers.add(woken.set, call.connection)
                 await woken.wait()

@@ -31,7 +31,7 @@ class Leadership:
     """One client's view of an election.
 
     ``wake`` is called when the store must be read, and when the queue gets its first value. The client's call
-    then takes all values.
+    then takes all values. ``key_in`` returns the key of a KeyValue that was read from the store.
 
     Invariant: the queued values are older than the next read of the store.
     """
@@ -39,6 +39,7 @@ class Leadership:
     __slots__ = (
         "_changed",
         "_key",
+        "_key_in",
         "_max_queue_bytes",
         "_queue",
         "_queued_bytes",
@@ -47,7 +48,9 @@ class Leadership:
         "state",
     )
 
-    def __init__(self, wake: Callable[[], None], max_queue_bytes: int) -> None:
+    def __init__(
+        self, wake: Callable[[], None], max_queue_bytes: int, key_in: Callable[[bytes], bytes] = key_of
+    ) -> None:
         self.state = UNSURE
         self._changed = False
         self._key = b""
@@ -56,6 +59,7 @@ class Leadership:
         self._queue: Final[deque[LeaderValue]] = deque()
         self._queued_bytes = 0
         self._wake: Final = wake
+        self._key_in: Final = key_in
         self._max_queue_bytes: Final = max_queue_bytes
 
     def start_read(self) -> None:
@@ -71,7 +75,7 @@ class Leadership:
         if kv is None:
             self.state = VACANT
         else:
-            self._follow(revision, kv)
+            self._follow(revision, self._key_in(kv), kv)
 
     def key_changed(self, key: bytes, kv: bytes | None) -> None:
         """Process a key's new value, or None if it was deleted.
@@ -84,7 +88,7 @@ class Leadership:
             self._wake()
         elif self.state == VACANT:
             if kv is not None:
-                self._follow(mod_revision_of(kv), kv)
+                self._follow(mod_revision_of(kv), key, kv)
         elif self.state == FOLLOWING and key == self._key:
             if kv is None:
                 self.state = UNSURE
@@ -92,9 +96,9 @@ class Leadership:
             elif (revision := mod_revision_of(kv)) > self._revision:
                 self._push(revision, kv)
 
-    def _follow(self, revision: int, kv: bytes) -> None:
+    def _follow(self, revision: int, key: bytes, kv: bytes) -> None:
         self.state = FOLLOWING
-        self._key = key_of(kv)
+        self._key = key
         self._push(revision, kv)
 
     def _push(self, revision: int, kv: bytes) -> None:
