@@ -19,10 +19,11 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.v3election_pb2 import CampaignRequest
 from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.proto.wire import delimited
 from tests.conftest import StartMember
-from tests.rpc.grpc_kit import prefixed
+from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support import process
 from tests.support.client import Client, op_range
 from tests.support.process import Member
@@ -50,6 +51,12 @@ def honest(member: Member) -> Iterator[Client]:
 def still_serves(client: Client, number: int) -> None:
     client.put(b"honest", b"%d" % number)
     assert client.get(b"honest") == b"%d" % number
+
+
+def peak_bytes(member: Member) -> int:
+    """Return the most memory that the member has used so far."""
+    status = Path(f"/proc/{member.pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * 1024
 
 
 def connection_to(member: Member) -> socket.socket:
@@ -262,9 +269,7 @@ def test_calls_without_a_leader_do_not_keep_unknown_fields(start_member: StartMe
         ]
         for call in calls:
             assert call.code() is grpc.StatusCode.UNAVAILABLE
-    status = Path(f"/proc/{member.pid}/status").read_text()
-    (highest,) = (line.split()[1] for line in status.splitlines() if line.startswith("VmHWM:"))
-    assert int(highest) < 150 * 1024  # KiB
+    assert peak_bytes(member) < 150 * MEBIBYTE
 
 
 def test_waiting_transactions_do_not_keep_replaced_operations(start_member: StartMember) -> None:
@@ -281,3 +286,24 @@ def test_waiting_transactions_do_not_keep_replaced_operations(start_member: Star
         assert member.rss_bytes() < before + 20 * MEBIBYTE
         for call in waiting:
             call.cancel()
+
+
+@pytest.mark.parametrize(
+    ("path", "request_"),
+    [
+        ("/v3lockpb.Lock/Lock", LockRequest(name=b"k", lease=1)),
+        ("/v3electionpb.Election/Campaign", CampaignRequest(name=b"k", lease=1)),
+    ],
+)
+def test_calls_that_put_their_key_again_do_not_keep_its_old_value(
+    member: Member, honest: Client, path: str, request_: LockRequest | CampaignRequest
+) -> None:
+    honest.grant(1000, 1)
+    honest.put(b"k/1", bytes(MEBIBYTE))
+    honest.member_add("http://127.0.0.1:1", learner=True)  # in a member that is alone, Lock puts nothing
+    before = member.rss_bytes()
+    with RawClient(member.client_port) as raw:
+        streams = [raw.add(path, prefixed(request_.SerializeToString())) for _ in range(200)]
+        raw.flush()
+        assert all(raw.finish(stream)["grpc-status"] == "0" for stream in streams)
+    assert peak_bytes(member) < before + 80 * MEBIBYTE

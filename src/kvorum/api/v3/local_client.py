@@ -436,9 +436,9 @@ def put(key: bytes, value: bytes, lease: int) -> RequestOp:
     return RequestOp(request_put=PutRequest(key=key, value=value, lease=lease))
 
 
-def get(key: bytes) -> RequestOp:
+def get(key: bytes, *, keys_only: bool = False) -> RequestOp:
     """Return a get, as an operation of a transaction."""
-    return RequestOp(request_range=RangeRequest(key=key))
+    return RequestOp(request_range=RangeRequest(key=key, keys_only=keys_only))
 
 
 def queue_key(name: bytes, lease: int) -> bytes:

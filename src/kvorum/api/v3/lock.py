@@ -65,7 +65,7 @@ class LockService(V3Service):
 
     async def _join(self, call: UnaryCall, entry: QueueEntry, lease: int) -> None:
         """Create the key of a call, or find that of an earlier one."""
-        client, own = self._client, get(entry.key)
+        client, own = self._client, get(entry.key, keys_only=True)
         request = TxnRequest(
             compare=[created_at(entry.key, 0)], success=[put(entry.key, b"", lease), own], failure=[own]
         )
