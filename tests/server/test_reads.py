@@ -23,9 +23,10 @@ class Conversation:
 
     def __init__(self) -> None:
         self.scheduled_rounds = 0
+        self.now = 0.0
         self.answers: list[tuple[str, EtcdError | None]] = []
         self.reads = LinearizableReads(
-            RequestIdGenerator(1), self._schedule_round, Logger([]), timeout_seconds=7.0
+            RequestIdGenerator(1), self._schedule_round, Logger([]), lambda: self.now, timeout_seconds=7.0
         )
 
     def _schedule_round(self) -> None:
@@ -117,6 +118,24 @@ def test_very_many_reads_are_answered_in_several_rounds(error: EtcdError | None)
         assert c.scheduled_rounds == min(rounds + 1, 3)
         c.reads.run(1)
     assert c.answers == [(name, error) for name in names]
+    assert c.reads.bytes == 0
+
+
+def test_reads_of_large_values_are_answered_in_several_rounds() -> None:
+    c = Conversation()
+
+    def read(error: EtcdError | None) -> None:
+        c.now += 0.002
+        c.answers.append(("large", error))
+
+    for _ in range(100):
+        c.reads.wait(read)
+    c.reads.confirmed(c.request(0.0), 1)
+    while c.scheduled_rounds:
+        c.scheduled_rounds, began = 0, c.now
+        c.reads.run(1)
+        assert c.now - began < 0.025
+    assert c.answers == [("large", None)] * 100
     assert c.reads.bytes == 0
 
 

@@ -148,7 +148,7 @@ class Node:
             timeout_seconds=timeout,
             strict=options.strict_reconfig_check,
         )
-        self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, timeout_seconds=timeout)
+        self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, timers.time, timeout)
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
         self.leases: Final = Leases(self.lessor, self, snapshots.is_alone, timers, ids.next, timeout)
         self.background_jobs: Final = BackgroundJobs(store, timers, loop.run_or_stop_member, log, options)

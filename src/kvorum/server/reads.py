@@ -26,6 +26,12 @@ _CALL_BYTES: Final = 2048
 READS_PER_ROUND: Final = 1024
 """Reads that one round of the Ready loop answers, 10 µs each. Without a leader, 100,000 of them may wait."""
 
+_SECONDS_PER_ROUND: Final = 0.015
+"""Time after which further reads wait for the next round. A read of a large value takes 2 ms."""
+
+_READS_AT_ONCE: Final = 8
+"""Reads between two checks of the time."""
+
 Read = Callable[[errors.EtcdError | None], None]
 
 
@@ -71,6 +77,7 @@ class LinearizableReads:
 
     __slots__ = (
         "_asked",
+        "_clock",
         "_confirmed",
         "_failed",
         "_ids",
@@ -90,10 +97,11 @@ class LinearizableReads:
         ids: RequestIdGenerator,
         schedule_round: Callable[[], None],
         log: Logger,
-        *,
+        clock: Callable[[], float],
         timeout_seconds: float,
     ) -> None:
         self._log: Final = log
+        self._clock: Final = clock
         self._ids: Final = ids
         self._schedule_round: Final = schedule_round
         self._timeout_seconds: Final = timeout_seconds
@@ -107,7 +115,7 @@ class LinearizableReads:
         self.failed_total = 0
         self.slow_total = 0
         self.run_batch: Callable[[Callable[[], None]], None] = _run
-        """Runs the reads of a batch. It may measure them."""
+        """Runs the reads of a round. It may measure them."""
 
     def wait(self, read: Read, request_bytes: int = 0) -> None:
         """Call ``read(None)`` once the store is up to date with this moment, or ``read(error)``.
@@ -159,18 +167,24 @@ class LinearizableReads:
     def run(self, applied_index: int) -> None:
         """Run the reads whose index has been applied, and answer failed ones, some in each round."""
         self._answer_failed()
+        if self._confirmed and self._confirmed[0].index <= applied_index:
+            self.run_batch(partial(self._run_confirmed, applied_index))
+
+    def _run_confirmed(self, applied_index: int) -> None:
         confirmed, left = self._confirmed, READS_PER_ROUND
+        end = self._clock() + _SECONDS_PER_ROUND
         while confirmed and confirmed[0].index <= applied_index:
-            if not left:
+            if left <= 0 or self._clock() > end:
                 self._schedule_round()
                 return
             batch = confirmed[0]
-            reads, batch.reads = batch.reads[:left], batch.reads[left:]
+            reads = batch.reads[:_READS_AT_ONCE]
+            del batch.reads[:_READS_AT_ONCE]
             left -= len(reads)
             if not batch.reads:
                 confirmed.popleft()
                 self.bytes -= batch.size
-            self.run_batch(partial(self._succeed, reads))
+            self._succeed(reads)
 
     def run_health_checks(self, committed: int) -> None:
         """Run the confirmed health checks, because the entries before them take long to apply.
