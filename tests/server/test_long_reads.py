@@ -26,6 +26,7 @@ from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.turns import watched_turns
+from tests.support.waiting import wait_until
 
 KEYS: Final = 50_000
 ORDER: Final = pb.RangeRequest.SortOrder
@@ -252,6 +253,21 @@ def test_a_client_that_does_not_read_gets_one_large_response_at_a_time(inside: I
         client.delete(b"big/", b"big0")
     assert answered == 1
     assert turns.longest < turns.allowed
+
+
+def test_gets_wait_until_their_client_reads(inside: Inside) -> None:
+    """Otherwise the linearizable reads of other clients would wait until all answers are built."""
+    request = prefixed(pb.RangeRequest(key=b"big").SerializeToString())
+    with Client(inside.endpoint) as client, RawClient(int(inside.endpoint.rpartition(":")[2])) as slow:
+        client.put(b"big", bytes(100_000))
+        before = inside.call(lambda: inside.node.store.ranges)
+        streams = [slow.add("/etcdserverpb.KV/Range", request) for _ in range(30)]
+        slow.flush()
+        wait_until(lambda: inside.call(lambda: inside.node.store.ranges) > before)
+        client.get(b"another")
+        assert inside.call(lambda: inside.node.store.ranges) < before + 10  # some fit into the buffer
+        assert all(slow.finish(stream)["grpc-status"] == "0" for stream in streams)
+        client.delete(b"big")
 
 
 def test_a_page_needs_one_step(inside: Inside) -> None:

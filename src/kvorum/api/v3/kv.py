@@ -82,7 +82,7 @@ class KvService(V3Service):
     def _run_range(self, call: UnaryCall, request: RangeRequest, error: EtcdError | None) -> None:
         if error is not None:
             call.fail(error.code, error.message)
-        elif request.range_end:
+        elif request.range_end or call.is_congested:
             # The answer may be large: build it only after the client has read its earlier answers.
             call.when_writable(partial(self._answer_range, call, request), _key_bytes(request))
         else:
