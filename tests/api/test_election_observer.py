@@ -1,5 +1,7 @@
 """The state behind ``Election.Observe``, compared with the full history of an election."""
 
+import time
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -8,6 +10,7 @@ from kvorum.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.mvcc.keyvalue import encode
 from kvorum.proto.kv_pb2 import KeyValue
 from tests.support.examples import examples
+from tests.support.turns import fixed_work
 
 BOUND = 200
 
@@ -150,3 +153,18 @@ def test_a_value_larger_than_the_queue_is_sent() -> None:
     leadership.store_read(5, kv)
     assert leadership.take() == (5, kv)
     assert leadership.take() is None
+
+
+def test_a_long_key_is_not_compared_for_each_observer() -> None:
+    election = Election()
+    observers = [Leadership(lambda: None, BOUND) for _ in range(2000)]
+    for leadership in observers:
+        leadership.store_read(1, None)
+    for _ in range(2):
+        key = b"e/" + bytes(5_000_000)
+        kv = election.put(key, b"")
+        started = time.thread_time()
+        for leadership in observers:
+            leadership.key_changed(key, kv)
+        assert time.thread_time() - started < fixed_work()
+        assert all(leadership.take() == (election.revision, kv) for leadership in observers)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.apply.range import key_of, mod_revision_of
-from kvorum.limits import ELECTION_OBSERVER_QUEUE_VALUES
+from kvorum.limits import ELECTION_OBSERVER_QUEUE_VALUES, SHORT_REQUEST_BYTES
 
 UNSURE: Final = 0
 VACANT: Final = 1
@@ -24,6 +24,11 @@ FOLLOWING: Final = 2
 
 LeaderValue = tuple[int, bytes]
 """The revision for the response's header, and the leader's serialized KeyValue."""
+
+
+def _short(key: bytes) -> bytes | int:
+    """Return a key, or its hash if it is long. Python calculates that once for all observers."""
+    return key if len(key) <= SHORT_REQUEST_BYTES else hash(key)
 
 
 @final
@@ -53,7 +58,7 @@ class Leadership:
     ) -> None:
         self.state = UNSURE
         self._changed = False
-        self._key = b""
+        self._key: bytes | int = b""
         self._revision = 0
         """The revision of the newest value. Changes up to it are ignored."""
         self._queue: Final[deque[LeaderValue]] = deque()
@@ -89,7 +94,7 @@ class Leadership:
         elif self.state == VACANT:
             if kv is not None:
                 self._follow(mod_revision_of(kv), key, kv)
-        elif self.state == FOLLOWING and key == self._key:
+        elif self.state == FOLLOWING and _short(key) == self._key:
             if kv is None:
                 self.state = UNSURE
                 self._wake()
@@ -98,7 +103,7 @@ class Leadership:
 
     def _follow(self, revision: int, key: bytes, kv: bytes) -> None:
         self.state = FOLLOWING
-        self._key = key
+        self._key = _short(key)
         self._push(revision, kv)
 
     def _push(self, revision: int, kv: bytes) -> None:
