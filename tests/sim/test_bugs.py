@@ -24,6 +24,7 @@ FIRST_SEEDS = {
     "vote-for-short-log": 3,
     "vote-twice": 2,
     "watch-fragment-lost": 8,
+    "watch-from-negative": 2,
     "watch-gap": 3,
     "watch-repeat": 5,
 }

@@ -574,3 +574,14 @@ def drop_uncommitted_entries(original: Callable[..., Any]) -> Function:
         return original(recovered._replace(entries=entries), applied, *arguments)
 
     return remove_other_members
+
+
+def accept_negative_start(original: Function) -> Function:
+    """Start a watch from a negative revision at the beginning of the history."""
+
+    def create(stream: Any, request: Any, now: float) -> Any:
+        if request.start_revision < 0:
+            request.start_revision = 1
+        return original(stream, request, now)
+
+    return create

@@ -477,5 +477,10 @@ BUGS: Final[dict[str, Bug]] = {
         ((SnapshotSink, "discard", bug_patches.keep_ignored_snapshots),),
         ("liveness",), 12, _IGNORED,
     ),
+    "watch-from-negative": Bug(
+        "a watch from revision -1 is accepted",
+        ((WatchStream, "create", bug_patches.accept_negative_start),),
+        ("watch",), 5, {**_WATCHES, "negative_revisions": True},
+    ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

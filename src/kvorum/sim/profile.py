@@ -76,7 +76,7 @@ class Profile:
     loses_majority: bool = False
     """Whether all members but one are lost at the end, and that one continues as a new cluster."""
     negative_revisions: bool = False
-    """Whether clients ask for hashes at negative revisions."""
+    """Whether clients ask for hashes and watches at negative revisions."""
     mixed_share: float = 0.0
     """The share of requests that are random transactions."""
     small_steps: bool = False

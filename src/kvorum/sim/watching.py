@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.proto.kv_pb2 import Event, KeyValue
 from kvorum.proto.rpc_pb2 import WatchCreateRequest, WatchResponse
-from kvorum.sim.model import KeyChange, in_range, message_of
+from kvorum.sim.model import COMPACTED, KeyChange, in_range, message_of
 from kvorum.sim.trace import ViolationError
 from kvorum.watch.stream import INVALID_WATCH_ID, WatchStream
 
@@ -187,6 +187,8 @@ class SimulatedWatcher:
         """The open watches of the stream."""
         self._ended: Final[set[int]] = set()
         """Watches that the member cancelled because of a compaction, and that the client cancelled then."""
+        self._awaits_refusal = False
+        """Whether the next response must refuse a watch from a negative revision."""
 
     # --- streams ------------------------------------------------------------------------------------------
 
@@ -203,6 +205,9 @@ class SimulatedWatcher:
         stream = running.node.watch_hub.open_stream(running.process.time())
         self._member, self._running, self._stream = member, running, stream
         member.streams[stream] = self
+        self._awaits_refusal = cluster.profile.negative_revisions and self._dice.random() < 0.2
+        if self._awaits_refusal:
+            stream.create(WatchCreateRequest(key=b"k00", start_revision=-1), running.process.time())
         for watch in self._watches:
             self._create(stream, watch)
         if self._dice.random() < 0.5:
@@ -275,7 +280,11 @@ class SimulatedWatcher:
 
     def _take(self, stream: WatchStream, response: WatchResponse) -> None:
         watch_id = response.watch_id
-        if response.created:
+        if self._awaits_refusal:
+            self._awaits_refusal = False
+            if not response.canceled or response.cancel_reason != COMPACTED:
+                raise ViolationError(CHECKER, f"{self.name} may watch from a negative revision")
+        elif response.created:
             if watch_id not in self._asked:
                 raise ViolationError(CHECKER, f"{self.name} cannot create a watch: {response.cancel_reason}")
             self._by_id[watch_id] = self._asked.pop(watch_id)
