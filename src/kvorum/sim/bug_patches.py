@@ -585,3 +585,8 @@ def accept_negative_start(original: Function) -> Function:
         return original(stream, request, now)
 
     return create
+
+
+def answer_before_compaction(_original: Function) -> Function:
+    """Do not wait until the compacted revisions are removed."""
+    return lambda jobs, callback: callback()

@@ -83,6 +83,8 @@ class Connection:
         self._dice: Final = dice
         self.token = ""
         """Sent with each call after the client has logged in."""
+        self.on_answer: Callable[[Running], None] = lambda running: None
+        """Called at the moment when a member answers a call, to look at its state."""
 
     def latency(self) -> float:
         """Return the seconds that a message takes in one direction."""
@@ -135,6 +137,7 @@ class Connection:
         def work(running: "Running", answered: Answered) -> None:
             def answer(error: str, response: bytes) -> None:
                 if running.process.alive:
+                    self.on_answer(running)
                     answered(UNKNOWN if error in UNDECIDED else Outcome(True, body=response, error=error))
 
             arrived()

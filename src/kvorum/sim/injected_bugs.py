@@ -26,6 +26,7 @@ from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
 from kvorum.request_ids import RequestIdGenerator
+from kvorum.server.background_jobs import BackgroundJobs
 from kvorum.server.leases import Leases
 from kvorum.server.node import Node
 from kvorum.server.propose import Proposals
@@ -481,6 +482,11 @@ BUGS: Final[dict[str, Bug]] = {
         "a watch from revision -1 is accepted",
         ((WatchStream, "create", bug_patches.accept_negative_start),),
         ("watch",), 5, {**_WATCHES, "negative_revisions": True},
+    ),
+    "physical-too-early": Bug(
+        "a physical compaction is answered before anything is removed",
+        ((BackgroundJobs, "when_compacted", bug_patches.answer_before_compaction),),
+        ("compaction",), 10, {**_CALM, "maintainers": 3},
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

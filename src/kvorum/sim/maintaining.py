@@ -22,6 +22,7 @@ from kvorum.sim.workload import UNKNOWN_ENUM
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
+    from kvorum.sim.member import Running
 
 NOSPACE: Final = 1
 CORRUPT: Final = 2
@@ -40,6 +41,9 @@ class Maintainer:
         self._client: Final = SimulatedClient(cluster, name, dice)
         self._hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}
         """The hash and the first member that returned it, by revision and compacted revision."""
+        self._removed_until: Final[dict[int, int]] = {}
+        """The last compaction that each member had finished when it sent its latest answer."""
+        self._client.connection.on_answer = self._note_compaction
 
     async def run(self) -> None:
         """Maintain the cluster until the storm is over, then disarm the remaining alarms."""
@@ -81,7 +85,13 @@ class Maintainer:
 
     async def _compact_to(self, revision: int) -> None:
         member = self._cluster.shuffled(self._dice)[0]
-        await self._client.do("compact", CompactionRequest(revision=revision, physical=True), member)
+        request = CompactionRequest(revision=revision, physical=True)
+        outcome = await self._client.do("compact", request, member)
+        if outcome.body and self._removed_until[member.id] < revision:
+            raise ViolationError("compaction", f"{member.name} answered before it had compacted {revision}")
+
+    def _note_compaction(self, running: "Running") -> None:
+        self._removed_until[running.parts.member_id] = running.node.store.finished_compact_revision
 
     async def _defragment(self) -> None:
         """Defragment a member. It may fail, because the member may stop or its disk may be full."""
