@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias
 
 from kvorum.apply.applier import Result
+from kvorum.cluster.forward import UnknownOutcomeError
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.revision import after_main
 from kvorum.mvcc.store import Store
@@ -590,3 +591,15 @@ def accept_negative_start(original: Function) -> Function:
 def answer_before_compaction(_original: Function) -> Function:
     """Do not wait until the compacted revisions are removed."""
     return lambda jobs, callback: callback()
+
+
+def retry_promotion(original: Function) -> Function:
+    """Treat a promotion without a response as one that was not sent."""
+
+    async def promote(client: Any, member_id: int) -> Any:
+        try:
+            return await original(client, member_id)
+        except UnknownOutcomeError:
+            return None
+
+    return promote

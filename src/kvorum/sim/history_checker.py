@@ -23,6 +23,7 @@ The same model defines what watchers must receive (``watching.py``) and what lea
 """
 
 import math
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, Final, final
 
@@ -30,6 +31,7 @@ from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
 from kvorum.apply.txn import for_lenient_members, parse_txn, refuse_lost_keys
+from kvorum.cluster.conf_changes import decode_steps
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import (
     AlarmResponse,
@@ -43,7 +45,8 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from kvorum.raft.types import ENTRY_NORMAL, Entry
+from kvorum.raft.codec import conf_change_of
+from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.sim.model import COMPACTED, FUTURE, Answer, Model
 from kvorum.sim.trace import ViolationError
@@ -134,6 +137,8 @@ class Oracle:
         self.operations: Final[list[Operation]] = []
         self.revocations: Final[list[tuple[int, int]]] = []
         """Revoked leases, each with the number of the operation that revoked it (0: the lease expired)."""
+        self.promotions: Final[Counter[int]] = Counter()
+        """For each learner, the number of requests to promote it that have no entry yet."""
         self._by_id: Final[dict[int, list[Operation]]] = {}
         self._floor = 0
         self._shown: Final[dict[str, int]] = {}
@@ -276,6 +281,8 @@ class Oracle:
         Returns the client's operation, if any.
         """
         data = entry.data
+        if entry.type == ENTRY_CONF_CHANGE:
+            self._count_promotions(entry)
         if entry.type != ENTRY_NORMAL or not data:
             self.model.apply(entry, None)
             return None
@@ -303,6 +310,14 @@ class Oracle:
             )
         operation.index, operation.expected = entry.index, expected
         return operation
+
+    def _count_promotions(self, entry: Entry) -> None:
+        """Check that the log has at most one entry for each request to promote a learner."""
+        for step in decode_steps(conf_change_of(entry)):
+            if step.is_promotion:
+                if not self.promotions[step.member_id]:
+                    raise ViolationError("membership", f"entry {entry.index} repeats a promotion")
+                self.promotions[step.member_id] -= 1
 
 
 def _logged_forms(request: ProtobufMessage) -> list[ProtobufMessage]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, final
 
 from kvorum.apply import alarms
+from kvorum.cluster.forward import LeaderClient
 from kvorum.lease.lessor import Lessor
 from kvorum.member import bootstrap
 from kvorum.migrate import force_new_cluster
@@ -487,6 +488,12 @@ BUGS: Final[dict[str, Bug]] = {
         "a physical compaction is answered before anything is removed",
         ((BackgroundJobs, "when_compacted", bug_patches.answer_before_compaction),),
         ("compaction",), 10, {**_CALM, "maintainers": 3},
+    ),
+    "promote-again": Bug(
+        "a follower sends a promotion to the leader again when the connection breaks before the answer",
+        ((LeaderClient, "promote", bug_patches.retry_promotion),),
+        ("membership",), 60,
+        {**_BREAKS, "faults": ("breaks", "add"), "seconds": 8.0, "clients": 1, "think_seconds": 0.3},
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

@@ -158,6 +158,7 @@ class MembershipFaults:
 
     def _promote(self, at: Running, member_id: int) -> None:
         self._cluster.trace.note(f"promote {member_id:x}")
+        self._cluster.oracle.promotions[member_id] += 1
 
         async def promote() -> None:
             with suppress(EtcdError):
