@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias
 
 from kvorum.apply.applier import Result
+from kvorum.apply.txn import parse_txn
 from kvorum.cluster.forward import UnknownOutcomeError
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.revision import after_main
 from kvorum.mvcc.store import Store
+from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.raft.core import LEADER, Raft
 from kvorum.raft.log import NOT_MATCHING, RaftLog
 from kvorum.raft.rawnode import RawNode
@@ -603,3 +605,23 @@ def retry_promotion(original: Function) -> Function:
             return None
 
     return promote
+
+
+def parse_with_limited_depth(_original: Function) -> Function:
+    """Read a transaction with protobuf's parser alone."""
+    return lambda body: parse_txn(TxnRequest.FromString(body))
+
+
+def require_utf_8(original: Function) -> Function:
+    """Read a request with protobuf's usual class first, which checks its strings."""
+
+    def parse(kind: Any, body: bytes) -> Any:
+        kind.FromString(body)
+        return original(kind, body)
+
+    return parse
+
+
+def log_put_unchanged(_original: Function) -> Function:
+    """Log the bytes that the client sent."""
+    return lambda request, body: body

@@ -48,6 +48,7 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.raft.codec import conf_change_of
 from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from kvorum.server import requests
+from kvorum.sim.entries import request_of
 from kvorum.sim.model import COMPACTED, FUTURE, Answer, Model
 from kvorum.sim.trace import ViolationError
 
@@ -289,7 +290,7 @@ class Oracle:
         if requests.decode(data)[1] == requests.V2:
             self.model.apply(entry, None)
             return None
-        request = InternalRaftRequest.FromString(data)
+        request = request_of(entry)
         operation = self._operation_of(request)
         if operation is not None:  # the entry may have another form, but must have the same effect
             getattr(request, FIELDS[operation.kind]).CopyFrom(operation.request)

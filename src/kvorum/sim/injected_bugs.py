@@ -12,7 +12,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, final
 
-from kvorum.apply import alarms
+from kvorum.api.v3 import kv
+from kvorum.apply import alarms, auth, txn
 from kvorum.cluster.forward import LeaderClient
 from kvorum.lease.lessor import Lessor
 from kvorum.member import bootstrap
@@ -162,6 +163,7 @@ _CALM: Final = {
     "members": 3, "seconds": 6.0, "clients": 4, "leases": 0, "watchers": 0, "faults": (),
     "think_seconds": 0.03,
 }  # fmt: skip
+_UNUSUAL: Final = {**_CALM, "unusual_requests": True, "clients": 1, "readers": 0, "think_seconds": 0.2}
 _STOPS: Final = {
     **_CRASHES, "seconds": 12.0, "faults": ("stop", "isolate"), "snapshot_count": 15, "catchup_entries": 1,
     "sync_seconds": 0.1, "readers": 0,
@@ -494,6 +496,21 @@ BUGS: Final[dict[str, Bug]] = {
         ((LeaderClient, "promote", bug_patches.retry_promotion),),
         ("membership",), 60,
         {**_BREAKS, "faults": ("breaks", "add"), "seconds": 8.0, "clients": 1, "think_seconds": 0.3},
+    ),
+    "deep-transaction": Bug(
+        "a deeply nested transaction from a member of etcd cannot be applied",
+        ((txn, "decode_txn", bug_patches.parse_with_limited_depth),),
+        ("program",), 5, _UNUSUAL,
+    ),
+    "name-not-utf-8": Bug(
+        "a user or role from a member of etcd cannot be added if its name is not UTF-8",
+        ((auth, "_parse", bug_patches.require_utf_8),),
+        ("program",), 5, _UNUSUAL,
+    ),
+    "wrong-wire-type": Bug(
+        "a put enters the log with a field that members of etcd cannot read",
+        ((kv, "put_for_log", bug_patches.log_put_unchanged),),
+        ("log-format",), 5, _UNUSUAL,
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

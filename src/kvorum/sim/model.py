@@ -299,7 +299,7 @@ class Model:
         """
         branch = self._decide(request)
         self._check(branch)
-        return self._run(branch)
+        return self._run(branch, TxnResponse())
 
     def _decide(self, request: TxnRequest) -> _Branch:
         succeeded = all(self._holds(compare) for compare in request.compare)
@@ -325,12 +325,13 @@ class Model:
             if revision > self.revision:
                 raise RefusedError(FUTURE)
 
-    def _run(self, branch: _Branch) -> TxnResponse:
-        response = TxnResponse(succeeded=branch.succeeded)
+    def _run(self, branch: _Branch, response: TxnResponse) -> TxnResponse:
+        """Run a branch and fill in ``response``. Protobuf may refuse to copy a deeply nested one."""
+        response.succeeded = branch.succeeded
         for op in branch.operations:
             answer = response.responses.add()
             if isinstance(op, _Branch):
-                answer.response_txn.CopyFrom(self._run(op))
+                self._run(op, answer.response_txn)
                 answer.response_txn.header.SetInParent()
                 continue
             if op.HasField("request_put"):

@@ -77,6 +77,8 @@ class Profile:
     """Whether all members but one are lost at the end, and that one continues as a new cluster."""
     negative_revisions: bool = False
     """Whether clients ask for hashes and watches at negative revisions."""
+    unusual_requests: bool = False
+    """Whether members get the requests of ``unusual.py``."""
     mixed_share: float = 0.0
     """The share of requests that are random transactions."""
     small_steps: bool = False
@@ -140,6 +142,7 @@ def draw(seed: int) -> Profile:
         streams=dice.random() < 0.5,
         keeps_log=dice.random() < 0.3,
         snapshot_seconds=dice.choice((0.1, 0.3, 2.0)),
+        unusual_requests=dice.random() < 0.4,
     )
 
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
-from kvorum.sim import linearizability, replaying
+from kvorum.sim import linearizability, replaying, unusual
 from kvorum.sim import profile as profiles
 from kvorum.sim.client import SimulatedClient
 from kvorum.sim.cluster import SimulatedCluster
@@ -229,6 +229,8 @@ class Run:
             cluster.spawn(Inspector(cluster).run())
         if profile.users:
             work.append(Administrator(cluster, random.Random(dice.random())).run())
+        if profile.unusual_requests:
+            work.append(unusual.send_requests(cluster, random.Random(dice.random())))
         self._tasks = [self._loop.create_task(self._report_errors(each)) for each in work]
 
     _tasks: Sequence["asyncio.Task[None]"] = ()

@@ -1,0 +1,77 @@
+"""Requests that no usual client sends. They must not end a member, or make members differ.
+
+Some are entries that only a member of etcd would log. Kvorum's API refuses them, so they go to the node
+directly. The model applies them like all other entries.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kvorum.errors import EtcdError
+from kvorum.proto.go_strings import with_bytes
+from kvorum.proto.rpc_pb2 import AuthRoleAddRequest, AuthUserAddRequest, PutRequest, RequestOp, TxnRequest
+from kvorum.proto.wire import delimited
+from kvorum.server import requests
+from kvorum.sim.client import METHODS
+from kvorum.sim.member import Running
+from kvorum.sim.services import Call
+
+if TYPE_CHECKING:
+    from kvorum.sim.cluster import SimulatedCluster
+
+DEPTH: Final = 60
+"""Levels of a nested transaction. Python's protobuf reads about 50."""
+NOT_UTF_8: Final = b"name\xff"
+
+_PUT: Final = PutRequest(key=b"t0", value=b"unusual")
+_SUCCESS_TAG: Final = b"\x12"
+_NESTED_TXN_TAG: Final = b"\x22"
+_LEASE_AS_BYTES_TAG: Final = b"\x1a"
+
+
+async def send_requests(cluster: "SimulatedCluster", dice: random.Random) -> None:
+    """Send unusual requests to random members until the storm is over."""
+    while not cluster.is_closing:
+        member, send = cluster.shuffled(dice)[0], dice.choice(_REQUESTS)
+        if member.running is not None and not member.stopping:
+            cluster.trace.note(f"unusual request at {member.name}: {send.__name__}")
+            member.running.process.run(partial(_try, send, member.running))
+        await asyncio.sleep(dice.random())
+
+
+def _try(send: Callable[[Running], None], at: Running) -> None:
+    with suppress(EtcdError):
+        send(at)
+
+
+def _propose(at: Running, number: int, body: bytes) -> None:
+    at.node.propose(number, body, lambda _result: None, identity=at.node.auth.root())
+
+
+def _nest_deeply(at: Running) -> None:
+    body = TxnRequest(success=[RequestOp(request_put=_PUT)]).SerializeToString()
+    for _ in range(DEPTH):
+        body = delimited(_SUCCESS_TAG, delimited(_NESTED_TXN_TAG, body))
+    _propose(at, requests.TXN, body)
+
+
+def _add_names_that_are_not_text(at: Running) -> None:
+    user = with_bytes(AuthUserAddRequest)(name=NOT_UTF_8, options={"no_password": True})
+    _propose(at, requests.AUTH_USER_ADD, user.SerializeToString())
+    _propose(at, requests.AUTH_ROLE_ADD, with_bytes(AuthRoleAddRequest)(name=NOT_UTF_8).SerializeToString())
+
+
+def _put_with_wrong_wire_type(at: Running) -> None:
+    body = _PUT.SerializeToString() + delimited(_LEASE_AS_BYTES_TAG, b"1")
+    at.services.call(Call(METHODS["put"], "", "unusual", lambda _error, _response: None), body)
+
+
+_REQUESTS: Final = (
+    _nest_deeply,
+    _add_names_that_are_not_text,
+    _put_with_wrong_wire_type,
+)
