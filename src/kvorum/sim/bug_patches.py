@@ -625,3 +625,13 @@ def require_utf_8(original: Function) -> Function:
 def log_put_unchanged(_original: Function) -> Function:
     """Log the bytes that the client sent."""
     return lambda request, body: body
+
+
+def call_back_unguarded(_original: Function) -> Function:
+    """Let the exception of a callback reach the member's own work."""
+
+    def call_back(_log: Any, callback: Function, *arguments: Any) -> bool:
+        callback(*arguments)
+        return True
+
+    return call_back

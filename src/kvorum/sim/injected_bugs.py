@@ -14,6 +14,7 @@ from typing import Any, Final, final
 
 from kvorum.api.v3 import kv
 from kvorum.apply import alarms, auth, txn
+from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.lease.lessor import Lessor
 from kvorum.member import bootstrap
@@ -28,6 +29,7 @@ from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
 from kvorum.request_ids import RequestIdGenerator
+from kvorum.server import propose, reads
 from kvorum.server.background_jobs import BackgroundJobs
 from kvorum.server.leases import Leases
 from kvorum.server.node import Node
@@ -511,6 +513,11 @@ BUGS: Final[dict[str, Bug]] = {
         "a put enters the log with a field that members of etcd cannot read",
         ((kv, "put_for_log", bug_patches.log_put_unchanged),),
         ("log-format",), 5, _UNUSUAL,
+    ),
+    "callback-ends-member": Bug(
+        "an exception in the callback of a request ends the member",
+        tuple((each, "call_back", bug_patches.call_back_unguarded) for each in (propose, reads, reconfigure)),
+        ("program",), 5, _UNUSUAL,
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

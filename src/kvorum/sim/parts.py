@@ -33,6 +33,8 @@ FAULT_LINES: Final = (
     b"was the log corrupted, truncated, or lost?",
 )
 """What a member logs when its own code fails and it can continue."""
+DELIBERATE_FAULT: Final = "this caller fails on purpose"
+"""The text of the exception that callbacks of the workload raise. It is no fault of the member."""
 
 
 @final
@@ -41,7 +43,7 @@ class FaultOutput:
 
     def write(self, level: int, line: bytes) -> None:
         """Check a line and drop it. Raise a fault in the loop, because a logger continues after errors."""
-        if any(text in line for text in FAULT_LINES):
+        if any(text in line for text in FAULT_LINES) and DELIBERATE_FAULT.encode() not in line:
             asyncio.get_running_loop().call_soon(_fail, line.decode("utf-8", "replace"))
 
 

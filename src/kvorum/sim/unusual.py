@@ -1,7 +1,8 @@
 """Requests that no usual client sends. They must not end a member, or make members differ.
 
 Some are entries that only a member of etcd would log. Kvorum's API refuses them, so they go to the node
-directly. The model applies them like all other entries.
+directly. The model applies them like all other entries. Other requests have a callback that raises, as a
+handler with a bug would.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kvorum.cluster.conf_changes import MemberInfo, updating
 from kvorum.errors import EtcdError
 from kvorum.proto.go_strings import with_bytes
 from kvorum.proto.rpc_pb2 import AuthRoleAddRequest, AuthUserAddRequest, PutRequest, RequestOp, TxnRequest
@@ -18,6 +20,7 @@ from kvorum.proto.wire import delimited
 from kvorum.server import requests
 from kvorum.sim.client import METHODS
 from kvorum.sim.member import Running
+from kvorum.sim.parts import DELIBERATE_FAULT
 from kvorum.sim.services import Call
 
 if TYPE_CHECKING:
@@ -70,8 +73,20 @@ def _put_with_wrong_wire_type(at: Running) -> None:
     at.services.call(Call(METHODS["put"], "", "unusual", lambda _error, _response: None), body)
 
 
+def _fail(_outcome: object) -> None:
+    raise RuntimeError(DELIBERATE_FAULT)
+
+
+def _fail_in_callbacks(at: Running) -> None:
+    """Write, read, and update a member that does not exist. Each callback raises."""
+    at.node.propose(requests.PUT, _PUT.SerializeToString(), _fail, identity=at.node.auth.root())
+    at.node.reads.wait(_fail)
+    at.node.reconfigure.propose(updating(MemberInfo(1, ("http://unknown.sim:2380",))), _fail)
+
+
 _REQUESTS: Final = (
     _nest_deeply,
     _add_names_that_are_not_text,
     _put_with_wrong_wire_type,
+    _fail_in_callbacks,
 )
