@@ -4,6 +4,9 @@ A watcher has one or more watches on one stream. It cancels them, creates them a
 At times it reads slowly, so that its queue fills and its watches must catch up from the store's history. When
 its member dies, it reconnects to another one. Each watch then continues after the last revision that it saw.
 A watch whose revision was compacted is cancelled, and restarts at the compacted revision itself.
+
+The guarantee has one exception, as in etcd. If a transaction changes a key twice, a compaction at its
+revision keeps only the second change.
 """
 
 import random
@@ -94,16 +97,26 @@ class Watch:
     def _event(self, event: Event) -> None:
         kv = event.kv
         what = f"{'DELETE' if event.type else 'PUT'} {kv.key!r} at {kv.mod_revision}"
-        if self._events >= len(self._expected):
+        got = (kv.mod_revision, kv.key, bool(event.type))
+        for change in self._expected[self._events :]:
+            if (change.revision, change.key, change.now is None) == got:
+                break
+            if not self._may_be_removed(change):
+                raise ViolationError(CHECKER, f"{self.name} got {what} instead of {change}")
+            self._events += 1
+        else:
             raise ViolationError(CHECKER, f"{self.name} got {what}: a repeat, or unknown to the model")
-        change = self._expected[self._events]
-        if (change.revision, change.key, change.now is None) != (kv.mod_revision, kv.key, bool(event.type)):
-            raise ViolationError(CHECKER, f"{self.name} got {what} instead of {change}")
         if change.now is not None and (change.now.value, change.now.version) != (kv.value, kv.version):
             raise ViolationError(CHECKER, f"{self.name} got {what} with another value than {change}")
         if self._wants_previous:
             self._check_previous(event, what)
         self._events += 1
+
+    def _may_be_removed(self, change: KeyChange) -> bool:
+        """Return whether a change is of a compacted revision that changed the same key again."""
+        model = self._cluster.oracle.model
+        of_revision = [each for each in model.past[change.key] if each.revision == change.revision]
+        return change.revision <= model.compacted and change in of_revision[:-1]
 
     def _check_previous(self, event: Event, what: str) -> None:
         """Check the previous value of an event. A compaction may have removed it.
@@ -121,21 +134,18 @@ class Watch:
 
     def _check_revision_complete(self, revision: int) -> None:
         """Check that a response ends with a complete revision."""
-        if self._events < len(self._expected) and self._expected[self._events].revision == revision:
+        if (missing := self.missing) is not None and missing.revision == revision:
             raise ViolationError(CHECKER, f"{self.name} got only a part of revision {revision}")
         self.next_revision = revision + 1
 
     def progress(self, revision: int) -> None:
         """Check a progress notification: all changes up to this revision must have arrived."""
-        self._collect_expected()
         if revision + 1 < self._started:
             raise ViolationError(
                 CHECKER, f"{self.name} began at {self._started}, but got progress up to {revision}"
             )
-        if self._events < len(self._expected) and self._expected[self._events].revision <= revision:
-            raise ViolationError(
-                CHECKER, f"{self.name} got progress up to {revision} without {self._expected[self._events]}"
-            )
+        if (missing := self.missing) is not None and missing.revision <= revision:
+            raise ViolationError(CHECKER, f"{self.name} got progress up to {revision} without {missing}")
         self.next_revision = max(self.next_revision, revision + 1)
 
     def interrupted(self) -> None:
@@ -158,9 +168,9 @@ class Watch:
 
     @property
     def missing(self) -> KeyChange | None:
-        """The first change that has not arrived, or None."""
+        """The first change that must still arrive, or None."""
         self._collect_expected()
-        return self._expected[self._events] if self._events < len(self._expected) else None
+        return next((each for each in self._expected[self._events :] if not self._may_be_removed(each)), None)
 
 
 @final
