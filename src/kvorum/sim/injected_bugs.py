@@ -496,8 +496,8 @@ BUGS: Final[dict[str, Bug]] = {
     "promote-again": Bug(
         "a follower sends a promotion to the leader again when the connection breaks before the answer",
         ((LeaderClient, "promote", bug_patches.retry_promotion),),
-        ("membership",), 60,
-        {**_BREAKS, "faults": ("breaks", "add"), "seconds": 8.0, "clients": 1, "think_seconds": 0.3},
+        ("membership",), 10,
+        {**_UNUSUAL, "members": 5, "streams": True, "faults": ("breaks", "add"), "fault_seconds": 0.1},
     ),
     "deep-transaction": Bug(
         "a deeply nested transaction from a member of etcd cannot be applied",

@@ -70,6 +70,8 @@ class MembershipFaults:
         newcomer = self._newcomer(at, is_learner=self._dice.random() < 0.6)
         if newcomer is not None:
             self._propose(at, conf_changes.adding(newcomer))
+        elif self._cluster.profile.unusual_requests:  # the leader also logs the promotion of an unknown ID
+            self._promote(at, self._dice.randrange(1, 1 << 63))
 
     def remove(self) -> None:
         """Propose to remove a member."""

@@ -78,7 +78,7 @@ class Profile:
     negative_revisions: bool = False
     """Whether clients ask for hashes and watches at negative revisions."""
     unusual_requests: bool = False
-    """Whether members get the requests of ``unusual.py``."""
+    """Whether members get the requests of ``unusual.py``, and promotions of unknown members."""
     mixed_share: float = 0.0
     """The share of requests that are random transactions."""
     small_steps: bool = False
