@@ -233,3 +233,18 @@ def test_a_silent_member_is_noticed_without_calls_if_asked_for() -> None:
         await server.wait_closed()
 
     asyncio.run(run())
+
+
+def test_the_client_still_pauses_after_a_long_outage() -> None:
+    """The pause doubles with each failure, and no float can hold 2 to the power of 1,024."""
+
+    async def run() -> None:
+        pool = MemberPool([parse_address(f"127.0.0.1:{free_port()}")], ConnectionOptions())
+        (endpoint,) = pool._endpoints
+        for _ in range(1030):
+            before = asyncio.get_running_loop().time()
+            await pool._open(endpoint)
+            assert endpoint.retry_at > before
+        await pool.close()
+
+    asyncio.run(run())

@@ -318,9 +318,9 @@ class MemberPool:
             endpoint.problem = _reason(error)
             if endpoint.connection is None:
                 endpoint.never_trusted = isinstance(error, ssl.SSLCertVerificationError)
-            pause = min(limits.FIRST_RETRY_SECONDS * 2**endpoint.failures, limits.LONGEST_RETRY_SECONDS)
+            pause = limits.FIRST_RETRY_SECONDS * 2 ** min(endpoint.failures, 10)
             endpoint.failures += 1
-            endpoint.retry_at = self._loop.time() + pause
+            endpoint.retry_at = self._loop.time() + min(pause, limits.LONGEST_RETRY_SECONDS)
         finally:
             endpoint.connecting = None
 
