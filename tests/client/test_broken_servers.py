@@ -544,3 +544,19 @@ def test_a_transaction_is_never_cancelled_at_the_member() -> None:
             assert connections[0].cancelled == [3]
 
     asyncio.run(run())
+
+
+def test_concurrent_reads_of_a_transaction_show_one_revision() -> None:
+    def changing(served: Served, stream: int, _: str) -> None:
+        """Answer as a store in which all keys change between any two reads."""
+        latest = len(served.requests)
+        kv = kv_pb2.KeyValue(mod_revision=pb.RangeRequest.FromString(served.requests[-1]).revision or latest)
+        served.reply(stream, pb.RangeResponse(header=pb.ResponseHeader(revision=latest), kvs=[kv]))
+
+    async def run() -> None:
+        async with serving(changing) as (endpoint, _), AsyncClient(endpoint) as client:
+            async for t in client.transaction():
+                found = await asyncio.gather(t.get("a"), t.get("b"), t.get("a"))
+                assert [kv.mod_revision for kv in found if kv] == [t.revision] * 3
+
+    asyncio.run(run())

@@ -86,10 +86,12 @@ class AsyncTransaction:
         written = self._writes.get(name)
         if written is not None:
             return _written(written)
-        if name not in self._reads:
-            found = await self._client.range(name, revision=self._revision)
+        while name not in self._reads:
+            revision = self._revision
+            found = await self._client.range(name, revision=revision)
             self._revision = self._revision or found.revision
-            self._reads[name] = found[0] if found else None
+            if self._revision == (revision or found.revision):  # a concurrent read may have chosen another
+                self._reads[name] = found[0] if found else None
         return self._reads[name]
 
     def put(self, key: Text, value: Text, *, lease: SupportsIndex = 0) -> None:
