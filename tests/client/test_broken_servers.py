@@ -25,7 +25,12 @@ from kvorum.client import (
 from kvorum.client.address import parse_address
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions, MemberConnection
-from kvorum.errors import ERR_AUTH_FAILED, ERR_AUTH_OLD_REVISION, ERR_INVALID_AUTH_TOKEN
+from kvorum.errors import (
+    ERR_AUTH_FAILED,
+    ERR_AUTH_OLD_REVISION,
+    ERR_INVALID_AUTH_TOKEN,
+    ERR_NOT_SUPPORTED_FOR_LEARNER,
+)
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.rpc import frames
@@ -558,5 +563,34 @@ def test_concurrent_reads_of_a_transaction_show_one_revision() -> None:
             async for t in client.transaction():
                 found = await asyncio.gather(t.get("a"), t.get("b"), t.get("a"))
                 assert [kv.mod_revision for kv in found if kv] == [t.revision] * 3
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("watches", [False, True])
+def test_a_learner_among_the_endpoints_refuses_only_one_call(watches: bool) -> None:
+    def learning(served: Served, stream: int, path: str) -> None:
+        refusal = ERR_NOT_SUPPORTED_FOR_LEARNER
+        if path.endswith("Status"):
+            served.reply(stream, pb.StatusResponse())
+        else:
+            served.reply(stream, status=str(refusal.code), text=refusal.message)
+
+    async def run() -> None:
+        async with (
+            serving(learning) as (learner, connections),
+            serving(watching) as (voter, _),
+            AsyncClient([learner, voter]) as client,
+        ):
+            for endpoint in (learner, voter):
+                await client.maintenance.status(endpoint)
+            connections[-1].requests.clear()
+            for _ in range(4):
+                if watches:
+                    async with client.watch("a"):
+                        pass
+                else:
+                    await client.get("a")
+            assert len(connections[-1].requests) == 1
 
     asyncio.run(run())

@@ -178,7 +178,7 @@ class MemberPool:
                 if call.answer is None:
                     raise EtcdError(INTERNAL, "the member ended the call without a message")
                 return call.answer
-            if end.code in (UNAVAILABLE, DEADLINE_EXCEEDED):
+            if end.code in (UNAVAILABLE, DEADLINE_EXCEEDED) or is_from_learner(end.message):
                 self.avoid(connection)
             if end.message.startswith(f"grpc: received message larger than max ({len(request)} "):
                 raise RequestTooLargeError(end.code, end.message)  # the member has not even read it
@@ -338,12 +338,17 @@ class MemberPool:
         await asyncio.sleep(seconds)
 
 
+def is_from_learner(message: str) -> bool:
+    """Return whether an error is a learner's refusal. Its code differs between the releases of etcd."""
+    return message == ERR_NOT_SUPPORTED_FOR_LEARNER.message
+
+
 def _may_repeat(end: End, repeatable: bool, elsewhere: bool) -> bool:
     """Return whether a failed call may be sent again. ``elsewhere``: whether another member can get it."""
     return (
         end.unprocessed
         or (repeatable and end.code == UNAVAILABLE)
-        or (elsewhere and end.message == ERR_NOT_SUPPORTED_FOR_LEARNER.message)
+        or (elsewhere and is_from_learner(end.message))
     )
 
 

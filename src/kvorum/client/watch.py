@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.calls import ClientStream
+from kvorum.client.channel import is_from_learner
 from kvorum.client.errors import CompactedError, EtcdError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
@@ -227,7 +228,8 @@ class AsyncWatch:
             # etcd 3.5.1 says this also if the token is too old.
             self._has_new_login = needs_login = self._session.forget_login()
         if not needs_login:
-            if error.code not in _TRANSIENT or (call is None and not self._created):
+            is_transient = error.code in _TRANSIENT or is_from_learner(error.message)
+            if not is_transient or (call is None and not self._created):
                 self._closed = True
                 raise error
             if call is not None:
