@@ -594,3 +594,22 @@ def test_a_learner_among_the_endpoints_refuses_only_one_call(watches: bool) -> N
             assert len(connections[-1].requests) == 1
 
     asyncio.run(run())
+
+
+def test_a_barrier_releases_a_client_that_has_missed_the_release() -> None:
+    """The barrier is held again, and the deletion of its former key is compacted."""
+
+    def holding(served: Served, stream: int, path: str) -> None:
+        is_late = len(served.requests) > 2
+        if path.endswith("Range"):
+            served.reply(stream, pb.RangeResponse(kvs=[kv_pb2.KeyValue(create_revision=4 if is_late else 2)]))
+        elif is_late:
+            served.reply(stream, status="2", text="the client waits for the next release")
+        else:
+            served.reply(stream, pb.WatchResponse(canceled=True, compact_revision=4), status=None)
+
+    async def run() -> None:
+        async with serving(holding) as (endpoint, _), AsyncClient(endpoint) as client:
+            assert await client.barrier("a").wait()
+
+    asyncio.run(run())

@@ -48,10 +48,12 @@ class AsyncBarrier:
             EtcdError: No member answers, or the user may not read the key.
         """
         until = end_of(wait_seconds)
+        held_since = 0
         while True:
             found = await self._client.range(self._name, keys_only=True)
-            if not found:
-                return True
+            if not found or held_since not in (0, found[0].create_revision):
+                return True  # a newer key shows a release that the watch has missed
+            held_since = found[0].create_revision
             if await wait_change(self._client, self._name, found.revision, until, wanted=is_deletion):
                 return True
             if now() >= until:
