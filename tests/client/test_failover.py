@@ -344,3 +344,15 @@ def test_a_watch_continues_with_a_new_login(tmp_path: Path) -> None:
                 assert event.result().value == b"1"
     finally:
         member.close()
+
+
+def test_a_backup_begins_with_a_new_login(tmp_path: Path) -> None:
+    with (
+        Member(process.kvorum(), tmp_path / "token.etcd", flags=["--bcrypt-cost=4"]) as member,
+        Client(member.endpoint, user="root", password="secret") as client,
+    ):
+        client.users.add("root", "secret")
+        client.users.grant("root", "root")
+        client.users.enable_auth()
+        client.users.change_password("root", "secret")  # ends the token
+        assert b"".join(client.maintenance.snapshot())

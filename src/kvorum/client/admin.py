@@ -197,6 +197,7 @@ class AsyncMaintenance(_Service):
 
     async def snapshot(self, endpoint: str | None = None) -> AsyncIterator[bytes]:
         """Yield the pieces of a backup. ``kvorumutl snapshot restore`` makes members of it."""
+        self._session.forget_login()  # the token may have expired, and a refused stream is not repeated
         call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=endpoint)
         try:
             call.write(pb.SnapshotRequest().SerializeToString())
