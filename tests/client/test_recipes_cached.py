@@ -185,3 +185,12 @@ async def test_the_registry_uses_the_format_of_etcds_go_client(client: AsyncClie
         found = await client.get("services/go/10.0.0.2:80")
         assert found is not None
         assert found.json() == {"Op": 0, "Addr": "10.0.0.2:80", "Metadata": "blue"}
+
+
+def test_a_mapping_cannot_be_used_before_its_block(client: Client) -> None:
+    client.put("unopened/a", "1")
+    config = client.cached("unopened/")
+    with pytest.raises(RuntimeError, match="use `with`"):
+        config.get("a")
+    with pytest.raises(RuntimeError, match="use `with`"):
+        config.wait()

@@ -59,8 +59,7 @@ class Mirror(Generic[T]):
     @property
     def entries(self) -> dict[str, Entry[T]]:
         """The entries. If the members have refused to continue, this raises their error."""
-        if self._error is not None:
-            raise self._error
+        self._check_following()
         return self._entries
 
     async def start(self) -> None:
@@ -86,8 +85,7 @@ class Mirror(Generic[T]):
         Raises:
             EtcdError: The members have refused to continue, so ``revision`` will not grow.
         """
-        if self._error is not None:
-            raise self._error
+        self._check_following()
         try:
             async with asyncio.timeout_at(until):
                 await self._news.wait()
@@ -113,6 +111,12 @@ class Mirror(Generic[T]):
         return newest.revision
 
     # -- within --------------------------------------------------------------------------------------------
+
+    def _check_following(self) -> None:
+        if self._task is None:
+            raise RuntimeError("the keys are not read yet: use `with` first")
+        if self._error is not None:
+            raise self._error
 
     async def _load(self) -> None:
         """Read all keys as of one revision."""
