@@ -37,3 +37,8 @@ def test_a_client_takes_them(client: Client, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", endpoint)
     with Client(**from_environment()) as other:
         assert other.members.list() == client.members.list()
+
+
+def test_a_name_keeps_its_colon_beside_a_password_of_its_own() -> None:
+    variables = {"ETCDCTL_USER": "system:backup", "ETCDCTL_PASSWORD": "p"}
+    assert from_environment(variables) == {"user": "system:backup", "password": "p"}
