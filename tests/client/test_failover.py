@@ -356,3 +356,18 @@ def test_a_backup_begins_with_a_new_login(tmp_path: Path) -> None:
         client.users.enable_auth()
         client.users.change_password("root", "secret")  # ends the token
         assert b"".join(client.maintenance.snapshot())
+
+
+def test_a_member_that_asks_for_https_or_a_certificate_is_reported_at_once(tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "ca")
+    server = authority.issue("server")
+    flags = [
+        f"--cert-file={server.cert}", f"--key-file={server.key}", f"--trusted-ca-file={authority.path}",
+        "--client-cert-auth",
+    ]  # fmt: skip
+    with Member(process.kvorum(), tmp_path / "tls.etcd", flags=flags, client_scheme="https") as member:
+        for tls, text in ((None, "needs https"), (Tls(ca=str(authority.path)), "needs a client certificate")):
+            started = time.monotonic()
+            with Client(member.endpoint, tls=tls, timeout=30) as client, pytest.raises(EtcdError, match=text):
+                client.get("a")
+            assert time.monotonic() - started < 20

@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 import threading
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -196,6 +197,8 @@ def test_each_connection_uses_the_latest_certificate(tmp_path: Path) -> None:
 
     async def run(address: Address) -> None:
         pool = MemberPool([address], ConnectionOptions(latest_context=latest))
+        with suppress(UnavailableError):  # a missing certificate ends the call at once
+            await answering(pool)
         assert await answering(pool)
         assert not contexts, "the member refuses a client without a certificate"
         await pool.close()

@@ -55,8 +55,8 @@ class AsyncClient:
             found = await etcd.get("greeting")
 
     The client connects with the first call, to all endpoints. Calls go to each of them in turn, and not to
-    members that fail. A call waits for a member until its timeout, but not if the client has never trusted
-    the members' certificates. A write is sent again only if it has certainly not been executed.
+    members that fail. A call waits for a member until its timeout, but not if its settings for TLS are
+    certainly wrong. A write is sent again only if it has certainly not been executed.
 
     All methods raise ``EtcdError`` or one of its subclasses.
     """

@@ -18,7 +18,7 @@ from typing import Final, final
 from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
 from kvorum.client.calls import ClientStream, SingleCall
-from kvorum.client.connection import ConnectionOptions, MemberConnection
+from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.deadlines import Deadlines
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of
 from kvorum.client.http2 import End
@@ -51,8 +51,8 @@ class _Endpoint:
         self.avoid_until = 0.0
         """Until when other members are preferred."""
         self.problem = ""
-        self.never_trusted = False
-        """Whether the client has not trusted the certificate yet, which is a wrong setting, and no outage."""
+        self.wrong_tls = False
+        """Whether the settings for TLS have never fitted the member. Waiting does not help then."""
 
     def usable(self) -> MemberConnection | None:
         """Return the connection if it accepts calls."""
@@ -255,16 +255,15 @@ class MemberPool:
         """Wait until an endpoint is connected.
 
         Raises:
-            UnavailableError: None is connected at the deadline, or none has a certificate that the client
-                trusts.
+            UnavailableError: None is connected at the deadline, or the settings for TLS fit none.
             EtcdError: The client was closed. The code is not UNAVAILABLE, so that watches end.
         """
         endpoints = self._endpoints if name is None else [self._named(name)]
         latest = self._loop.time() + self._longest_wait_seconds
         latest = latest if deadline is None else min(latest, deadline)
         for endpoint in endpoints:
-            if endpoint.retry_at > latest:
-                endpoint.retry_at = 0.0  # the call cannot wait for the end of the pause
+            if endpoint.retry_at > latest or endpoint.wrong_tls:
+                endpoint.retry_at = 0.0  # the call does not wait for the end of the pause
         while True:
             if self._closed:
                 raise EtcdError(CANCELLED, "the client was closed")
@@ -275,7 +274,7 @@ class MemberPool:
             if name is not None:
                 self._connect_soon(endpoints[0], now)
             if now >= latest or all(
-                endpoint.never_trusted and endpoint.connecting is None for endpoint in endpoints
+                endpoint.wrong_tls and endpoint.connecting is None for endpoint in endpoints
             ):
                 raise _no_answer(endpoints)
             tasks = [endpoint.connecting for endpoint in endpoints if endpoint.connecting is not None]
@@ -313,11 +312,11 @@ class MemberPool:
                 self._keep(former)
             endpoint.failures = 0
             endpoint.problem = ""
-            endpoint.never_trusted = False
+            endpoint.wrong_tls = False
         except (OSError, ValueError) as error:  # the second: this cannot be a host's name
             endpoint.problem = _reason(error)
             if endpoint.connection is None:
-                endpoint.never_trusted = isinstance(error, ssl.SSLCertVerificationError)
+                endpoint.wrong_tls = isinstance(error, ssl.SSLCertVerificationError | TlsRequiredError)
             pause = limits.FIRST_RETRY_SECONDS * 2 ** min(endpoint.failures, 10)
             endpoint.failures += 1
             endpoint.retry_at = self._loop.time() + min(pause, limits.LONGEST_RETRY_SECONDS)

@@ -14,6 +14,13 @@ from kvorum.client.security import context_of
 from kvorum.rpc.frames import encode_fields
 
 _USER_AGENT: Final = "kvorum"
+_HTTPS_ONLY: Final = b"Client sent an HTTP request to an HTTPS server"
+"""What Kvorum answers on a port with TLS. etcd only closes the connection."""
+
+
+@final
+class TlsRequiredError(OSError):
+    """The member has said that it needs TLS, or a certificate, and the client uses none."""
 
 
 @final
@@ -208,6 +215,8 @@ class MemberConnection(asyncio.Protocol):
         """Pass the bytes to the engine."""
         engine = self.engine
         self._heard_at = self._loop.time()
+        if not engine.seen_settings and _HTTPS_ONLY in data:
+            self._refuse(TlsRequiredError("the member needs https"))
         engine.receive(data)
         if self._close_if_done():
             return
@@ -220,6 +229,8 @@ class MemberConnection(asyncio.Protocol):
         """End all calls."""
         self._transport = None
         self._closed.set()
+        if getattr(exc, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED":
+            self._refuse(TlsRequiredError("the member needs a client certificate"))
         self._end(f"the connection was lost: {exc}" if exc else "the member has closed the connection")
 
     def pause_writing(self) -> None:
@@ -252,8 +263,12 @@ class MemberConnection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        self._refuse(ConnectionError(reason))
+
+    def _refuse(self, error: OSError) -> None:
+        """Make ``open`` fail, unless it has a result already."""
         if not self.ready.done():
-            self.ready.set_exception(ConnectionError(reason))
+            self.ready.set_exception(error)
             self.ready.exception()  # ``open`` may not wait for it any more
 
     def _close_if_done(self) -> bool:
