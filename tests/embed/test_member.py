@@ -443,3 +443,9 @@ def test_an_invalid_flag_leaves_no_directory(tmp_path: Path, monkeypatch: pytest
     with pytest.raises(FlagError):
         asyncio.run(LoopMember(no_such_flag=1).start())
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_log_for_stdout_is_in_logging_too(caplog: pytest.LogCaptureFixture) -> None:
+    with caplog.at_level(logging.INFO, "kvorum.embed.out"), Member(name="out", log_outputs="stdout"):
+        pass
+    assert "fsync is off" in caplog.text

@@ -297,11 +297,11 @@ class Member(Started):
             flags["unsafe-no-fsync"] = "true"
         if self.initial_cluster:
             flags["initial-cluster"] = self.initial_cluster
-        return [
-            "kvorum",
-            "--ephemeral",
-            *(f"--{name}={text}" for name, text in (flags | self._flags).items()),
-        ]
+        flags |= self._flags
+        if "log-outputs" in flags:  # the standard output is for the address and the failpoints
+            outputs = flags["log-outputs"].split(",")
+            flags["log-outputs"] = ",".join("stderr" if name == "stdout" else name for name in outputs)
+        return ["kvorum", "--ephemeral", *(f"--{name}={text}" for name, text in flags.items())]
 
     def _read_output(self, descriptor: int) -> None:
         """Read the address, then the failpoints that were set."""
