@@ -110,3 +110,13 @@ atexit.register(Cluster(2).start().close)
 def test_a_program_can_close_a_cluster_when_it_ends() -> None:
     ended = subprocess.run([sys.executable, "-c", AT_EXIT], timeout=30, check=True, capture_output=True)
     assert not ended.stderr
+
+
+def test_the_leader_is_found_if_clients_must_log_in() -> None:
+    with Cluster(2, bcrypt_cost=4) as cluster, cluster.client(user="root", password="secret") as client:
+        client.users.add("root", "secret")
+        client.users.grant("root", "root")
+        client.users.enable_auth()
+        last = cluster.members[-1]
+        client.maintenance.move_leader(client.maintenance.status(last.endpoint).member_id)
+        assert cluster.leader() is last

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
 from typing import Final, Self, final
 
 from kvorum.client import Client, DeadlineExceededError, EtcdError, UnavailableError
@@ -103,7 +104,7 @@ class Cluster(Started):
         except (UnavailableError, DeadlineExceededError):
             return False
         except EtcdError:
-            pass  # the client may not read, but it got an answer
+            return _leads_by_http(member)  # both calls need a login
         return True
 
     # -- faults --------------------------------------------------------------------------------------------
@@ -158,3 +159,19 @@ class Cluster(Started):
                 member.resume()
             member.clear_failpoints()
         self.start()
+
+
+def _leads_by_http(member: Member) -> bool:
+    """Return whether a member leads, and a majority confirms that. These pages need no login."""
+    from http.client import HTTPConnection, HTTPException  # imported here, because few programs need it
+
+    address = member.endpoint.removeprefix("http://")
+    try:
+        with closing(HTTPConnection(address, timeout=_ANSWER_SECONDS)) as connection:
+            connection.request("GET", "/metrics")
+            if b"\netcd_server_is_leader 1" not in connection.getresponse().read():
+                return False
+            connection.request("GET", "/readyz/linearizable_read")
+            return connection.getresponse().status == 200
+    except (OSError, HTTPException):
+        return False
