@@ -2,6 +2,9 @@
 
 import pytest
 
+from kvorum.embed import Member
+from kvorum.testing.shared import Shared
+
 pytest_plugins = ["pytester"]
 
 INI = """
@@ -243,3 +246,12 @@ def test_the_next_run_loads_the_server_sooner(project: pytest.Pytester) -> None:
 def test_the_plugin_costs_nothing_without_its_fixtures(project: pytest.Pytester) -> None:
     project.makepyfile(UNUSED)
     project.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+def test_the_clients_of_a_test_end_before_the_next_one() -> None:
+    with Shared(Member) as shared:
+        own, common = shared.fresh().client(), shared.client
+        own.put("a", "1")
+        shared.fresh()
+        assert own.closed
+        assert not common.closed

@@ -39,8 +39,9 @@ class Shared(Generic[S]):
     def fresh(self) -> S:
         """Return the member or cluster, without data and without faults."""
         for client in _clients(self._served):
-            if not client.closed and client._portal.busy:
-                client.close()  # a thread of the last test may still wait for a lock
+            # The shared client stays, unless a thread of the last test still uses it, as for a lock.
+            if not client.closed and (client is not self._client or client._portal.busy):
+                client.close()
         if self._served is None or not self._is_emptied(self._served):
             self._close()
             self._served = self._make()
