@@ -240,3 +240,13 @@ async def test_a_second_reader_of_a_watch_is_refused(client: AsyncClient) -> Non
             await anext(events)
         await client.put("readers", "1")
         assert len(await first) == 1
+
+
+def test_values_as_json(client: Client) -> None:
+    client.put_json("json", {"sizes": [1, None], "name": "Zoë"})
+    assert client.get_json("json") == {"sizes": [1, None], "name": "Zoë"}
+    client.put_json("json", None)
+    with pytest.raises(ValueError, match="JSON"):
+        client.put_json("json", float("nan"))
+    assert client.get_json("json", default=1) is None
+    assert client.get_json("json/missing", default=1) == 1

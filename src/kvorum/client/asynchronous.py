@@ -1,6 +1,7 @@
 """``AsyncClient``, the client for asyncio. ``Client`` offers the same to other programs."""
 
 import copy
+import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, SupportsIndex, TypeVar, final, overload
 
@@ -220,6 +221,15 @@ class AsyncClient:
         """
         request = Put(key, encode(value), lease, previous).message()
         return put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
+
+    async def get_json(self, key: Text, default: Any = None) -> Any:
+        """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
+        found = await self.get(key)
+        return default if found is None else found.json()
+
+    async def put_json(self, key: Text, value: Any, *, lease: SupportsIndex = 0) -> PutResult:
+        """Set a key to a value as JSON. Raises TypeError or ValueError if JSON cannot express it."""
+        return await self.put(key, json.dumps(value, allow_nan=False), lease=lease)
 
     async def delete(self, keys: Keys, *, previous: bool = False) -> DeleteResult:
         """Delete a key or a range. The result is true if there was something to delete.

@@ -186,6 +186,14 @@ class Client(Blocking[AsyncClient]):
         """
         return self._portal.run(self._inner.put(key, value, lease=lease, previous=previous))
 
+    def get_json(self, key: Text, default: Any = None) -> Any:
+        """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
+        return self._portal.run(self._inner.get_json(key, default))
+
+    def put_json(self, key: Text, value: Any, *, lease: SupportsIndex = 0) -> PutResult:
+        """Set a key to a value as JSON. Raises TypeError or ValueError if JSON cannot express it."""
+        return self._portal.run(self._inner.put_json(key, value, lease=lease))
+
     def delete(self, keys: Keys, *, previous: bool = False) -> DeleteResult:
         """Delete a key or a range. The result is true if there was something to delete.
 
