@@ -378,3 +378,16 @@ def test_an_interruption_that_comes_late_gives_a_lock_back(
         sender.join()
         assert first.acquire(wait_seconds=5)
         first.release()
+
+
+def test_a_program_with_gevent_is_told_to_share_one_client(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With gevent, the caller sees the loop of the first client as the one that runs in its own thread."""
+
+    async def beside_another_loop() -> None:
+        with pytest.raises(RuntimeError, match="share one Client"):
+            client.get("a")
+
+    monkeypatch.setattr("_thread.start_new_thread", lambda: None)  # that of gevent has another module, too
+    asyncio.run(beside_another_loop())

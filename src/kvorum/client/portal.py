@@ -1,5 +1,6 @@
 """A thread with an event loop, in which ``Client`` runs ``AsyncClient``."""
 
+import _thread
 import asyncio
 import os
 import socket
@@ -232,6 +233,8 @@ class Portal:
         return self._loop or self._begin()
 
     def _begin(self) -> asyncio.AbstractEventLoop:
+        if has_green_threads() and asyncio._get_running_loop() is not None:
+            raise RuntimeError("with gevent or eventlet, only one event loop can run; share one Client")
         loop = asyncio.new_event_loop() if self._brief else _new_loop()
         thread = threading.Thread(target=_run, args=(loop,), name="kvorum-client", daemon=True)
         try:
@@ -251,6 +254,11 @@ class Portal:
             raise RuntimeError("this client belongs to the parent process; create another one after a fork")
         if sys.is_finalizing():
             raise EtcdError(CANCELLED, "the program ends")
+
+
+def has_green_threads() -> bool:
+    """Return whether gevent or eventlet runs all threads in one thread of the system."""
+    return _thread.start_new_thread.__module__ != "_thread"
 
 
 def _closed() -> EtcdError:

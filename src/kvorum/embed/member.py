@@ -1,6 +1,5 @@
 """``Member``: an etcd member in a process of its own, which ends with this program."""
 
-import _thread
 import json
 import os
 import shutil
@@ -12,6 +11,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final, NoReturn, Self, final
 
+from kvorum.client.portal import has_green_threads
 from kvorum.embed import log
 from kvorum.embed.contexts import Started, uninterrupted
 from kvorum.embed.flags import FlagValue, kept_directory, merge_flags
@@ -131,7 +131,7 @@ class Member(Started):
             StartError: It ended, or took too long.
             RuntimeError: The program uses gevent or eventlet in place of threads.
         """
-        if _thread.start_new_thread.__module__ != "_thread":
+        if has_green_threads():
             raise RuntimeError(
                 "gevent or eventlet has replaced the threads that read the member's output; "
                 "run `kvorum --ephemeral` as a process of its own instead"
