@@ -90,7 +90,7 @@ class Member(Started):
 
     @property
     def endpoints(self) -> Sequence[str]:
-        """The URLs for clients. They stay the same after a restart."""
+        """The URLs for clients. They stay the same after a restart, unless a flag asks for port 0."""
         return self._endpoints or (f"http://127.0.0.1:{self._client_port.number}",)
 
     @property
