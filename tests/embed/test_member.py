@@ -449,3 +449,33 @@ def test_a_log_for_stdout_is_in_logging_too(caplog: pytest.LogCaptureFixture) ->
     with caplog.at_level(logging.INFO, "kvorum.embed.out"), Member(name="out", log_outputs="stdout"):
         pass
     assert "fsync is off" in caplog.text
+
+
+IN_MEMORY = """
+import sys
+from kvorum.embed import Member
+
+etcd = Member(in_memory=True).start()
+etcd.client().put("colour", "green")
+etcd.kill()
+print(etcd.data_dir, etcd.start().client().get("colour").text, flush=True)
+sys.stdin.read()
+"""
+
+
+def test_data_in_memory_is_small_and_ends_with_a_killed_program() -> None:
+    """Containers have only 64 MB of shared memory by default, which is the size of one file of the log."""
+    command = [sys.executable, "-c", IN_MEMORY]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+        assert program.stdout is not None
+        directory, colour = program.stdout.readline().split()
+        assert colour == "green"
+        assert directory.startswith("/dev/shm/")
+        assert sum(512 * path.stat().st_blocks for path in Path(directory).rglob("*")) < 4 << 20
+        program.kill()
+    wait_until(lambda: not Path(directory).parent.exists(), "the data is removed")
+
+
+def test_kept_data_cannot_be_in_memory(tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match="cannot be combined"):
+        Member(data_dir=tmp_path, in_memory=True)

@@ -29,19 +29,25 @@ class Cluster(Started):
     """
 
     def __init__(
-        self, size: int = 3, flags: Mapping[str, FlagValue] | None = None, **more_flags: FlagValue
+        self,
+        size: int = 3,
+        flags: Mapping[str, FlagValue] | None = None,
+        *,
+        in_memory: bool = False,
+        **more_flags: FlagValue,
     ) -> None:
         """Create a cluster without starting it.
 
         Args:
             size: The number of members. They are called ``m1``, ``m2`` and so on.
             flags: Flags for all members, by name.
+            in_memory: Whether the data is in memory, as for ``Member``.
             more_flags: More flags, with ``_`` in place of ``-``: ``election_timeout=500``.
         """
         super().__init__()
         given = merge_flags(flags, more_flags)
         self.members: Final[Sequence[Member]] = [
-            Member(given, name=f"m{number}") for number in range(1, size + 1)
+            Member(given, in_memory=in_memory, name=f"m{number}") for number in range(1, size + 1)
         ]
         """The members. Each can be stopped, paused and started by its own methods, too."""
         cluster = ",".join(f"{member.name}=http://{member.peer_address}" for member in self.members)

@@ -15,9 +15,13 @@ def merge_flags(given: Mapping[str, FlagValue] | None, named: Mapping[str, FlagV
     return {name.replace("_", "-").lstrip("-"): _text(value) for name, value in both.items()}
 
 
-def kept_directory(flags: dict[str, str], data_dir: str | os.PathLike[str] | None) -> str | None:
+def kept_directory(
+    flags: dict[str, str], data_dir: str | os.PathLike[str] | None, in_memory: bool
+) -> str | None:
     """Return where a member keeps its data, or None if that is temporary. Move it out of the flags."""
     chosen = flags.pop("data-dir", data_dir)
+    if in_memory and chosen is not None:
+        raise ValueError("in_memory=True cannot be combined with a data directory")
     return None if chosen is None else os.path.abspath(chosen)
 
 

@@ -4,7 +4,6 @@ import asyncio
 import gc
 import os
 import shutil
-import tempfile
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Self, final
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Self, final
 from kvorum.embed import log
 from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, kept_directory, merge_flags
+from kvorum.member.processes import temporary_directory
 
 if TYPE_CHECKING:
     from kvorum.member.member import Member as ServerMember
@@ -34,6 +34,7 @@ class LoopMember(Served):
         flags: Mapping[str, FlagValue] | None = None,
         *,
         data_dir: str | os.PathLike[str] | None = None,
+        in_memory: bool = False,
         name: str = "default",
         **more_flags: FlagValue,
     ) -> None:
@@ -41,7 +42,8 @@ class LoopMember(Served):
         super().__init__()
         self.name: Final = name
         self._flags: Final = merge_flags(flags, more_flags)
-        self._kept_dir: Final = kept_directory(self._flags, data_dir)
+        self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
+        self._in_memory: Final = in_memory
         self._remove_data: Callable[[], object] | None = None
         self._member: ServerMember | None = None
         self._started = False
@@ -80,7 +82,7 @@ class LoopMember(Served):
 
         data_dir = self._kept_dir
         if data_dir is None:
-            data_dir = tempfile.mkdtemp(prefix="kvorum-")
+            data_dir = temporary_directory(in_memory=self._in_memory)
             # The class exists until the program ends. Then this removes the data of members never closed.
             self._remove_data = weakref.finalize(LoopMember, _remove, data_dir, os.getpid())
         logger = log.member_logger(self.name)

@@ -45,6 +45,7 @@ class Member(Started):
         flags: Mapping[str, FlagValue] | None = None,
         *,
         data_dir: str | os.PathLike[str] | None = None,
+        in_memory: bool = False,
         name: str = "default",
         **more_flags: FlagValue,
     ) -> None:
@@ -53,16 +54,18 @@ class Member(Started):
         Args:
             flags: Flags of ``kvorum``, by name.
             data_dir: Where to keep the data. None is a temporary directory.
+            in_memory: Whether the temporary directory is in memory. This has an effect only on Linux.
             name: The name of the member, also in the log.
             more_flags: More flags, with ``_`` in place of ``-``: ``quota_backend_bytes=1 << 20``.
         """
         super().__init__()
         self.name: Final = name
         self._flags: Final = merge_flags(flags, more_flags)
+        self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
+        self._in_memory: Final = in_memory
         self._log: Final = log.member_logger(name)
         self._client_port: Final = ReservedPort()
         self._peer_port: Final = ReservedPort()
-        self._kept_dir: Final = kept_directory(self._flags, data_dir)
         self._temporary_dir = ""
         self.initial_cluster = ""
         """The value of ``--initial-cluster``, if there shall be other members."""
@@ -260,8 +263,9 @@ class Member(Started):
     # -- within --------------------------------------------------------------------------------------------
 
     def _spawn(self) -> None:
+        parent = starter(in_memory=self._in_memory)
         if not self.data_dir:
-            self._temporary_dir = tempfile.mkdtemp(dir=starter().directory)
+            self._temporary_dir = tempfile.mkdtemp(dir=parent.directory)
         self._endpoints, self._paused, self._output_ended = (), False, False
         self._stopping = False
         self._asked = 0
@@ -274,7 +278,7 @@ class Member(Started):
         failpoints = ";".join(f"{name}={terms}" for name, terms in self._failpoints.items())
         environment = clean_environment({FAILPOINTS_FROM_INPUT: "1", "GOFAIL_FAILPOINTS": failpoints})
         try:
-            self._process = starter().start(self._command(), environment, os.getcwd(), theirs)
+            self._process = parent.start(self._command(), environment, os.getcwd(), theirs)
         finally:
             for descriptor in theirs:
                 os.close(descriptor)

@@ -28,6 +28,14 @@ if serve({fd}, {data!r}):
 FAILPOINTS_FROM_INPUT: Final = "KVORUM_FAILPOINTS_FROM_INPUT"
 """A variable that makes an ephemeral member read failpoints from its input."""
 _OWN_PREFIXES: Final = ("ETCD", "KVORUM", "GOFAIL")
+_MEMORY: Final = "/dev/shm"  # noqa: S108 - only as the parent of private directories
+
+
+def temporary_directory(*, in_memory: bool) -> str:
+    """Create a directory for temporary data. ``in_memory`` has no effect on a system without /dev/shm."""
+    return tempfile.mkdtemp(
+        prefix="kvorum-", dir=_MEMORY if in_memory and os.access(_MEMORY, os.W_OK) else None
+    )
 
 
 def clean_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -110,10 +118,10 @@ class Starter:
     Threads may share it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, in_memory: bool = False) -> None:
         self._lock: Final = threading.Lock()
         self._has_started = False
-        self.directory: Final = tempfile.mkdtemp(prefix="kvorum-")
+        self.directory: Final = temporary_directory(in_memory=in_memory)
         """For temporary data. It is removed when this program and all members have ended."""
         self._socket, theirs = socket.socketpair()
         with theirs:
@@ -175,13 +183,16 @@ class Starter:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
-_starters: Final[list[Starter]] = []
+_starters: Final[dict[bool, Starter]] = {}
 _starters_lock: Final = threading.Lock()
 
 
-def starter() -> Starter:
-    """Return the process that starts the members of this program. It begins with the first call."""
+def starter(*, in_memory: bool = False) -> Starter:
+    """Return the process that starts the members of this program. It begins with the first call.
+
+    Members with data in memory have another one, because each process removes one directory at its end.
+    """
     with _starters_lock:
-        if not _starters or not _starters[-1].running:
-            _starters.append(Starter())
-        return _starters[-1]
+        if in_memory not in _starters or not _starters[in_memory].running:
+            _starters[in_memory] = Starter(in_memory=in_memory)
+        return _starters[in_memory]

@@ -212,10 +212,12 @@ class OsDisk:
 
         If there is too little space, ext4 fails but keeps what it has reserved, which is all free space. This
         method then restores the old size, because the log may continue in the remaining space.
+
+        Without syncs, reserved space saves no time. It is not reserved then, because it may be memory.
         """
         before = os.fstat(handle).st_size
         try:
-            if not hasattr(os, "posix_fallocate"):  # macOS
+            if not self._synced or not hasattr(os, "posix_fallocate"):  # macOS lacks it
                 raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
             os.posix_fallocate(handle, 0, size)
         except OSError as error:
