@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.client import EtcdError
+from kvorum.client import EtcdError, Tls
 from kvorum.embed import Cluster, StartError
 
 
@@ -120,3 +120,9 @@ def test_the_leader_is_found_if_clients_must_log_in() -> None:
         last = cluster.members[-1]
         client.maintenance.move_leader(client.maintenance.status(last.endpoint).member_id)
         assert cluster.leader() is last
+
+
+def test_the_leader_is_found_if_clients_need_tls() -> None:
+    with Cluster(2, auto_tls=True, listen_client_urls="https://127.0.0.1:0") as cluster:
+        client = cluster.client(tls=Tls(verify=False))
+        assert client.maintenance.status(cluster.leader().endpoint).is_leader

@@ -5,11 +5,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import Final, Self, final
 
-from kvorum.client import Client, DeadlineExceededError, EtcdError, UnavailableError
 from kvorum.embed.contexts import Started
 from kvorum.embed.flags import FlagValue, merge_flags
 from kvorum.embed.member import START_SECONDS, Member
-from kvorum.proto import rpc_pb2 as pb
+from kvorum.embed.ports import ReservedPort
 
 _LOOK_SECONDS: Final = 0.02
 _ANSWER_SECONDS: Final = 1.0
@@ -46,14 +45,16 @@ class Cluster(Started):
         """
         super().__init__()
         given = merge_flags(flags, more_flags)
+        self._metrics_ports: Final = [ReservedPort() for _ in range(size)]
+        """Where ``leader`` asks the members. These ports need no login and no certificate."""
         self.members: Final[Sequence[Member]] = [
-            Member(given, in_memory=in_memory, name=f"m{number}") for number in range(1, size + 1)
+            Member(_with_metrics(given, port), in_memory=in_memory, name=f"m{number}")
+            for number, port in enumerate(self._metrics_ports, 1)
         ]
         """The members. Each can be stopped, paused and started by its own methods, too."""
         cluster = ",".join(f"{member.name}=http://{member.peer_address}" for member in self.members)
         for member in self.members:
             member.initial_cluster = cluster
-        self._asking: Client | None = None
 
     @property
     def endpoints(self) -> Sequence[str]:
@@ -76,13 +77,12 @@ class Cluster(Started):
     def close(self) -> None:
         """Stop all members, close the clients, and remove the data."""
         self._close_clients()
-        if self._asking is not None:
-            self._asking.close()
-            self._asking = None
         for member in self.members:  # without threads, which cannot begin while the program ends
             member.begin_stop()
         for member in self.members:
             member.close()
+        for port in self._metrics_ports:
+            port.release()
 
     def leader(self, timeout: float = START_SECONDS) -> Member:
         """Return the leader that a majority of the members follows. Wait while an election runs.
@@ -92,26 +92,11 @@ class Cluster(Started):
         """
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
-            for member in self.members:
-                if member.running and not member.paused and self._leads(member):
+            for member, port in zip(self.members, self._metrics_ports, strict=True):
+                if member.running and not member.paused and _leads(port):
                     return member
             time.sleep(_LOOK_SECONDS)
         raise TimeoutError(f"the cluster has no leader after {timeout:g} s")
-
-    def _leads(self, member: Member) -> bool:
-        """Return whether a member leads, and a majority confirms that."""
-        if self._asking is None:
-            self._asking = Client(self.endpoints, timeout=_ANSWER_SECONDS)
-        try:
-            if not self._asking.maintenance.status(member.endpoint).is_leader:
-                return False
-            read = pb.RangeRequest(key=b"leader", count_only=True)
-            self._asking.call("KV/Range", read, pb.RangeResponse, endpoint=member.endpoint)
-        except (UnavailableError, DeadlineExceededError):
-            return False
-        except EtcdError:
-            return _leads_by_http(member)  # both calls need a login
-        return True
 
     # -- faults --------------------------------------------------------------------------------------------
 
@@ -167,13 +152,18 @@ class Cluster(Started):
         self.start()
 
 
-def _leads_by_http(member: Member) -> bool:
-    """Return whether a member leads, and a majority confirms that. These pages need no login."""
+def _with_metrics(flags: Mapping[str, str], port: ReservedPort) -> dict[str, str]:
+    """Return the flags with one more URL for metrics."""
+    urls = f"{flags.get('listen-metrics-urls', '')},http://127.0.0.1:{port.number}"
+    return {**flags, "listen-metrics-urls": urls.lstrip(",")}
+
+
+def _leads(metrics_port: ReservedPort) -> bool:
+    """Return whether a member leads, and a majority confirms that."""
     from http.client import HTTPConnection, HTTPException  # imported here, because few programs need it
 
-    address = member.endpoint.removeprefix("http://")
     try:
-        with closing(HTTPConnection(address, timeout=_ANSWER_SECONDS)) as connection:
+        with closing(HTTPConnection("127.0.0.1", metrics_port.number, _ANSWER_SECONDS)) as connection:
             connection.request("GET", "/metrics")
             if b"\netcd_server_is_leader 1" not in connection.getresponse().read():
                 return False
