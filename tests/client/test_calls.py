@@ -69,6 +69,10 @@ def test_ranges(client: Client) -> None:
     some = client.range(prefix("range/"), limit=2, sort_by="value", descending=True)
     assert ([kv.text for kv in some], some.more, some.total) == (["2", "2"], True, 7)
     assert client.count(span("range/2", "range/5")) == 3
+    assert not client.delete(span("range/2", ""))
+    assert not client.delete(span("range/2", "\0"))
+    assert client.range(span("", "range/3"))[-1].name == "range/2"
+    assert "range/2" in [kv.name for kv in client.range(from_key(""), keys_only=True)]
     assert [kv.value for kv in client.range(span("range/2", "range/3"), keys_only=True)] == [b""]
     assert client.range(from_key("range/6"))[0].name == "range/6"
 

@@ -7,6 +7,7 @@ from kvorum.key_range import prefix_end
 Text: TypeAlias = str | bytes
 """A key or a value. A ``str`` is encoded as UTF-8."""
 
+_FIRST_KEY: Final = b"\0"
 _NO_END: Final = b"\0"
 """What requests say for a range without an end."""
 
@@ -39,21 +40,24 @@ def encode(text: Text) -> bytes:
 def prefix(text: Text) -> KeyRange:
     """Return the range of all keys that begin with ``text``."""
     start = encode(text)
-    return KeyRange(start or b"\0", prefix_end(start) or _NO_END)
+    return KeyRange(start or _FIRST_KEY, prefix_end(start) or _NO_END)
 
 
 def span(start: Text, end: Text) -> KeyRange:
     """Return the range of all keys from ``start`` on that are smaller than ``end``."""
-    return KeyRange(encode(start), encode(end))
+    first, after = encode(start) or _FIRST_KEY, encode(end)
+    return KeyRange(first, after) if after > _FIRST_KEY else _NOTHING
 
 
 def from_key(start: Text) -> KeyRange:
     """Return the range of ``start`` and all larger keys."""
-    return KeyRange(encode(start), _NO_END)
+    return KeyRange(encode(start) or _FIRST_KEY, _NO_END)
 
 
-EVERYTHING: Final = KeyRange(b"\0", _NO_END)
+EVERYTHING: Final = KeyRange(_FIRST_KEY, _NO_END)
 """The range of all keys."""
+_NOTHING: Final = KeyRange(b"\1", b"\1")
+"""A range without keys. It replaces those whose end has a special meaning in requests."""
 
 
 def key_range(keys: Keys) -> KeyRange:
