@@ -113,7 +113,8 @@ def test_signals_without_a_meaning_change_nothing(
 ) -> None:
     member = start_member(program)
     for name in ("USR1", "USR2", "ALRM", "VTALRM", "PROF", "XCPU", "IO", "PWR", "RTMAX"):
-        member.signal(signal.Signals[f"SIG{name}"])
+        if hasattr(signal, f"SIG{name}"):  # macOS lacks the last two
+            member.signal(signal.Signals[f"SIG{name}"])
     connect(member).put(b"a", b"1")
 
 

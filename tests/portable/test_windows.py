@@ -22,7 +22,7 @@ for module, names in {
     signal: "SIGCHLD SIGCONT SIGHUP SIGKILL SIGSTOP SIGUSR1 SIGUSR2",
 }.items():
     for name in names.split():
-        delattr(module, name)
+        vars(module).pop(name, None)  # sitecustomize.py may have hidden it
 """
 
 CLIENT: Final = """

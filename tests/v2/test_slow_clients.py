@@ -222,8 +222,9 @@ def test_long_polls_have_a_bound_for_long_keys(inside: Inside, monkeypatch: pyte
     monkeypatch.setattr(limits, "WATCH_LONG_KEY_BYTES", 150_000)
     poll = b"GET /v2/keys/" + b"a" * 100_000 + b"?wait=true" + HOST + b"\r\n"
     for _ in range(2):  # the end of a poll makes room for another one
-        with asked(inside, poll), pytest.raises(HTTPError, match="500"):
+        with asked(inside, poll), pytest.raises(HTTPError, match="500") as refused:
             urlopen(f"http://{inside.endpoint}/v2/keys/{'a' * 100_000}?wait=true", timeout=30)
+        refused.value.close()
         wait_until(lambda: not inside.node.v2.store.hub.long_keys, "the end of the poll")
 
 
