@@ -613,3 +613,18 @@ def test_a_barrier_releases_a_client_that_has_missed_the_release() -> None:
             assert await client.barrier("a").wait()
 
     asyncio.run(run())
+
+
+def test_the_cluster_is_unavailable_if_only_a_learner_answers() -> None:
+    """Recipes take an ``UnavailableError`` for an outage, and most other errors for final."""
+    refusal = ERR_NOT_SUPPORTED_FOR_LEARNER
+
+    def learning(served: Served, stream: int, path: str) -> None:
+        served.reply(stream, status=str(refusal.code), text=refusal.message)
+
+    async def run() -> None:
+        async with serving(learning) as (endpoint, _), AsyncClient(endpoint) as client:
+            with pytest.raises(UnavailableError, match="learner"):
+                await client.get("a")
+
+    asyncio.run(run())

@@ -81,6 +81,7 @@ _BY_MESSAGE: Final[dict[str, type[EtcdError]]] = {
     known.ERR_LEASE_NOT_FOUND.message: LeaseNotFoundError,
     known.ERR_NO_SPACE.message: NoSpaceError,
     known.ERR_REQUEST_TOO_LARGE.message: RequestTooLargeError,
+    known.ERR_NOT_SUPPORTED_FOR_LEARNER.message: UnavailableError,
     known.ERR_AUTH_FAILED.message: AuthenticationError,
     known.ERR_USER_EMPTY.message: AuthenticationError,
 }
