@@ -628,3 +628,27 @@ def test_the_cluster_is_unavailable_if_only_a_learner_answers() -> None:
                 await client.get("a")
 
     asyncio.run(run())
+
+
+def test_a_login_continues_when_its_caller_is_cancelled() -> None:
+    """Otherwise a watch that is polled more often than a login takes never continues."""
+    logins: asyncio.Queue[tuple[Served, int]] = asyncio.Queue()
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        if not path.endswith("Authenticate"):
+            watching(served, stream, path)
+        elif len(served.requests) == 1:
+            logins.put_nowait((served, stream))
+        else:
+            served.reply(stream, status="2", text="the login begins again")
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint, user="a", password="b") as client:
+            reading = asyncio.create_task(client.get("a"))
+            served, stream = await logins.get()
+            reading.cancel()
+            served.reply(stream, pb.AuthenticateResponse(token="t"))
+            served.flush()
+            assert await client.get("a") is None
+
+    asyncio.run(run())

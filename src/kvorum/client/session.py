@@ -190,26 +190,30 @@ class ClientSession:
                 await self._login_lock.acquire()
         except TimeoutError:
             raise self.channel.no_answer() from None
-        try:
-            if self._token is None:
-                request = pb.AuthenticateRequest(name=self._settings.user, password=self._settings.password)
-                try:
-                    answer = await self.channel.unary(
-                        path_of("Auth/Authenticate"),
-                        request.SerializeToString(),
-                        timeout_seconds=None if deadline is None else deadline - now(),
-                        repeatable=True,
-                    )
-                except EtcdError as error:
-                    if error.message != ERR_AUTH_NOT_ENABLED.message:
-                        raise
-                    self._token = b""
-                else:
-                    token = decode(pb.AuthenticateResponse, answer).token
-                    self._token = encode_fields([("token", token)])
-            return self._token
-        finally:
+        if self._token is not None:
             self._login_lock.release()
+            return self._token
+        asking = asyncio.ensure_future(self._authenticate(None if deadline is None else deadline - now()))
+        asking.add_done_callback(lambda _: self._login_lock.release())
+        asking.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may have no caller
+        return await asyncio.shield(asking)  # each caller may give up sooner than a login takes
+
+    async def _authenticate(self, timeout_seconds: float | None) -> bytes:
+        request = pb.AuthenticateRequest(name=self._settings.user, password=self._settings.password)
+        try:
+            answer = await self.channel.unary(
+                path_of("Auth/Authenticate"),
+                request.SerializeToString(),
+                timeout_seconds=timeout_seconds,
+                repeatable=True,
+            )
+        except EtcdError as error:
+            if error.message != ERR_AUTH_NOT_ENABLED.message:
+                raise
+            self._token = b""
+        else:
+            self._token = encode_fields([("token", decode(pb.AuthenticateResponse, answer).token)])
+        return self._token
 
     def forget_login(self) -> bool:
         """Let the next call begin with a login. Return False if the client has no user."""
