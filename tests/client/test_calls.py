@@ -254,3 +254,19 @@ def test_values_as_json(client: Client) -> None:
         client.put_json("json", float("nan"))
     assert client.get_json("json", default=1) is None
     assert client.get_json("json/missing", default=1) == 1
+
+
+def test_tasks_that_grant_a_lease_together_get_the_same_one(member: Member) -> None:
+    async def run() -> None:
+        async with AsyncClient(member.endpoint) as client:
+            lease = client.lease(60)
+
+            async def put(key: str) -> None:
+                await lease.grant()
+                await client.put(key, "", lease=lease)
+
+            await asyncio.gather(put("granted/a"), put("granted/b"))
+            await lease.revoke()
+            assert await client.count(prefix("granted/")) == 0
+
+    asyncio.run(run())

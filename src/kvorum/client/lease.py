@@ -80,6 +80,8 @@ class AsyncLease:
         answer = await self._session.call(
             "Lease/LeaseGrant", request, pb.LeaseGrantResponse, self._timeout_seconds, repeatable=True
         )
+        if self.remaining:
+            return  # a concurrent call was faster. This second lease expires, too.
         self._grant = Grant(answer.ID)
         self._grant.renewed(sent, answer.TTL)
         self._session.renewals.add(self._grant)
