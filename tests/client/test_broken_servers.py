@@ -652,3 +652,29 @@ def test_a_login_continues_when_its_caller_is_cancelled() -> None:
             assert await client.get("a") is None
 
     asyncio.run(run())
+
+
+def test_a_lost_lease_stays_lost_after_a_late_renewal() -> None:
+    """Its owner may have another one already, and would never revoke this one."""
+    renewals: list[tuple[Served, int]] = []
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        if path.endswith("LeaseGrant"):
+            served.reply(stream, pb.LeaseGrantResponse(ID=7, TTL=1))
+        elif path.endswith("LeaseKeepAlive"):
+            renewals.append((served, stream))
+        else:
+            watching(served, stream, path)
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
+            lease = client.lease(1)
+            await lease.grant()
+            await lease.wait_lost()
+            for served, stream in renewals:
+                if stream not in served.cancelled:
+                    served.reply(stream, pb.LeaseKeepAliveResponse(ID=7, TTL=1), status=None)
+            await client.get("a")
+            assert lease.lost
+
+    asyncio.run(run())

@@ -185,7 +185,7 @@ class Renewals:
         grant = self._grants.get(response.ID)
         if grant is None or sent is None:
             return
-        if response.TTL > 0:
+        if response.TTL > 0 and not grant.lost:  # the owner of a lost lease may have replaced it
             grant.renewed(sent, response.TTL)
             self._plan(grant)
         else:
