@@ -280,3 +280,16 @@ async def test_a_repeated_cancellation_gives_up_the_lock(one: AsyncClient, other
             await asyncio.sleep(0)
         async with asyncio.timeout(5):
             await wait_keys(other, "repeated/", 1)
+
+
+@with_clients(2)
+async def test_a_release_reports_a_loss_before_the_next_renewal(one: AsyncClient, other: AsyncClient) -> None:
+    lock = one.lock("broken", ttl=600)
+    await lock.acquire()
+    await expire(other, "broken/")
+    with pytest.raises(LeaseNotFoundError):
+        await lock.release()
+    await lock.acquire()
+    await other.delete(prefix("broken/"))
+    with pytest.raises(LeaseNotFoundError):
+        await lock.release()

@@ -5,9 +5,11 @@ keys were created first have their turn. etcd's Go package ``concurrency``, ``et
 and Election use the same keys, so that all of them exclude each other.
 """
 
+import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import LeaseNotFoundError
+from kvorum.client.errors import LeaseNotFoundError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
 from kvorum.client.recipes.leases import revoke
@@ -75,6 +77,21 @@ class Place:
     async def leave(self) -> None:
         """Delete the key. If no member answers, it is deleted when the lease expires."""
         await revoke(self._lease)
+
+    async def leave_checked(self) -> bool:
+        """Leave the line. Return whether the place may have been lost before.
+
+        Another client may have revoked the lease, or deleted the key. The answer to ``leave`` cannot show
+        that, because the members may get its request twice.
+        """
+        is_lost = self.lost
+        try:
+            with suppress(UnavailableError, TimeoutError):
+                async with asyncio.timeout(self._lease.remaining / 3):  # the key must not expire meanwhile
+                    is_lost = is_lost or await self._client.get(self.key) is None
+        finally:
+            await self.leave()
+        return is_lost
 
     # -- within --------------------------------------------------------------------------------------------
 

@@ -98,9 +98,8 @@ class AsyncLock:
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.
         """
         place = self._owned()
-        is_lost = place.lost
         try:
-            await place.leave()
+            is_lost = await place.leave_checked()
         finally:
             self._place = None
             self._sharing.release()
