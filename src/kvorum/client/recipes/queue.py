@@ -160,6 +160,7 @@ class AsyncJob:
         try:
             return await self._items.take(items, lambda item: [Put(self._items.claim(item), "", self._lease)])
         except LeaseNotFoundError:
+            await revoke(self._lease)  # the next attempt gets another one
             return None
 
     async def _finish(self) -> None:
