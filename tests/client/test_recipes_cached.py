@@ -194,3 +194,15 @@ def test_a_mapping_cannot_be_used_before_its_block(client: Client) -> None:
         config.get("a")
     with pytest.raises(RuntimeError, match="use `with`"):
         config.wait()
+
+
+@with_clients(1)
+async def test_a_cached_prefix_follows_the_store_in_a_second_block(client: AsyncClient) -> None:
+    cached = client.cached("twice/")
+    async with cached:
+        pass
+    async with cached:
+        changes = cached.changes()
+        await anext(changes)
+        revision, put = await asyncio.gather(anext(changes, None), client.put("twice/a", "1"))
+        assert revision == put.revision

@@ -70,6 +70,8 @@ class Mirror(Generic[T]):
                 break
         else:
             await self._load()
+        self.closed = False
+        self._error = None
         self._task = asyncio.create_task(self._follow())
 
     def close(self) -> None:
