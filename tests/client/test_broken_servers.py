@@ -701,3 +701,19 @@ def test_a_job_whose_lease_was_revoked_gets_another_one() -> None:
             assert calls.count("LeaseGrant") == 2
 
     asyncio.run(run())
+
+
+def test_a_backup_waits_until_the_member_knows_the_new_token() -> None:
+    def answer(served: Served, stream: int, path: str) -> None:
+        if path.endswith("Authenticate"):
+            served.reply(stream, pb.AuthenticateResponse(token="t"))
+        elif len(served.requests) == 2:
+            served.reply(stream, status=str(ERR_INVALID_AUTH_TOKEN.code), text=ERR_INVALID_AUTH_TOKEN.message)
+        else:
+            served.reply(stream, pb.SnapshotResponse(blob=b"all"))
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint, user="a", password="b") as client:
+            assert [piece async for piece in client.maintenance.snapshot()] == [b"all"]
+
+    asyncio.run(run())

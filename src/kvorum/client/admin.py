@@ -1,9 +1,12 @@
 """Calls for the people who run a cluster: members, maintenance, users and roles."""
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, final
 
+from kvorum.client import limits
+from kvorum.client.errors import AuthenticationError
 from kvorum.client.keys import Keys, key_range
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
@@ -197,15 +200,22 @@ class AsyncMaintenance(_Service):
 
     async def snapshot(self, endpoint: str | None = None) -> AsyncIterator[bytes]:
         """Yield the pieces of a backup. ``kvorumutl snapshot restore`` makes members of it."""
-        self._session.forget_login()  # the token may have expired, and a refused stream is not repeated
-        call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=endpoint)
-        try:
-            call.write(pb.SnapshotRequest().SerializeToString())
-            call.finish()
-            while (message := await call.read()) is not None:
-                yield pb.SnapshotResponse.FromString(message).blob
-        finally:
-            call.cancel()
+        logs_in = self._session.forget_login()  # the token may have expired
+        for repeats in range(limits.REPEATS + 1):
+            call = await self._session.stream("Maintenance/Snapshot", self._timeout, endpoint=endpoint)
+            message = None
+            try:
+                call.write(pb.SnapshotRequest().SerializeToString())
+                call.finish()
+                while (message := await call.read()) is not None:
+                    yield pb.SnapshotResponse.FromString(message).blob
+                return
+            except AuthenticationError:  # a member of etcd may not have applied the login yet
+                if not logs_in or message is not None or repeats == limits.REPEATS:
+                    raise
+            finally:
+                call.cancel()
+            await asyncio.sleep(min(limits.FIRST_REPEAT_SECONDS * 2**repeats, limits.LONGEST_REPEAT_SECONDS))
 
     async def _alarm(self, request: pb.AlarmRequest) -> Sequence[Alarm]:
         response = await self._session.call("Maintenance/Alarm", request, pb.AlarmResponse, self._timeout)
