@@ -192,7 +192,7 @@ HUFFMAN_CACHE_ENTRIES: Final = 256
 HUFFMAN_CACHE_STRING_BYTES: Final = 64
 """Longer strings are not cached."""
 RECEIVE_PIECE_BYTES: Final = 8192
-"""Bytes of a connection that are handled without looking at the clock: some hundred small requests."""
+"""Bytes of a connection that are handled before another one has its turn: some hundred small requests."""
 RECEIVE_SECONDS_PER_TURN: Final = 0.005
 """Time after which the rest of a longer read waits for the next turn of the loop."""
 ENDED_CALLS_PER_TURN: Final = 200

@@ -4,6 +4,7 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from itertools import pairwise
 from typing import Any, Final, final
 
@@ -138,6 +139,35 @@ def test_requests_that_waited_do_not_run_all_at_once(server: Running) -> None:
             assert bare.socket.recv(1 << 20)
     assert len(turns) == 100
     assert max(turns.count(each) for each in turns) <= 3
+
+
+@pytest.mark.parametrize(("clients", "calls"), [(1, 40), (1, 120), (40, 1)])
+def test_short_requests_with_much_work_do_not_run_all_at_once(
+    server: Running, clients: int, calls: int
+) -> None:
+    in_this_turn: list[UnaryCall] = []
+    counts: list[int] = []
+
+    def work(call: UnaryCall, _message: bytes) -> None:
+        in_this_turn.append(call)
+        counts.append(len(in_this_turn))
+        server.loop.call_soon(in_this_turn.clear)
+        end = time.monotonic() + 0.002
+        while time.monotonic() < end:
+            pass
+        call.reply(b"")
+
+    def send() -> None:
+        for bare in bares:
+            bare.send(b"".join(bare.call(2 * number + 1, "/test.Svc/Work", b"") for number in range(calls)))
+
+    server.ask(lambda: server.server.unary("/test.Svc/Work", work))
+    with ExitStack() as stack:
+        bares = [stack.enter_context(Bare(server)) for _ in range(clients)]
+        assert all(bare.socket.recv(1) for bare in bares)
+        server.ask(send)  # in the server's thread, so that all requests arrive in one turn
+        wait_until(lambda: len(counts) == clients * calls, "all calls have run")
+    assert max(counts) < 30
 
 
 def test_requests_whose_large_answers_must_wait_have_a_bound(

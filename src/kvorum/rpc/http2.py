@@ -20,6 +20,7 @@ The rules are from RFC 9113; comments cite the sections. A stream error resets t
 (:class:`ConnectionFailed` inside, ``terminated`` outside) sends GOAWAY.
 """
 
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum import limits
@@ -43,6 +44,8 @@ from kvorum.rpc.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplat
 
 _FIELD_BYTES: Final = 80
 """Memory for a header field, besides its text."""
+_FRAMES_AT_ONCE: Final = 8
+"""Frames between two checks of the time. A request has two."""
 _DATA: Final = frames.DATA
 _HEADERS: Final = frames.HEADERS
 _CONTINUATION: Final = frames.CONTINUATION
@@ -126,30 +129,39 @@ class Engine(ConnectionControl):
 
     # -- bytes in ------------------------------------------------------------------------------------------
 
-    def receive(self, data: bytes, now: float) -> None:
-        """Handle the bytes that the transport read at ``now`` (seconds). Invalid bytes never raise."""
+    def receive(self, data: bytes, now: float, has_time: Callable[[], bool] = lambda: True) -> bytes:
+        """Handle the bytes that the transport read at ``now`` (seconds). Invalid bytes never raise.
+
+        Returns the bytes for which there was no time. They must be passed again, before any others.
+        """
         if self.terminated:
-            return
+            return b""
         self.now = now
         buffer = self.buffer
         if buffer:
             buffer += data
             if len(buffer) < self.needed:
-                return
+                return b""
             data = bytes(buffer)
             buffer.clear()
+        is_late = False
         try:
             pos = self._preface(data) if self.preface else 0
             if not self.preface:
-                pos = self._frames(data, pos)
+                pos, is_late = self._frames(data, pos, has_time)
+            if self.receive_window < limits.CONNECTION_RECEIVE_WINDOW // 2:
+                self._reopen_window()
         except ConnectionFailed as error:
             self.block = None
             self.terminate(error.code, error.reason)
-            return
+            return b""
         if pos:
             self.progress += 1
+        if is_late:
+            return data[pos:]
         if pos < len(data):
             buffer += memoryview(data)[pos:]
+        return b""
 
     def _preface(self, data: bytes) -> int:
         """Check the client's preface (RFC 9113 3.4). Returns the position after it, 0 if it is incomplete."""
@@ -161,21 +173,21 @@ class Engine(ConnectionControl):
         self.preface = False
         return len(got)
 
-    def _frames(self, data: bytes, pos: int) -> int:
-        """Handle every complete frame from ``pos`` on. Returns the position of the first incomplete one."""
+    def _frames(self, data: bytes, pos: int, has_time: Callable[[], bool]) -> tuple[int, bool]:
+        """Handle complete frames from ``pos`` on. Returns the next position, and whether time ran out."""
         end = len(data)
-        streams = self.streams
-        blocks = self.blocks
+        streams, blocks = self.streams, self.blocks
         limit = end - HEADER_SIZE
-        needed = HEADER_SIZE
-        while pos <= limit:
+        self.needed = HEADER_SIZE
+        left = _FRAMES_AT_ONCE
+        while pos <= limit and left:
             word, flags, stream_id = _UNPACK_HEADER(data, pos)
             start = pos + HEADER_SIZE
             stop = start + (word >> 8)
             if word > 0x4000FF:  # DEFAULT_MAX_FRAME_SIZE << 8 | any type
                 raise ConnectionFailed(FRAME_SIZE_ERROR, "frame larger than SETTINGS_MAX_FRAME_SIZE")
             if stop > end:
-                needed = stop - pos
+                self.needed = stop - pos
                 break
             kind = word & 0xFF
             if self.block is not None or not self.seen_settings:
@@ -218,10 +230,10 @@ class Engine(ConnectionControl):
             else:
                 self._control_frame(kind, data, start, stop, flags, stream_id & 0x7FFFFFFF)
             pos = stop
-        if self.receive_window < limits.CONNECTION_RECEIVE_WINDOW // 2:
-            self._reopen_window()
-        self.needed = needed
-        return pos
+            left -= 1
+            if not left and has_time():
+                left = _FRAMES_AT_ONCE
+        return pos, not left
 
     def _reopen_window(self) -> None:
         """Reopen the connection's receive window with one WINDOW_UPDATE."""

@@ -81,6 +81,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         "_transport",
         "_unhandled",
         "_unhandled_at",
+        "_until",
     )
 
     def __init__(self, server: "GrpcServer") -> None:
@@ -89,8 +90,10 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._reading = True
         self._unhandled = b""
-        """A long read, until all of it is handled."""
+        """A read that is long or takes long, until all of it is handled."""
         self._unhandled_at = 0
+        self._until = 0.0
+        """When the engine has to stop handling the bytes that it has now."""
         self._scheduled = False
         """Whether the connection is in the server's ``receive_queue``."""
         self._noted = self._noted_unsent = 0
@@ -137,13 +140,17 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._unhandled_at = 0
             return
         self.flush_pending = True
-        if len(data) <= limits.RECEIVE_PIECE_BYTES:
-            self.engine.receive(data, now)
-        else:
+        self._until = self._server.receive_queue.end_of_short_reads(self._loop, now)
+        if len(data) <= limits.RECEIVE_PIECE_BYTES and now < self._until:
+            data = self.engine.receive(data, now, self._has_time)
+        if data:
             self._unhandled = bytes(data)
             self._take_turn()
         self.flush()  # which stops reading while bytes are unhandled
         self._note_unfinished()
+
+    def _has_time(self) -> bool:
+        return self._loop.time() < self._until
 
     def _take_turn(self) -> None:
         """Continue with waiting requests and a long read, now or after other connections."""
@@ -173,11 +180,16 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._unhandled_at = 0
         if piece:
             self.flush_soon()
+            now = self._loop.time()
+            self._until = now + limits.RECEIVE_SECONDS_PER_TURN
             try:
-                self.engine.receive(piece, self._loop.time())
+                rest = self.engine.receive(piece, now, self._has_time)
             except Exception:
                 self.abort()
                 raise
+            if rest:
+                self._unhandled = rest + self._unhandled[self._unhandled_at :]
+                self._unhandled_at = 0
             self._note_unfinished()
 
     def _note_unfinished(self) -> None:
