@@ -175,11 +175,17 @@ def test_a_length_above_the_bound_is_refused_at_once(claim: int) -> None:
         MsgAppDecoder(LOCAL, REMOTE).feed(b"\x01" + (1).to_bytes(8, "big") + length)
 
 
+def test_too_many_entries_are_refused_at_once() -> None:
+    count = limits.RAFT_MAX_FIELDS_PER_MESSAGE + 1
+    with pytest.raises(StreamError, match="limit exceeded"):
+        MsgAppDecoder(LOCAL, REMOTE).feed(b"\x01" + count.to_bytes(8, "big"))
+
+
 def test_the_bound_applies_to_all_entries_together() -> None:
     decoder = MsgAppDecoder(LOCAL, REMOTE, limit_bytes=1000)
     body = encode_entry(Entry(1, 1, 0, b"x" * 100))
     piece = len(body).to_bytes(8, "big") + body
-    decoder.feed(b"\x01" + ((1 << 64) - 1).to_bytes(8, "big"))  # a large count alone needs no memory
+    decoder.feed(b"\x01" + limits.RAFT_MAX_FIELDS_PER_MESSAGE.to_bytes(8, "big"))
     with pytest.raises(StreamError, match="limit exceeded"):
         decode(decoder, [piece] * 10)
 

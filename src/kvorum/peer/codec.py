@@ -270,6 +270,8 @@ class MsgAppDecoder:
                 break
             elif data[at] == _ENTRIES:
                 self._awaited = _unpack(data, at + 1)[0]
+                if self._awaited > limits.RAFT_MAX_FIELDS_PER_MESSAGE:
+                    raise StreamError("rafthttp: error limit exceeded")
                 self._size = 0
                 at += 9
             else:
