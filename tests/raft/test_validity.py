@@ -16,6 +16,7 @@ from kvorum.raft.types import (
     MSG_HEARTBEAT,
     MSG_PRE_VOTE_RESP,
     MSG_PROP,
+    MSG_READ_INDEX,
     MSG_VOTE_RESP,
     ConfChange,
     ConfState,
@@ -52,8 +53,9 @@ class Hostile:
         index = self.number(status.last_index, status.commit, status.first_index)
         conf_state = dice.choice((VOTERS, VOTERS, ConfState((1,)), ConfState()))
         metadata = SnapshotMetadata(conf_state, self.number(index + 5), self.number(term))
+        kind = dice.randrange(len(MESSAGE_NAMES) + 2)
         return Message(
-            dice.randrange(len(MESSAGE_NAMES) + 2),
+            kind,
             to=1,
             from_=self.number(2, 3, 9),
             term=dice.choice((0, term, term)),
@@ -64,7 +66,7 @@ class Hostile:
             reject=dice.random() < 0.2,
             reject_hint=self.number(status.last_index),
             context=dice.choice((b"", bytes(8), b"CampaignTransfer")),
-            snapshot=Snapshot(metadata=metadata),
+            snapshot=Snapshot() if kind in (MSG_PROP, MSG_READ_INDEX) else Snapshot(metadata=metadata),
         )
 
     def entry(self, index: int, term: int) -> Entry:
@@ -134,3 +136,13 @@ def append(*entries: Entry, term: int = 3, log_term: int = 2) -> Message:
 )
 def test_is_valid(message: Message, expected: bool) -> None:
     assert is_valid(message, 1) is expected
+
+
+@pytest.mark.parametrize("kind", [MSG_PROP, MSG_READ_INDEX])
+def test_requests_have_no_long_parts_that_no_limit_counts(kind: int) -> None:
+    short, long = [Entry(0, 0, data=bytes(8))], bytes(100_000)
+    assert is_valid(Message(kind, from_=2, entries=short), 1)
+    assert not is_valid(Message(kind, from_=2, entries=short, context=long), 1)
+    assert not is_valid(Message(kind, from_=2, entries=short, snapshot=Snapshot(data=long)), 1)
+    for entries in (short * 1000, [Entry(0, 0, data=long)]):
+        assert is_valid(Message(kind, from_=2, entries=entries), 1) == (kind == MSG_PROP)

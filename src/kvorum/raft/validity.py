@@ -11,6 +11,7 @@ from kvorum.limits import MAX_PLAUSIBLE_INDEX, MAX_PLAUSIBLE_TERM, RAFT_MAX_TERM
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.log import NOTHING_LOST, RaftLog
 from kvorum.raft.types import (
+    EMPTY_SNAPSHOT,
     ENTRY_CONF_CHANGE,
     ENTRY_CONF_CHANGE_V2,
     ENTRY_NORMAL,
@@ -37,6 +38,8 @@ _WITHOUT_TERM: Final = frozenset((MSG_PROP, MSG_READ_INDEX))
 _ENTRY_TYPES: Final = (ENTRY_NORMAL, ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2)
 _MAX_TERM: Final = MAX_PLAUSIBLE_TERM // 2
 """Half of MAX_PLAUSIBLE_TERM, above which the log can't be read; leaves room for future elections."""
+_MAX_CONTEXT_BYTES: Final = 1024
+"""The context of a message or of a read. Members send 16 bytes at most, and no queue counts them."""
 
 
 def is_valid(message: Message, local: int) -> bool:
@@ -44,8 +47,10 @@ def is_valid(message: Message, local: int) -> bool:
     kind = message.type
     if kind in _LOCAL or not 0 <= kind < len(MESSAGE_NAMES) or message.from_ == NONE:
         return False
+    if len(message.context) > _MAX_CONTEXT_BYTES:
+        return False
     if kind in _WITHOUT_TERM:
-        return message.term == 0 and (kind != MSG_PROP or all(map(_can_be_proposed, message.entries)))
+        return _is_valid_request(message)
     if message.from_ == local or not 0 < message.term < _MAX_TERM:
         return False
     if kind == MSG_SNAP:
@@ -94,6 +99,15 @@ def _follow(append: Message, entries: Sequence[Entry]) -> bool:
                 return False
             term = entry.term
     return entries[0].term > 0 and term <= append.term
+
+
+def _is_valid_request(message: Message) -> bool:
+    """Return whether a proposal or a read is valid. Thousands of them may have to wait."""
+    if message.term or message.snapshot != EMPTY_SNAPSHOT:
+        return False
+    if message.type == MSG_PROP:
+        return all(map(_can_be_proposed, message.entries))
+    return len(message.entries) == 1 and len(message.entries[0].data) <= _MAX_CONTEXT_BYTES
 
 
 def _can_be_proposed(entry: Entry) -> bool:
