@@ -22,6 +22,10 @@ class WriteSteps:
         self._until = 0.0
         """When the turn starts no further step."""
         self._waiting: Final[deque[asyncio.Future[None]]] = deque()
+        self._woken_until: float | None = None
+        """The same as ``_until`` for steps that have waited. None before the first of a turn."""
+        self._postponed = 0
+        """How many of them have returned to the front of the queue in this turn."""
 
     async def next(self) -> None:
         """Return when the next step may run."""
@@ -36,11 +40,19 @@ class WriteSteps:
         waiter = loop.create_future()
         self._waiting.append(waiter)
         await waiter
+        while self._woken_until is not None and loop.time() > self._woken_until:
+            waiter = loop.create_future()
+            self._waiting.insert(self._postponed, waiter)
+            self._postponed += 1
+            await waiter
+        if self._woken_until is None:
+            self._woken_until = loop.time() + READ_SECONDS_PER_TURN
 
     def _begin_turn(self) -> None:
         loop = asyncio.get_running_loop()
         self._free = self._per_turn
         self._until = loop.time() + READ_SECONDS_PER_TURN
+        self._woken_until, self._postponed = None, 0
         while self._waiting and self._free:
             waiter = self._waiting.popleft()
             if not waiter.done():  # a cancelled one needs no step
@@ -64,8 +76,8 @@ async def write_in_steps(
         message = bytearray()
         answer.reverse()
         while answer:
-            message += answer.pop()
             await steps.next()
+            message += answer.pop()
         for _ in to_json.write(kind, memoryview(message), pieces):
             if pieces:
                 yield b"".join(pieces)
