@@ -5,6 +5,7 @@ from pathlib import Path
 import grpc
 
 from kvorum import errors
+from kvorum.member.metrics import NodeHealth
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client, refused_with
 from tests.support.inside import running_inside
@@ -59,3 +60,12 @@ def test_a_quota_of_a_few_pages_leaves_room_for_keys(tmp_path: Path) -> None:
         client.compact(fill(client, bytes(1000)), physical=True)
         disarm(client)
         client.put(b"k", b"afterwards")
+
+
+def test_health_checks_read_each_type_of_alarm_once(tmp_path: Path) -> None:
+    """Clients may raise a thousand alarms, and hundreds of checks may run in one turn of the loop."""
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        for member in (1, 2, 3):
+            request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member, alarm=pb.NOSPACE)
+            client.call("etcdserverpb.Maintenance/Alarm", request, pb.AlarmResponse)
+        assert inside.call(NodeHealth(inside.node, 1.0).alarms) == ["NOSPACE"]

@@ -14,6 +14,7 @@ from kvorum.proto.rpc_pb2 import AlarmMember, AlarmType
 NONE: Final = int(AlarmType.NONE)
 NOSPACE: Final = int(AlarmType.NOSPACE)
 CORRUPT: Final = int(AlarmType.CORRUPT)
+_NAMES: Final[dict[int, str]] = {number: name for name, number in AlarmType.items()}
 
 
 @final
@@ -47,6 +48,10 @@ class Alarms:
             for kind in kinds
             for member in sorted(self._raised.get(kind, ()))
         ]
+
+    def names(self) -> list[str]:
+        """Return the names of the types that are raised, sorted by type."""
+        return [name_of(kind) for kind in sorted(self._raised) if self._raised[kind]]
 
     def is_raised(self, alarm: int) -> bool:
         """Return whether any member has raised the alarm."""
@@ -86,7 +91,7 @@ class Alarms:
 
 def name_of(alarm: int) -> str:
     """Return an alarm type's name as Go prints it; types of a later version are printed as numbers."""
-    return AlarmType.Name(_type(alarm)) if alarm in AlarmType.values() else str(alarm)
+    return _NAMES.get(alarm) or str(alarm)
 
 
 def _type(number: int) -> AlarmType:

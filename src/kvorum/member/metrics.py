@@ -6,7 +6,6 @@ from typing import Any, Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.http.health import HealthHandlers
-from kvorum.apply.alarms import NONE, name_of
 from kvorum.flag_gates import GATES, FeatureGates
 from kvorum.logging import hex_id
 from kvorum.member.bootstrap import DiskMetrics, MemberParts
@@ -33,8 +32,8 @@ class NodeHealth:
         return self._node.is_learner
 
     def alarms(self) -> Sequence[str]:
-        """Return the names of raised alarms, one for each member that raised it."""
-        return [name_of(raised.alarm) for raised in self._node.alarms.of(NONE)]
+        """Return the names of raised alarms, one for each type."""
+        return self._node.alarms.names()
 
     def serializable_read(self) -> None:
         """Read one key of this member's store."""

@@ -37,7 +37,7 @@ class HealthView(Protocol):
         """Return whether this member is a learner."""
 
     def alarms(self) -> Sequence[str]:
-        """Return the names of raised alarms, one for each member that raised it: ``NOSPACE``, ``CORRUPT``."""
+        """Return the names of raised alarms, one for each type: ``NOSPACE``, ``CORRUPT``."""
 
     def serializable_read(self) -> None:
         """Read one key of this member's store."""
