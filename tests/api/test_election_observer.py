@@ -5,7 +5,7 @@ import time
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.api.v3.election_observer import FOLLOWING, UNSURE, VACANT, Leadership
+from kvorum.api.v3.election_observer import FOLLOWING, UNSURE, VACANT, KeptValues, Leadership
 from kvorum.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.mvcc.keyvalue import encode
 from kvorum.proto.kv_pb2 import KeyValue
@@ -168,3 +168,16 @@ def test_a_long_key_is_not_compared_for_each_observer() -> None:
             leadership.key_changed(key, kv)
         assert time.thread_time() - started < fixed_work()
         assert all(leadership.take() == (election.revision, kv) for leadership in observers)
+
+
+def test_a_shared_value_counts_once_until_all_observers_are_done() -> None:
+    kept, kv = KeptValues(), encode(b"e/1", 5, 5, 1, b"value", 0)
+    sending, ending = (Leadership(lambda: None, BOUND, kept=kept) for _ in range(2))
+    sending.store_read(5, kv)
+    ending.store_read(5, kv)
+    assert kept.size == len(kv)
+    ending.close()
+    assert sending.take() == (5, kv)
+    assert kept.size == len(kv)
+    assert sending.take() is None
+    assert kept.size == 0

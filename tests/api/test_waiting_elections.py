@@ -8,6 +8,7 @@ from typing import Final
 
 import pytest
 
+from kvorum.api.v3 import election_observer
 from kvorum.proto.v3election_pb2 import LeaderRequest, LeaderResponse
 from kvorum.proto.v3lock_pb2 import LockRequest
 from tests.rpc.grpc_kit import RawClient, prefixed
@@ -76,3 +77,19 @@ def test_observers_share_what_they_cannot_send(inside: Inside, client: Client, r
             raw.request("/v3electionpb.Election/Observe", request)
         wait_until(lambda: inside.call(lambda: inside.node.store.ranges) >= before + CALLS)
         client.get(b"later")
+
+
+def test_blocked_observers_of_different_values_have_a_common_limit(
+    inside: Inside, client: Client, raw: RawClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def observers() -> int:
+        return inside.call(lambda: inside.node.key_observers.size)
+
+    monkeypatch.setattr(election_observer, "MAX_KEPT_BYTES", 250_000)
+    names = [b"%d" % number for number in range(10)]
+    for name in names:
+        raw.request("/v3electionpb.Election/Observe", prefixed(LeaderRequest(name=name).SerializeToString()))
+    wait_until(lambda: observers() == len(names))
+    for name in names * 3:
+        client.put(name + b"/1", bytes(100_000))
+    wait_until(lambda: observers() <= 2)

@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 from kvorum import errors, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.election_observer import UNSURE, Leadership
+from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership
 from kvorum.api.v3.local_client import LocalClient, QueueEntry, created_at, get, put, queue_key
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
@@ -73,6 +73,7 @@ class ElectionService(V3Service):
         self._streams: Final = streams
         self._woken_observers: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
         """The Observe calls that can continue. Campaigns don't wait for them."""
+        self._kept: Final = KeptValues()
         self._unsent: Final[WeakValueDictionary[tuple[bytes, int], _Leader]] = WeakValueDictionary()
         """The leaders that Observe calls have read and not yet sent, by key and revision."""
 
@@ -234,6 +235,7 @@ class ElectionService(V3Service):
                 partial(self._woken_observers.add, woken.set, call.connection),
                 limits.ELECTION_OBSERVER_QUEUE_BYTES,
                 self._client.shared_key,
+                self._kept,
             )
             observer = self.node.key_observers.observe_prefix(prefix, leadership.key_changed)
             try:
@@ -242,6 +244,7 @@ class ElectionService(V3Service):
                 pass  # the stream ends without an error, as in etcd; the client then observes again
             finally:
                 self.node.key_observers.remove(observer)
+                leadership.close()
 
     async def _send_leaders(
         self, call: StreamCall, prefix: bytes, leadership: Leadership, woken: asyncio.Event
@@ -277,6 +280,8 @@ class ElectionService(V3Service):
             # All observers share the value, which may be long.
             head = self._header(revision) + _KV_TAG + varint(len(kv))
             while not call.write_pieces([head, kv]):
+                if self._kept.is_full:
+                    raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
                 await call.drained()
             if leadership.queued:  # thousands of observers may have as many values
                 woken.clear()

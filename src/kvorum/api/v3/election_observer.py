@@ -14,13 +14,17 @@ etcd promises the same. Source: etcd ``client/v3/concurrency/election.go`` (obse
 from collections import deque
 from collections.abc import Callable
 from typing import Final, final
+from weakref import WeakValueDictionary
 
+from kvorum import limits
 from kvorum.apply.range import key_of, mod_revision_of
-from kvorum.limits import ELECTION_OBSERVER_QUEUE_VALUES, SHORT_REQUEST_BYTES
 
 UNSURE: Final = 0
 VACANT: Final = 1
 FOLLOWING: Final = 2
+
+MAX_KEPT_BYTES: Final = 256 * 1024 * 1024
+"""Different values queued for all observers. Beyond it, queues are dropped, and blocked streams end."""
 
 LeaderValue = tuple[int, bytes]
 """The revision for the response's header, and the leader's serialized KeyValue."""
@@ -28,7 +32,40 @@ LeaderValue = tuple[int, bytes]
 
 def _short(key: bytes) -> bytes | int:
     """Return a key, or its hash if it is long. Python calculates that once for all observers."""
-    return key if len(key) <= SHORT_REQUEST_BYTES else hash(key)
+    return key if len(key) <= limits.SHORT_REQUEST_BYTES else hash(key)
+
+
+@final
+class _Value:
+    """A serialized KeyValue, counted while it exists. So thousands of queues can be dropped in one turn."""
+
+    __slots__ = ("__weakref__", "_kept", "kv")
+
+    def __init__(self, kv: bytes, kept: "KeptValues") -> None:
+        self.kv: Final = kv
+        self._kept: Final = kept
+        kept.size += len(kv)
+
+    def __del__(self) -> None:
+        self._kept.size -= len(self.kv)
+
+
+@final
+class KeptValues:
+    """Counts the values that all observers keep. One that they share counts once."""
+
+    def __init__(self) -> None:
+        self._values: Final[WeakValueDictionary[int, _Value]] = WeakValueDictionary()
+        self.size = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether they are above their limit."""
+        return self.size > MAX_KEPT_BYTES
+
+    def keep(self, kv: bytes) -> _Value:
+        """Count a value as long as the result is kept."""
+        return self._values.get(id(kv)) or self._values.setdefault(id(kv), _Value(kv, self))
 
 
 @final
@@ -43,26 +80,35 @@ class Leadership:
 
     __slots__ = (
         "_changed",
+        "_kept",
         "_key",
         "_key_in",
         "_max_queue_bytes",
         "_queue",
         "_queued_bytes",
         "_revision",
+        "_taken",
         "_wake",
         "state",
     )
 
     def __init__(
-        self, wake: Callable[[], None], max_queue_bytes: int, key_in: Callable[[bytes], bytes] = key_of
+        self,
+        wake: Callable[[], None],
+        max_queue_bytes: int,
+        key_in: Callable[[bytes], bytes] = key_of,
+        kept: KeptValues | None = None,
     ) -> None:
         self.state = UNSURE
         self._changed = False
         self._key: bytes | int = b""
         self._revision = 0
         """The revision of the newest value. Changes up to it are ignored."""
-        self._queue: Final[deque[LeaderValue]] = deque()
+        self._queue: Final[deque[tuple[int, _Value]]] = deque()
         self._queued_bytes = 0
+        self._kept: Final = kept or KeptValues()
+        self._taken: _Value | None = None
+        """The value that the call is sending."""
         self._wake: Final = wake
         self._key_in: Final = key_in
         self._max_queue_bytes: Final = max_queue_bytes
@@ -110,12 +156,13 @@ class Leadership:
         self._revision = revision
         was_empty = not self._queue
         is_full = self._queued_bytes + len(kv) > self._max_queue_bytes
-        if not was_empty and (is_full or len(self._queue) >= ELECTION_OBSERVER_QUEUE_VALUES):
+        is_full = is_full or len(self._queue) >= limits.ELECTION_OBSERVER_QUEUE_VALUES
+        if (self._queue and is_full) or ((self._queue or self._taken) and self._kept.is_full):
             self._queue.clear()
             self._queued_bytes = 0
             self.state = UNSURE
         else:
-            self._queue.append((revision, kv))
+            self._queue.append((revision, self._kept.keep(kv)))
             self._queued_bytes += len(kv)
         if was_empty:
             self._wake()
@@ -128,7 +175,13 @@ class Leadership:
     def take(self) -> LeaderValue | None:
         """Return the next value to send, or None if the queue is empty."""
         if not self._queue:
+            self._taken = None
             return None
-        led = self._queue.popleft()
-        self._queued_bytes -= len(led[1])
-        return led
+        revision, self._taken = self._queue.popleft()
+        self._queued_bytes -= len(self._taken.kv)
+        return revision, self._taken.kv
+
+    def close(self) -> None:
+        """Drop all values, because the call has ended."""
+        self._queue.clear()
+        self._taken = None
