@@ -8,8 +8,8 @@ keys or leases is applied; reads continue, because they are not log entries. Sou
 from typing import Final, cast, final
 
 from kvorum import errors
-from kvorum.mvcc.backend import Table
 from kvorum.proto.rpc_pb2 import AlarmMember, AlarmType
+from kvorum.tables import BackendTable
 
 NONE: Final = int(AlarmType.NONE)
 NOSPACE: Final = int(AlarmType.NOSPACE)
@@ -25,7 +25,7 @@ class Alarms:
     etcd.
     """
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: BackendTable) -> None:
         self._table: Final = table
         self._raised: Final[dict[int, set[int]]] = {}
         self.restore()
@@ -51,7 +51,7 @@ class Alarms:
 
     def names(self) -> list[str]:
         """Return the names of the types that are raised, sorted by type."""
-        return [name_of(kind) for kind in sorted(self._raised) if self._raised[kind]]
+        return [name_of(kind) for kind in sorted(self._raised)]
 
     def is_raised(self, alarm: int) -> bool:
         """Return whether any member has raised the alarm."""
@@ -72,6 +72,8 @@ class Alarms:
         if member_id not in members:
             return None
         members.discard(member_id)
+        if not members:
+            del self._raised[alarm]
         disarmed = AlarmMember(memberID=member_id, alarm=_type(alarm))
         self._table.delete(disarmed.SerializeToString())
         return disarmed
