@@ -1,5 +1,8 @@
 """Requests that a member gets from others while leadership is transferred."""
 
+import pytest
+
+from kvorum import limits
 from kvorum.raft.types import MSG_PROP, Entry, Message
 from kvorum.server.forwarded import ForwardedRequests
 from tests.raft.cluster import Cluster
@@ -38,3 +41,17 @@ def test_requests_wait_only_for_a_while() -> None:
     forwarded.retry(2.0)
     cluster.settle()
     assert cluster.agreed() == [b"late"]
+
+
+def test_the_limit_counts_the_memory_of_tiny_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_QUEUED_REQUEST_BYTES", 2000)
+    cluster = Cluster(3)
+    cluster.campaign(1)
+    forwarded = ForwardedRequests(cluster[1].raft, 2.0)
+    cluster[1].raft.transfer_leadership(3)
+    for _ in range(100):
+        forwarded.receive(request(b"x"), 0.0)
+    cluster.settle()
+    forwarded.retry(1.0)
+    cluster.settle()
+    assert 0 < len(cluster.agreed()) < 20

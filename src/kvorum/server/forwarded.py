@@ -13,12 +13,15 @@ from kvorum.raft.codec import entries_size
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Message
 
+_OBJECT_BYTES: Final = 128
+"""Memory for a message or an entry, besides its data."""
+
 
 @final
 class ForwardedRequests:
     """The messages that wait. Those that have waited for ``seconds`` are dropped.
 
-    Invariant: ``_bytes`` is the size of their entries.
+    Invariant: ``_bytes`` is their size in memory.
     """
 
     __slots__ = ("_bytes", "_raft", "_seconds", "_waiting")
@@ -33,7 +36,7 @@ class ForwardedRequests:
         """Pass a message with requests to Raft, now or later; ``now`` is the loop's time."""
         if not self._waiting and self._raft.step(message):
             return
-        size = entries_size(message.entries)
+        size = entries_size(message.entries) + _OBJECT_BYTES * (1 + len(message.entries))
         if self._bytes + size <= limits.MAX_QUEUED_REQUEST_BYTES:
             self._bytes += size
             self._waiting.append((now + self._seconds, size, message))
