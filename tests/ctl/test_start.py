@@ -33,7 +33,7 @@ def imported(*words: str) -> set[str]:
 
 def packages(modules: set[str]) -> set[str]:
     """Return the packages that do not belong to Python."""
-    return {name.partition(".")[0] for name in modules} - set(sys.stdlib_module_names)
+    return {name.partition(".")[0].removesuffix("__mypyc") for name in modules} - set(sys.stdlib_module_names)
 
 
 def test_output_to_a_full_disk_ends_with_an_error() -> None:

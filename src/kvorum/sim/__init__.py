@@ -33,6 +33,7 @@ links fail. The same seed always gives the same trace.
 | ``replaying.py`` | applies the whole log again, to a fresh store |
 | ``small_steps.py`` | makes requests take many steps, although the stores are small |
 | ``injected_bugs.py`` | deliberate bugs that the checkers must find |
+| ``source_imports.py`` | makes them work in a compiled package |
 | ``bug_patches.py`` | the patches that cause these bugs |
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no

@@ -2,6 +2,11 @@
 
 import sys
 
+from kvorum.sim.source_imports import prefer_source
+
+if any(argument.startswith("--bug") for argument in sys.argv):
+    prefer_source()
+
 from kvorum.sim.cli import main
 
 sys.exit(main(sys.argv[1:]))

@@ -12,6 +12,7 @@ from typing import Any, Final
 from kvorum.sim import injected_bugs
 from kvorum.sim import profile as profiles
 from kvorum.sim.run import Verdict, run
+from kvorum.sim.source_imports import prefer_source
 
 TAIL_SHOWN: Final = 60
 
@@ -89,7 +90,7 @@ def _run_many(seeds: range, options: argparse.Namespace, changes: dict[str, Any]
     failed = 0
     if options.processes > 1:
         context = multiprocessing.get_context("spawn")
-        with ProcessPoolExecutor(options.processes, mp_context=context) as pool:
+        with ProcessPoolExecutor(options.processes, context, prefer_source if options.bug else None) as pool:
             for verdict in pool.map(_run, tasks):
                 failed += _one_of_many(verdict, options, verdicts)
     else:
