@@ -717,3 +717,21 @@ def test_a_backup_waits_until_the_member_knows_the_new_token() -> None:
             assert [piece async for piece in client.maintenance.snapshot()] == [b"all"]
 
     asyncio.run(run())
+
+
+def test_a_refused_read_is_repeated_until_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LONGEST_REPEAT_SECONDS", 0.0)
+
+    def answer(served: Served, stream: int, _: str) -> None:
+        if len(served.requests) <= 3 * limits.REPEATS:
+            served.reply(stream, status="14", text="etcdserver: no leader")
+        else:
+            served.reply(stream, pb.RangeResponse())
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint, timeout=60) as client:
+            with pytest.raises(UnavailableError, match="no leader"):
+                await client.with_timeout(None).get("a")
+            assert await client.get("a") is None
+
+    asyncio.run(run())

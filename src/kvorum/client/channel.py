@@ -184,7 +184,7 @@ class MemberPool:
                 raise RequestTooLargeError(end.code, end.message)  # the member has not even read it
             repeats += 1
             elsewhere = endpoint is None and len(self._endpoints) > 1
-            if not _may_repeat(end, repeatable, elsewhere) or repeats > limits.REPEATS:
+            if not _may_repeat(end, repeatable, elsewhere) or (deadline is None and repeats > limits.REPEATS):
                 raise _error(end)
             await self._pause(repeats, deadline, end)
 

@@ -21,7 +21,7 @@ LONGEST_RETRY_SECONDS: Final = 3.0
 AVOID_SECONDS: Final = 5.0
 """How long other members are preferred after one has answered that it cannot serve, or has not answered."""
 REPEATS: Final = 10
-"""How often a call is repeated at most. A repeated call keeps its deadline."""
+"""How often a call without a deadline is repeated at most. Other calls are repeated until their deadline."""
 CLOSE_SECONDS: Final = 0.5
 """How long a connection may take to close, for the last messages of TLS."""
 CANCEL_SECONDS: Final = 1.0
