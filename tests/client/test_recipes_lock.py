@@ -293,3 +293,15 @@ async def test_a_release_reports_a_loss_before_the_next_renewal(one: AsyncClient
     await other.delete(prefix("broken/"))
     with pytest.raises(LeaseNotFoundError):
         await lock.release()
+
+
+@with_clients(1)
+async def test_only_one_of_two_concurrent_releases_gives_the_lock_back(client: AsyncClient) -> None:
+    lock = client.lock("released-twice", ttl=600)
+    await lock.acquire()
+    waiting = asyncio.create_task(lock.acquire())
+    first, second = await asyncio.gather(lock.release(), lock.release(), return_exceptions=True)
+    assert await waiting
+    await lock.release()
+    assert first is None
+    assert str(second) == "the lock is not acquired"

@@ -97,11 +97,10 @@ class AsyncLock:
         Raises:
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.
         """
-        place = self._owned()
+        place, self._place = self._owned(), None
         try:
             is_lost = await place.leave_checked()
         finally:
-            self._place = None
             self._sharing.release()
         if is_lost:
             raise lost()
