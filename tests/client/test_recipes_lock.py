@@ -305,3 +305,13 @@ async def test_only_one_of_two_concurrent_releases_gives_the_lock_back(client: A
     await lock.release()
     assert first is None
     assert str(second) == "the lock is not acquired"
+
+
+@with_clients(1)
+async def test_a_shared_semaphore_keeps_the_place_that_is_not_lost(client: AsyncClient) -> None:
+    semaphore = client.semaphore("kept", 2, ttl=600)
+    async with semaphore:
+        async with semaphore:
+            await semaphore._places[1].leave()  # a renewal would take long to show a loss
+        assert await client.count(prefix("kept/")) == 1
+        assert not semaphore.lost

@@ -69,7 +69,9 @@ class AsyncSemaphore:
         return taken
 
     async def release(self) -> None:
-        """Give a place back."""
+        """Give a place back. A lost one comes first, so that the other users of this object keep theirs."""
         if not self._places:
             raise RuntimeError("no place is taken")
-        await self._places.popleft().leave()
+        place = next((place for place in self._places if place.lost), self._places[0])
+        self._places.remove(place)
+        await place.leave()

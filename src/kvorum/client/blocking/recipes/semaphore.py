@@ -51,5 +51,5 @@ class Semaphore(Blocking[AsyncSemaphore]):
         return self._portal.take(self._inner.acquire(wait_seconds=wait_seconds), self._inner.release)
 
     def release(self) -> None:
-        """Give a place back."""
+        """Give a place back. A lost one comes first, so that the other users of this object keep theirs."""
         self._portal.finish(self._inner.release())
