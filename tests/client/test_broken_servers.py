@@ -735,3 +735,16 @@ def test_a_refused_read_is_repeated_until_its_timeout(monkeypatch: pytest.Monkey
             assert await client.get("a") is None
 
     asyncio.run(run())
+
+
+def test_a_second_reader_of_a_watch_opens_no_stream() -> None:
+    async def run() -> None:
+        async with serving(watching) as (endpoint, connections), AsyncClient(endpoint) as client:
+            watch = client.watch("a")
+            _, second = await asyncio.gather(watch.batch(), watch.batch(), return_exceptions=True)
+            watch.close()
+            await client.get("a")
+            assert connections[0].http.open_inbound_streams == 0
+            assert "one reader" in str(second)
+
+    asyncio.run(run())

@@ -100,7 +100,7 @@ class ClientStream(ClientCall):
                     raise error_of(self._end.code, self._end.message)
                 return None
             if self._reader is not None:
-                raise RuntimeError("a watch has one reader; create another one for each thread or task")
+                raise second_reader()
             self._reader = self._loop.create_future()
             try:
                 await self._reader
@@ -129,3 +129,8 @@ class ClientStream(ClientCall):
     def _wake(self) -> None:
         if self._reader is not None and not self._reader.done():
             self._reader.set_result(None)
+
+
+def second_reader() -> RuntimeError:
+    """Return the error for a task that wants to read what another one waits for."""
+    return RuntimeError("a watch has one reader; create another one for each thread or task")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
-from kvorum.client.calls import ClientStream
+from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
 from kvorum.client.errors import CompactedError, EtcdError, error_of
 from kvorum.client.keys import Keys, key_range
@@ -182,6 +182,8 @@ class AsyncWatch:
 
     async def _receive(self) -> Sequence[Event]:
         """Return the events of the next response. Continue the watch at another member if it has ended."""
+        if self._work is not None:
+            raise second_reader()
         call = self._call
         try:
             if call is None:
