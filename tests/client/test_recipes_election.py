@@ -119,3 +119,12 @@ async def test_a_barrier_releases_all_waiting_clients(*clients: AsyncClient) -> 
     assert not any(task.done() for task in waiting)
     await barrier.release()
     assert await asyncio.gather(*waiting) == [True] * 3
+
+
+@with_clients(1)
+async def test_an_observer_refuses_a_second_reader(client: AsyncClient) -> None:
+    async with client.election("readers").observe() as leaders:
+        readers = [asyncio.ensure_future(anext(leaders, None)) for _ in range(2)]
+        (refused,), (waiting,) = await asyncio.wait(readers, return_when=asyncio.FIRST_COMPLETED)
+        assert "one reader" in str(refused.exception())
+    assert await waiting is None

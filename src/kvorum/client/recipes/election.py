@@ -183,11 +183,16 @@ class AsyncLeaders:
         """Wait for a change of the leader's key, or for any key if there is no leader."""
         if self._closed:
             return
+        if self._watch is not None:
+            raise RuntimeError("an observer has one reader; call `observe` for each thread or task")
         keys = found[0].key if found else prefix(encode(self._name) + b"/")
         self._watch = self._client.watch(keys, start_revision=found.revision + 1)
-        with suppress(CompactedError, StopAsyncIteration):
-            await anext(self._watch)
-        self._watch.close()
+        try:
+            with suppress(CompactedError, StopAsyncIteration):
+                await anext(self._watch)
+        finally:
+            self._watch.close()
+            self._watch = None
 
     def close(self) -> None:
         """End the iteration."""
