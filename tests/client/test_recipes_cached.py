@@ -206,3 +206,11 @@ async def test_a_cached_prefix_follows_the_store_in_a_second_block(client: Async
         await anext(changes)
         revision, put = await asyncio.gather(anext(changes, None), client.put("twice/a", "1"))
         assert revision == put.revision
+
+
+@with_clients(1)
+async def test_each_block_of_instances_begins_with_the_present_ones(client: AsyncClient) -> None:
+    instances = client.registry("followed-twice").follow()
+    for _ in range(2):
+        async with instances, asyncio.timeout(0):
+            assert await anext(instances) == ()

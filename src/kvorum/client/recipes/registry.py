@@ -139,10 +139,11 @@ class AsyncInstances:
 
     def __init__(self, cached: "AsyncCached[Instance | None]") -> None:
         self._cached: Final = cached
-        self._changes: Final = cached.changes()
+        self._changes = cached.changes()
 
     async def __aenter__(self) -> "AsyncInstances":
         await self._cached.__aenter__()
+        self._changes = self._cached.changes()
         return self
 
     async def __aexit__(self, *_: object) -> None:
