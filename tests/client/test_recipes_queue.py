@@ -122,3 +122,16 @@ async def test_free_items_behind_many_taken_ones_are_found(one: AsyncClient, oth
     await jobs[42].__aexit__(InterruptedError)
     assert await waiting == jobs[42].item
     await wait_keys(one, "many/items/", 68)
+
+
+@with_clients(1)
+async def test_a_job_has_one_item_at_a_time(client: AsyncClient) -> None:
+    queue = client.queue("shared-job")
+    await queue.put("first")
+    await queue.put("second")
+    job = queue.job(ttl=600)
+    async with job:
+        with pytest.raises(RuntimeError, match="one item"):
+            await job.__aenter__()
+    async with job:
+        assert job.item.text == "second"

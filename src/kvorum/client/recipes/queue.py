@@ -112,6 +112,7 @@ class AsyncJob:
         self._lease: Final = client.lease(ttl)
         self._wait_seconds: Final = wait_seconds
         self._item: KeyValue | None = None
+        self._in_use = False
 
     @property
     def item(self) -> KeyValue:
@@ -131,7 +132,10 @@ class AsyncJob:
         return self._lease.lost
 
     async def __aenter__(self) -> "AsyncJob":
+        if self._in_use:
+            raise RuntimeError("a job has one item at a time; create another one for each thread or task")
         until = end_of(self._wait_seconds)
+        self._in_use = True
         item = None
         try:
             while item is None:
@@ -141,6 +145,7 @@ class AsyncJob:
                 item = await self._claim(items)
         finally:
             if item is None:
+                self._in_use = False
                 await revoke(self._lease)
         self._item = item
         return self
@@ -150,6 +155,7 @@ class AsyncJob:
             if error is None:
                 await self._finish()
         finally:
+            self._in_use = False
             await revoke(self._lease)
 
     async def _claim(self, items: Sequence[bytes]) -> KeyValue | None:
