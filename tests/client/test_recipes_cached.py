@@ -214,3 +214,16 @@ async def test_each_block_of_instances_begins_with_the_present_ones(client: Asyn
     for _ in range(2):
         async with instances, asyncio.timeout(0):
             assert await anext(instances) == ()
+
+
+@with_clients(1)
+async def test_nested_blocks_of_one_object_leave_no_task(client: AsyncClient) -> None:
+    async with client.lease(600):
+        for recipe in (client.registry("nested").register("a", ttl=600), client.cached("nested/")):
+            await client.get("nested")
+            before = asyncio.all_tasks()
+            async with recipe:
+                (task,) = asyncio.all_tasks() - before
+                async with recipe:
+                    pass
+            assert task.cancelling()

@@ -72,6 +72,8 @@ class Mirror(Generic[T]):
             await self._load()
         self.closed = False
         self._error = None
+        if self._task is not None:
+            self._task.cancel()
         self._task = asyncio.create_task(self._follow())
 
     def close(self) -> None:

@@ -89,6 +89,8 @@ class AsyncRegistration:
 
     async def __aenter__(self) -> "AsyncRegistration":
         await self._register()
+        if self._task is not None:
+            self._task.cancel()
         self._task = asyncio.create_task(self._keep())
         return self
 
