@@ -103,7 +103,11 @@ class AsyncElection:
             raise lost()
 
     async def resign(self) -> None:
-        """Make the next candidate the leader. If this client is not the leader, this does nothing."""
+        """Make the next candidate the leader. If this client is not the leader, this does nothing.
+
+        A ``campaign`` that still waits continues, also after the end of the block. If it returns True, its
+        caller must resign.
+        """
         place, self._place = self._place, None
         if place is not None:
             try:

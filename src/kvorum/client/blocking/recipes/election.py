@@ -76,7 +76,11 @@ class Election(Blocking[AsyncElection]):
         self._portal.run(self._inner.proclaim(value))
 
     def resign(self) -> None:
-        """Make the next candidate the leader. If this client is not the leader, this does nothing."""
+        """Make the next candidate the leader. If this client is not the leader, this does nothing.
+
+        A ``campaign`` that still waits continues, also after the end of the block. If it returns True, its
+        caller must resign.
+        """
         self._portal.finish(self._inner.resign())
 
     def wait_lost(self) -> None:
