@@ -748,3 +748,17 @@ def test_a_second_reader_of_a_watch_opens_no_stream() -> None:
             assert "one reader" in str(second)
 
     asyncio.run(run())
+
+
+def test_the_alarms_are_read_again_after_a_refusal() -> None:
+    def answer(served: Served, stream: int, _: str) -> None:
+        if len(served.requests) == 1:
+            served.reply(stream, status="14", text="etcdserver: no leader")
+        else:
+            served.reply(stream, pb.AlarmResponse())
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
+            assert not await client.maintenance.alarms()
+
+    asyncio.run(run())

@@ -218,7 +218,10 @@ class AsyncMaintenance(_Service):
             await asyncio.sleep(min(limits.FIRST_REPEAT_SECONDS * 2**repeats, limits.LONGEST_REPEAT_SECONDS))
 
     async def _alarm(self, request: pb.AlarmRequest) -> Sequence[Alarm]:
-        response = await self._session.call("Maintenance/Alarm", request, pb.AlarmResponse, self._timeout)
+        only_reads = request.action == pb.AlarmRequest.GET
+        response = await self._session.call(
+            "Maintenance/Alarm", request, pb.AlarmResponse, self._timeout, repeatable=only_reads
+        )
         return [Alarm(one.memberID, pb.AlarmType.Name(one.alarm)) for one in response.alarms]
 
     async def _leader(self) -> str | None:
