@@ -126,3 +126,8 @@ def test_the_leader_is_found_if_clients_need_tls() -> None:
     with Cluster(2, auto_tls=True, listen_client_urls="https://127.0.0.1:0") as cluster:
         client = cluster.client(tls=Tls(verify=False))
         assert client.maintenance.status(cluster.leader().endpoint).is_leader
+
+
+def test_the_leader_is_found_if_only_some_host_names_are_allowed() -> None:
+    with Cluster(1, host_whitelist="etcd.example,other.example") as cluster:
+        assert cluster.leader().running

@@ -47,6 +47,7 @@ class Cluster(Started):
         given = merge_flags(flags, more_flags)
         self._metrics_ports: Final = [ReservedPort() for _ in range(size)]
         """Where ``leader`` asks the members. These ports need no login and no certificate."""
+        self._allowed_host: Final = given.get("host-whitelist", "127.0.0.1").partition(",")[0]
         self.members: Final[Sequence[Member]] = [
             Member(_with_metrics(given, port), in_memory=in_memory, name=f"m{number}")
             for number, port in enumerate(self._metrics_ports, 1)
@@ -93,7 +94,7 @@ class Cluster(Started):
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             for member, port in zip(self.members, self._metrics_ports, strict=True):
-                if member.running and not member.paused and _leads(port):
+                if member.running and not member.paused and _leads(port, self._allowed_host):
                     return member
             time.sleep(_LOOK_SECONDS)
         raise TimeoutError(f"the cluster has no leader after {timeout:g} s")
@@ -158,16 +159,16 @@ def _with_metrics(flags: Mapping[str, str], port: ReservedPort) -> dict[str, str
     return {**flags, "listen-metrics-urls": urls.lstrip(",")}
 
 
-def _leads(metrics_port: ReservedPort) -> bool:
+def _leads(metrics_port: ReservedPort, host: str) -> bool:
     """Return whether a member leads, and a majority confirms that."""
     from http.client import HTTPConnection, HTTPException  # imported here, because few programs need it
 
     try:
         with closing(HTTPConnection("127.0.0.1", metrics_port.number, _ANSWER_SECONDS)) as connection:
-            connection.request("GET", "/metrics")
+            connection.request("GET", "/metrics", headers={"Host": host})
             if b"\netcd_server_is_leader 1" not in connection.getresponse().read():
                 return False
-            connection.request("GET", "/readyz/linearizable_read")
+            connection.request("GET", "/readyz/linearizable_read", headers={"Host": host})
             return connection.getresponse().status == 200
     except (OSError, HTTPException):
         return False
