@@ -479,3 +479,8 @@ def test_data_in_memory_is_small_and_ends_with_a_killed_program() -> None:
 def test_kept_data_cannot_be_in_memory(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="cannot be combined"):
         Member(data_dir=tmp_path, in_memory=True)
+
+
+def test_a_log_for_the_device_of_stdout_does_not_hide_the_address() -> None:
+    with Member(log_outputs="/dev/stdout", log_level="info") as etcd:
+        assert etcd.client().get("colour") is None

@@ -21,6 +21,7 @@ from kvorum.member.processes import FAILPOINTS_FROM_INPUT, MemberProcess, clean_
 START_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 20.0
 _TAIL_LINES: Final = 40
+_STDOUT: Final = ("stdout", "/dev/stdout")
 
 
 class StartError(RuntimeError):
@@ -304,7 +305,7 @@ class Member(Started):
         flags |= self._flags
         if "log-outputs" in flags:  # the standard output is for the address and the failpoints
             outputs = flags["log-outputs"].split(",")
-            flags["log-outputs"] = ",".join("stderr" if name == "stdout" else name for name in outputs)
+            flags["log-outputs"] = ",".join("stderr" if name in _STDOUT else name for name in outputs)
         return ["kvorum", "--ephemeral", *(f"--{name}={text}" for name, text in flags.items())]
 
     def _read_output(self, descriptor: int) -> None:
