@@ -72,7 +72,7 @@ def test_ranges(client: Client) -> None:
     assert not client.delete(span("range/2", ""))
     assert not client.delete(span("range/2", "\0"))
     assert client.range(span("", "range/3"))[-1].name == "range/2"
-    assert "range/2" in [kv.name for kv in client.range(from_key(""), keys_only=True)]
+    assert b"range/2" in [kv.key for kv in client.range(from_key(""), keys_only=True)]
     assert [kv.value for kv in client.range(span("range/2", "range/3"), keys_only=True)] == [b""]
     assert client.range(from_key("range/6"))[0].name == "range/6"
 
