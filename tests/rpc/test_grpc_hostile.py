@@ -170,6 +170,28 @@ def test_short_requests_with_much_work_do_not_run_all_at_once(
     assert max(counts) < 30
 
 
+def test_slow_requests_that_end_together_run_in_different_turns(server: Running) -> None:
+    in_this_turn: list[UnaryCall] = []
+    counts: list[int] = []
+
+    def work(call: UnaryCall, _message: bytes) -> None:
+        in_this_turn.append(call)
+        counts.append(len(in_this_turn))
+        server.loop.call_soon(in_this_turn.clear)
+        end = time.monotonic() + 0.02
+        while time.monotonic() < end:
+            pass
+        call.reply(b"")
+
+    server.ask(lambda: server.server.unary("/test.Svc/Work", work))
+    with Bare(server) as bare:
+        calls = [bare.call(stream_id, "/test.Svc/Work", b"") for stream_id in range(1, 16, 2)]
+        last = frames.HEADER_SIZE + len(prefixed(b""))
+        bare.send(b"".join([call[:-last] for call in calls] + [call[-last:] for call in calls]))
+        wait_until(lambda: len(counts) == len(calls), "all calls have run")
+    assert max(counts) <= 3
+
+
 def test_requests_whose_large_answers_must_wait_have_a_bound(
     server: Running, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,8 +44,6 @@ from kvorum.rpc.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplat
 
 _FIELD_BYTES: Final = 80
 """Memory for a header field, besides its text."""
-_FRAMES_AT_ONCE: Final = 8
-"""Frames between two checks of the time. A request has two."""
 _DATA: Final = frames.DATA
 _HEADERS: Final = frames.HEADERS
 _CONTINUATION: Final = frames.CONTINUATION
@@ -179,8 +177,7 @@ class Engine(ConnectionControl):
         streams, blocks = self.streams, self.blocks
         limit = end - HEADER_SIZE
         self.needed = HEADER_SIZE
-        left = _FRAMES_AT_ONCE
-        while pos <= limit and left:
+        while pos <= limit:
             word, flags, stream_id = _UNPACK_HEADER(data, pos)
             start = pos + HEADER_SIZE
             stop = start + (word >> 8)
@@ -230,10 +227,9 @@ class Engine(ConnectionControl):
             else:
                 self._control_frame(kind, data, start, stop, flags, stream_id & 0x7FFFFFFF)
             pos = stop
-            left -= 1
-            if not left and has_time():
-                left = _FRAMES_AT_ONCE
-        return pos, not left
+            if pos <= limit and not has_time():  # even an empty frame can complete a large request
+                return pos, True
+        return pos, False
 
     def _reopen_window(self) -> None:
         """Reopen the connection's receive window with one WINDOW_UPDATE."""
