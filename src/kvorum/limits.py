@@ -195,6 +195,9 @@ RECEIVE_PIECE_BYTES: Final = 8192
 """Bytes of a connection that are handled before another one has its turn: some hundred small requests."""
 RECEIVE_SECONDS_PER_TURN: Final = 0.005
 """Time after which the rest of a longer read waits for the next turn of the loop."""
+STREAM_READS_PER_TURN: Final = 250
+"""Messages that the handlers of all streams read in one turn of the loop, fewer if they take long (etcd: a
+goroutine for each stream)."""
 ENDED_CALLS_PER_TURN: Final = 200
 """Calls that one turn of the loop ends together, 30 µs each: those of lost connections, or late ones."""
 CONNECTION_RECEIVE_WINDOW: Final = 16 * 1024 * 1024
@@ -429,9 +432,6 @@ WATCH_RESPONSE_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
 """Largest response of a watch with ``fragment`` (etcd ``v3rpc/watch.go``: ``maxRequestBytes``)."""
 WATCH_WRITES_PER_TURN: Final = 4000
 """Watch responses handed to connections in one turn of the loop, some 10 ms, before other work continues."""
-WATCH_REQUESTS_PER_TURN: Final = 500
-"""Requests of one watch stream handled in a row, some 10 ms, before other work continues (etcd: a goroutine
-for each stream)."""
 WATCH_ENDS_PER_TURN: Final = 200
 """Watches of closed streams that are ended in one turn of the loop, 20 µs each at most."""
 WATCH_PROGRESS_INTERVAL_SECONDS: Final = 600.0

@@ -13,7 +13,7 @@ import pytest
 from kvorum import limits
 from kvorum.rpc import frames
 from kvorum.rpc.frames import DEFAULT_WINDOW, ENHANCE_YOUR_CALM, MAX_WINDOW, PROTOCOL_ERROR, frame
-from kvorum.rpc.grpc import GrpcOptions, UnaryCall
+from kvorum.rpc.grpc import GrpcOptions, StreamCall, UnaryCall
 from tests.rpc.engine_kit import Frame, block, parse_frames
 from tests.rpc.grpc_kit import SECONDS, RawClient, Running, channel, prefixed, running
 from tests.support.waiting import wait_until
@@ -25,6 +25,28 @@ WIDE: Final = frames.settings_frame({frames.SETTINGS_INITIAL_WINDOW_SIZE: MAX_WI
 def server(request: pytest.FixtureRequest) -> Iterator[Running]:
     with running(request.param) as started:
         yield started
+
+
+@final
+class Work:
+    """Blocks the loop for a time. ``counts`` has the number of each run within its turn."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self._in_this_turn: list[None] = []
+        self.counts: list[int] = []
+
+    def run(self) -> None:
+        self._in_this_turn.append(None)
+        self.counts.append(len(self._in_this_turn))
+        asyncio.get_running_loop().call_soon(self._in_this_turn.clear)
+        end = time.monotonic() + self._seconds
+        while time.monotonic() < end:
+            pass
+
+    def answer(self, call: UnaryCall, _message: bytes) -> None:
+        self.run()
+        call.reply(b"")
 
 
 @final
@@ -145,51 +167,53 @@ def test_requests_that_waited_do_not_run_all_at_once(server: Running) -> None:
 def test_short_requests_with_much_work_do_not_run_all_at_once(
     server: Running, clients: int, calls: int
 ) -> None:
-    in_this_turn: list[UnaryCall] = []
-    counts: list[int] = []
-
-    def work(call: UnaryCall, _message: bytes) -> None:
-        in_this_turn.append(call)
-        counts.append(len(in_this_turn))
-        server.loop.call_soon(in_this_turn.clear)
-        end = time.monotonic() + 0.002
-        while time.monotonic() < end:
-            pass
-        call.reply(b"")
+    work = Work(0.002)
 
     def send() -> None:
         for bare in bares:
             bare.send(b"".join(bare.call(2 * number + 1, "/test.Svc/Work", b"") for number in range(calls)))
 
-    server.ask(lambda: server.server.unary("/test.Svc/Work", work))
+    server.ask(lambda: server.server.unary("/test.Svc/Work", work.answer))
     with ExitStack() as stack:
         bares = [stack.enter_context(Bare(server)) for _ in range(clients)]
         assert all(bare.socket.recv(1) for bare in bares)
         server.ask(send)  # in the server's thread, so that all requests arrive in one turn
-        wait_until(lambda: len(counts) == clients * calls, "all calls have run")
-    assert max(counts) < 30
+        wait_until(lambda: len(work.counts) == clients * calls, "all calls have run")
+    assert max(work.counts) < 30
 
 
 def test_slow_requests_that_end_together_run_in_different_turns(server: Running) -> None:
-    in_this_turn: list[UnaryCall] = []
-    counts: list[int] = []
+    work = Work(0.02)
 
-    def work(call: UnaryCall, _message: bytes) -> None:
-        in_this_turn.append(call)
-        counts.append(len(in_this_turn))
-        server.loop.call_soon(in_this_turn.clear)
-        end = time.monotonic() + 0.02
-        while time.monotonic() < end:
-            pass
-        call.reply(b"")
-
-    server.ask(lambda: server.server.unary("/test.Svc/Work", work))
+    server.ask(lambda: server.server.unary("/test.Svc/Work", work.answer))
     with Bare(server) as bare:
         calls = [bare.call(stream_id, "/test.Svc/Work", b"") for stream_id in range(1, 16, 2)]
         last = frames.HEADER_SIZE + len(prefixed(b""))
         bare.send(b"".join([call[:-last] for call in calls] + [call[-last:] for call in calls]))
-        wait_until(lambda: len(counts) == len(calls), "all calls have run")
-    assert max(counts) <= 3
+        wait_until(lambda: len(work.counts) == len(calls), "all calls have run")
+    assert max(work.counts) <= 3
+
+
+@pytest.mark.parametrize(("streams", "messages"), [(1, 40), (40, 1)])
+def test_messages_of_streams_are_not_handled_all_at_once(
+    server: Running, streams: int, messages: int
+) -> None:
+    work = Work(0.002)
+
+    async def read(call: StreamCall) -> None:
+        while await call.read() is not None:
+            work.run()
+
+    server.ask(lambda: server.server.stream("/test.Svc/Work", read))
+    with Bare(server) as bare:
+        calls = [
+            bare.headers(stream_id, "/test.Svc/Work")
+            + frame(frames.DATA, 0, stream_id, prefixed(b"") * messages)
+            for stream_id in range(1, 2 * streams, 2)
+        ]
+        bare.send(b"".join(calls))
+        wait_until(lambda: len(work.counts) == streams * messages, "all messages are handled")
+    assert max(work.counts) < 20
 
 
 def test_requests_whose_large_answers_must_wait_have_a_bound(

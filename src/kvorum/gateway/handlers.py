@@ -20,14 +20,20 @@ from kvorum.gateway.json_errors import error_response
 from kvorum.gateway.json_stream import JsonStream
 from kvorum.gateway.loopback import LoopbackConnection, Metadata
 from kvorum.gateway.websocket import METHOD_NOT_ALLOWED, converse, credentials
-from kvorum.gateway.write_steps import WriteSteps, write_in_steps
-from kvorum.limits import GATEWAY_REQUESTS_REMEMBERED, GATEWAY_STREAM_BYTES, GRPC_OVERHEAD_BYTES
+from kvorum.gateway.write_steps import write_in_steps
+from kvorum.limits import (
+    GATEWAY_REQUESTS_REMEMBERED,
+    GATEWAY_STEPS_PER_TURN,
+    GATEWAY_STREAM_BYTES,
+    GRPC_OVERHEAD_BYTES,
+)
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from kvorum.rpc.grpc import GrpcServer, StatusError
 from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.rpc.turn_steps import TurnSteps
 from kvorum.rpc.websocket import WebSocket, handshake_refusal, wants_websocket
 
 Gate = Callable[[HttpRequest], HttpResponse | None]
@@ -157,8 +163,8 @@ class JsonGateway:
         self._gate: Final = gate
         self._max_request_bytes: Final = 2 * max_request_bytes + GRPC_OVERHEAD_BYTES
         """Base64 takes a third more than the data."""
-        self._steps: Final = WriteSteps()
-        self._large_requests: Final = WriteSteps(1)
+        self._steps: Final = TurnSteps(GATEWAY_STEPS_PER_TURN)
+        self._large_requests: Final = TurnSteps(1)
         """To parse one takes up to 30 ms."""
         self._prepare: Final = lru_cache(GATEWAY_REQUESTS_REMEMBERED)(partial(prepare, grpc))
         self._methods: Final[dict[str, MethodDescriptor]] = {}

@@ -17,10 +17,10 @@ from kvorum.gateway import to_json
 from kvorum.gateway.from_json import JsonError, ObjectSplitter, first_value, parse
 from kvorum.gateway.json_errors import error_body
 from kvorum.gateway.loopback import LoopbackConnection, Metadata, Received
-from kvorum.gateway.write_steps import WriteSteps
 from kvorum.limits import GATEWAY_SPLIT_BYTES
 from kvorum.proto.descriptors import message_class
 from kvorum.rpc.messages import PREFIX_BYTES
+from kvorum.rpc.turn_steps import TurnSteps
 
 
 class Body(Protocol):
@@ -50,7 +50,7 @@ class JsonStream:
         path: str,
         metadata: Metadata,
         max_request_bytes: int,
-        steps: WriteSteps,
+        steps: TurnSteps,
     ) -> None:
         self._method: Final = method
         self._is_wrapped: Final = method.client_streaming or method.server_streaming

@@ -25,6 +25,7 @@ The rest of the port:
     http1*.py           HTTP/1.1
     health.py, reflection.py   two gRPC services
     buffer_limit.py, connection_limit.py   bounds over all connections
+    turn_steps.py       bounds the work of many tasks in one turn of the loop
 
 Deliberately not here: etcd's methods and messages, storage, consensus.
 """

@@ -19,6 +19,7 @@ from kvorum.rpc.protocol import GrpcProtocol
 from kvorum.rpc.receive_queue import ReceiveQueue
 from kvorum.rpc.sockets import wait_or_abort
 from kvorum.rpc.stream_call import StreamCall
+from kvorum.rpc.turn_steps import TurnSteps
 from kvorum.rpc.unary_call import UnaryCall
 from kvorum.turn_queue import TurnQueue
 
@@ -72,6 +73,9 @@ class GrpcServer:
         )
         self.unsent: Final[BufferLimit] = BufferLimit(unsent_bytes) if alike is None else alike.unsent
         self.receive_queue: Final[ReceiveQueue] = ReceiveQueue() if alike is None else alike.receive_queue
+        self.stream_reads: Final[TurnSteps] = (
+            TurnSteps(limits.STREAM_READS_PER_TURN) if alike is None else alike.stream_reads
+        )
         self.lost_calls: Final[TurnQueue] = (
             TurnQueue(limits.ENDED_CALLS_PER_TURN) if alike is None else alike.lost_calls
         )

@@ -256,7 +256,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if plan.stream_handler is None:
             call = UnaryCall(stream_id, request, send_window, self)
         else:
-            call = StreamCall(stream_id, request, send_window, self)
+            call = StreamCall(stream_id, request, send_window, self, self._server.stream_reads)
         if plan.timeout < NO_DEADLINE:
             call.deadline = deadline = self.engine.now + plan.timeout
             if deadline < self._next_deadline:

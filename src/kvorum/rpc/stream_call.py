@@ -32,6 +32,7 @@ from kvorum.rpc.frames import DEFAULT_WINDOW
 from kvorum.rpc.messages import StatusError, metadata_of
 from kvorum.rpc.requests import Request
 from kvorum.rpc.streams import Stream
+from kvorum.rpc.turn_steps import TurnSteps
 
 
 @final
@@ -48,6 +49,7 @@ class StreamCall(Stream):
         "_on_writable",
         "_reader",
         "_started",
+        "_steps",
         "_writers",
         "connection",
         "deadline",
@@ -59,7 +61,7 @@ class StreamCall(Stream):
     )
 
     def __init__(
-        self, stream_id: int, request: Request, send_window: int, connection: CallConnection
+        self, stream_id: int, request: Request, send_window: int, connection: CallConnection, steps: TurnSteps
     ) -> None:
         super().__init__(stream_id, request, send_window)
         self.connection = connection
@@ -72,6 +74,7 @@ class StreamCall(Stream):
         self._messages: deque[tuple[bytes, int]] = deque()
         self._ended = False
         self._started = False
+        self._steps = steps
         self._reader: asyncio.Future[None] | None = None
         self._writers: list[asyncio.Future[None]] = []
         self._on_writable: Callable[[], None] | None = None
@@ -96,8 +99,13 @@ class StreamCall(Stream):
         return metadata_of(self.request.fields, self.request.authority)
 
     async def read(self) -> bytes | None:
-        """Return the next message, or None once the client has half-closed."""
-        if not self._messages and not await self._arrived():
+        """Return the next message, or None once the client has half-closed.
+
+        If the handlers of all streams have used up this turn of the loop, the message waits for a later one.
+        """
+        if await self._arrived():
+            await self._steps.next()
+        if not self._messages and not await self._arrived():  # the end of the call drops its messages
             return None
         message, size = self._messages.popleft()
         self.connection.release(len(message) + MESSAGE_OVERHEAD)

@@ -105,13 +105,9 @@ class WatchService(V3Service):
 
     async def _read(self, feed: _Feed) -> None:
         call, stream = feed.call, feed.stream
-        handled = 0
         while (body := await call.read()) is not None:
             self._handle(call, stream, parse(WatchRequest, body))
             del body  # it may be long, and the next request may never come
-            handled += 1
-            if handled % limits.WATCH_REQUESTS_PER_TURN == 0:
-                await asyncio.sleep(0)
             while stream.backlogged:
                 feed.backlog_cleared = asyncio.get_running_loop().create_future()
                 await feed.backlog_cleared

@@ -1,14 +1,15 @@
-"""Large answers do not all become JSON in one turn of the loop."""
+"""Steps of many tasks do not all run in one turn of the loop."""
 
 import asyncio
 
 import pytest
 
-from kvorum.gateway.write_steps import WriteSteps
+from kvorum.limits import GATEWAY_STEPS_PER_TURN
+from kvorum.rpc.turn_steps import TurnSteps
 
 
 def test_long_steps_that_waited_run_in_order_and_one_in_each_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    steps = WriteSteps()
+    steps = TurnSteps(GATEWAY_STEPS_PER_TURN)
     done: list[int] = []
 
     async def write(number: int) -> None:
