@@ -347,9 +347,15 @@ class StreamCall(Stream):
             self.finish(CODE_CANCELLED, "context canceled")
 
     def _queue_messages(self, incomplete: IncompleteMessage) -> None:
+        """Queue the messages that a frame completes.
+
+        A frame is handled without a pause, and gzip can make 16 MB of it. So the messages that begin in it
+        may together grow only by the size of the largest message.
+        """
         connection = self.connection
         plan: CallPlan = self.request.plan
         limit = connection.max_message_bytes
+        grown = 0
         while True:
             known = incomplete.need >= 0
             if not incomplete.read_prefix(plan.encoding, limit):
@@ -368,6 +374,11 @@ class StreamCall(Stream):
             connection.call_counters.received_bytes += len(message)
             plan.counters.received += 1
             self._messages.append((message, size - granted))
+            if not known:
+                grown += len(message) - size
+                if grown > limit:
+                    text = f"grpc: messages of one frame after decompression larger than max {limit}"
+                    raise StatusError(RESOURCE_EXHAUSTED, text)
 
     def _release_unread(self) -> None:
         """Free the buffers of unread messages."""
