@@ -316,8 +316,8 @@ def test_decompression_stops_at_its_bound() -> None:
 
 def test_the_messages_of_one_frame_are_bounded_together(client: RawClient) -> None:
     message, fields = prefixed(gzip.compress(bytes(1_500_000)), 1), {"grpc-encoding": "gzip"}
-    assert client.status("/test.Svc/Nothing", message, fields) == (0, "")
-    assert client.status("/test.Svc/Nothing", message * 3, fields) == (
+    assert client.status("/test.Svc/Sum", message, fields) == (0, "")
+    assert client.status("/test.Svc/Hang", message * 3, fields) == (
         8,
         "grpc: messages of one frame after decompression larger than max 2097152",
     )
