@@ -140,6 +140,19 @@ def test_messages_of_any_size_arrive_whole(
         assert call.end == End(OK, "")
 
 
+@pytest.mark.parametrize("size", [16_384, 16_385, 32_768, 40_000])
+@pytest.mark.parametrize("message", [None, b"request"])
+def test_headers_may_be_longer_than_a_frame(size: int, message: bytes | None) -> None:
+    too_much = len(HEADERS + encode_fields([("token", "x" * size)])) - size
+    headers = HEADERS + encode_fields([("token", "x" * (size - too_much))])
+    assert len(headers) == size
+    pair = Pair()
+    pair.engine.start(Recorded(), headers, message, last=True)
+    pair.exchange()
+    assert pair.ended == [1]
+    assert pair.received[1] == (prefixed(message) if message else b"")
+
+
 def test_a_slow_reader_stops_its_own_call_only() -> None:
     pair = Pair()
     slow, quick = Recorded(), Recorded()

@@ -267,12 +267,12 @@ class ClientEngine:
             headers = b"\x20" + headers
             self._table_announced = True
         waiting, call.unsent = call.unsent, None
-        flags = (
-            _END_HEADERS
-            if message is not None or waiting or not call.finished
-            else _END_HEADERS | _END_STREAM
-        )
-        self.out.extend((_PACK_HEADER(len(headers) << 8 | frames.HEADERS, flags, call.id), headers))
+        kind: int = frames.HEADERS
+        flags = 0 if message is not None or waiting or not call.finished else _END_STREAM
+        while len(headers) > self.frame_size:  # RFC 9113 4.3
+            self.out.append(frames.frame(kind, flags, call.id, headers[: self.frame_size]))
+            kind, flags, headers = frames.CONTINUATION, 0, headers[self.frame_size :]
+        self.out.extend((_PACK_HEADER(len(headers) << 8 | kind, flags | _END_HEADERS, call.id), headers))
         if waiting is None:
             if message is not None:
                 self._send(call, message)
