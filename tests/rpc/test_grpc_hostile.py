@@ -216,6 +216,29 @@ def test_messages_of_streams_are_not_handled_all_at_once(
     assert max(work.counts) < 20
 
 
+def test_a_message_does_not_wait_for_all_streams_of_another_connection(server: Running) -> None:
+    work = Work(0.005)
+    handled: list[bytes | None] = []
+
+    async def read(call: StreamCall) -> None:
+        started.append(call)
+        await begin.wait()
+        handled.append(await call.read())
+        work.run()
+
+    started: list[StreamCall] = []
+    begin = asyncio.Event()
+    server.ask(lambda: server.server.stream("/test.Svc/Work", read))
+    with Bare(server) as busy, Bare(server) as other:
+        busy.send(b"".join(busy.call(stream_id, "/test.Svc/Work", b"") for stream_id in range(1, 60, 2)))
+        wait_until(lambda: len(started) == 30, "the calls have started")
+        other.send(other.call(1, "/test.Svc/Work", b"other"))
+        wait_until(lambda: len(started) == 31, "the last call has started")
+        server.ask(begin.set)
+        wait_until(lambda: len(handled) == 31, "all messages are handled")
+    assert handled.index(b"other") < 15
+
+
 def test_requests_whose_large_answers_must_wait_have_a_bound(
     server: Running, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -104,7 +104,7 @@ class StreamCall(Stream):
         If the handlers of all streams have used up this turn of the loop, the message waits for a later one.
         """
         if await self._arrived():
-            await self._steps.next()
+            await self._steps.next(self.connection)
         if not self._messages and not await self._arrived():  # the end of the call drops its messages
             return None
         message, size = self._messages.popleft()

@@ -1,7 +1,8 @@
 """Limits how much work many tasks together do in one turn of the event loop."""
 
 import asyncio
-from collections import deque
+from collections import Counter
+from heapq import heappop, heappush
 from typing import Final, final
 
 from kvorum.limits import READ_SECONDS_PER_TURN
@@ -9,21 +10,27 @@ from kvorum.limits import READ_SECONDS_PER_TURN
 
 @final
 class TurnSteps:
-    """Gives each turn of the loop a few steps, fewer if they take long. Further ones wait in a queue."""
+    """Gives each turn of the loop a few steps, fewer if they take long. Further ones wait in a queue.
+
+    The queue has rounds, with one step of each owner. So a client with one step doesn't wait for the
+    thousands of another one.
+    """
 
     def __init__(self, per_turn: int) -> None:
         self._per_turn: Final = per_turn
         self._free = per_turn
         self._until = 0.0
         """When the turn starts no further step."""
-        self._waiting: Final[deque[asyncio.Future[None]]] = deque()
+        self._waiting: Final[list[tuple[int, int, asyncio.Future[None]]]] = []
+        """A heap, by round and then by arrival."""
+        self._round = self._arrivals = 0
+        self._owners: Final[Counter[object]] = Counter()
+        """How many steps of each owner wait."""
         self._woken_until: float | None = None
         """The same as ``_until`` for steps that have waited. None before the first of a turn."""
-        self._postponed = 0
-        """How many of them have returned to the front of the queue in this turn."""
 
-    async def next(self) -> None:
-        """Return when the next step may run."""
+    async def next(self, owner: object = None) -> None:
+        """Return when the next step may run. ``owner`` is the connection, if clients should take turns."""
         loop = asyncio.get_running_loop()
         now = loop.time()
         if self._free == self._per_turn:
@@ -32,14 +39,21 @@ class TurnSteps:
         if self._free and now < self._until:
             self._free -= 1
             return
-        waiter = loop.create_future()
-        self._waiting.append(waiter)
-        await waiter
-        while self._woken_until is not None and loop.time() > self._woken_until:
-            waiter = loop.create_future()
-            self._waiting.insert(self._postponed, waiter)
-            self._postponed += 1
-            await waiter
+        self._owners[owner] += 1
+        self._arrivals += 1
+        own_round, arrival = self._round + self._owners[owner], self._arrivals
+        try:
+            while True:
+                waiter = loop.create_future()
+                heappush(self._waiting, (own_round, arrival, waiter))
+                await waiter
+                if self._woken_until is None or loop.time() <= self._woken_until:
+                    break
+        finally:
+            self._owners[owner] -= 1
+            if not self._owners[owner]:
+                del self._owners[owner]
+        self._round = max(self._round, own_round)
         if self._woken_until is None:
             self._woken_until = loop.time() + READ_SECONDS_PER_TURN
 
@@ -47,9 +61,9 @@ class TurnSteps:
         loop = asyncio.get_running_loop()
         self._free = self._per_turn
         self._until = loop.time() + READ_SECONDS_PER_TURN
-        self._woken_until, self._postponed = None, 0
+        self._woken_until = None
         while self._waiting and self._free:
-            waiter = self._waiting.popleft()
+            waiter = heappop(self._waiting)[2]
             if not waiter.done():  # a cancelled one needs no step
                 waiter.set_result(None)
                 self._free -= 1
