@@ -481,8 +481,6 @@ MAX_LEASES_PER_REQUEST: Final = 5000
 """Renewals in one request to the leader, some 10 ms of the leader's time (etcd: one)."""
 LEASE_BODY_BYTES: Final = 256 * 1024
 """Body of such a request: at most 22 bytes for each lease."""
-KEEPALIVES_PER_TURN: Final = 1000
-"""Keepalives of one stream answered in a row, some 10 ms, before other work continues."""
 KEEPALIVES_PER_WRITE: Final = 300
 """Keepalive responses gathered for one write. At fifty bytes each they fit into one frame."""
 MAX_NO_LEADER_ELECTIONS: Final = 3

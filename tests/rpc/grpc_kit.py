@@ -136,8 +136,8 @@ class Service:
             self.read += 1
 
     async def batches(self, call: StreamCall) -> None:
-        """Echo all messages that have arrived as one batch."""
-        while messages := await call.read_all():
+        """Echo the messages that have arrived in batches."""
+        while messages := await call.read_some(300):
             while not call.write_batch(messages):
                 await call.drained()
 

@@ -239,6 +239,24 @@ def test_a_message_does_not_wait_for_all_streams_of_another_connection(server: R
     assert handled.index(b"other") < 15
 
 
+def test_batches_of_messages_are_not_handled_all_at_once(server: Running) -> None:
+    work = Work(0.002)
+    sizes: list[int] = []
+
+    async def read(call: StreamCall) -> None:
+        while messages := await call.read_some(300):
+            work.run()
+            sizes.append(len(messages))
+
+    server.ask(lambda: server.server.stream("/test.Svc/Work", read))
+    with Bare(server) as bare:
+        bare.send(b"".join(bare.call(stream_id, "/test.Svc/Work", b"") for stream_id in range(1, 80, 2)))
+        bare.send(bare.headers(81, "/test.Svc/Work") + frame(frames.DATA, 0, 81, prefixed(b"") * 1000))
+        wait_until(lambda: sum(sizes) == 1040, "all messages are handled")
+    assert max(work.counts) < 20
+    assert max(sizes) == 300
+
+
 def test_requests_whose_large_answers_must_wait_have_a_bound(
     server: Running, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -114,16 +114,24 @@ class StreamCall(Stream):
             self.connection.flush_soon()
         return message
 
-    async def read_all(self) -> list[bytes]:
-        """Return all messages that have arrived, at least one. Empty once the client has half-closed."""
-        if not self._messages and not await self._arrived():
+    async def read_some(self, count: int) -> list[bytes]:
+        """Read a message, and return it with those that have arrived after it: ``count`` at most.
+
+        Long messages make the list shorter. It is empty once the client has half-closed.
+        """
+        first = await self.read()
+        if first is None:
             return []
-        messages = [message for message, _ in self._messages]
-        self.connection.release(sum(map(len, messages)) + MESSAGE_OVERHEAD * len(messages))
-        self.connection.engine.consumed(self, sum(size for _, size in self._messages))
-        self._messages.clear()
-        if not self.connection.flush_pending:
-            self.connection.flush_soon()
+        messages = [first]
+        length = consumed = 0
+        while self._messages and len(messages) < count and length < limits.STREAM_BATCH_BYTES:
+            message, size = self._messages.popleft()
+            messages.append(message)
+            length += len(message)
+            consumed += size
+        if len(messages) > 1:
+            self.connection.release(length + MESSAGE_OVERHEAD * (len(messages) - 1))
+            self.connection.engine.consumed(self, consumed)
         return messages
 
     async def _arrived(self) -> bool:

@@ -78,18 +78,14 @@ class LeaseService(V3Service):
     async def keep_alive(self, call: StreamCall) -> None:
         """Renew leases in the order of the client's requests.
 
-        Requests that arrived together are answered together, in one turn of the event loop.
+        Requests that arrived together are answered together, some hundred at a time.
 
         Raises:
             EtcdError: ERR_NO_LEADER, ERR_TIMEOUT, ERR_STOPPED, or a message cannot be parsed.
         """
         with self._streams.track(call):
-            answered = 0
-            while renewed := await self._renew_next(call):
-                answered += renewed
-                if answered >= limits.KEEPALIVES_PER_TURN:
-                    answered = 0
-                    await asyncio.sleep(0)
+            while await self._renew_next(call):
+                pass
 
     async def _renew_next(self, call: StreamCall) -> int:
         """Answer the next requests in order. Returns their number, 0 once the client has half-closed.
@@ -97,12 +93,13 @@ class LeaseService(V3Service):
         Renewals that must wait (on a follower, all of them) wait together. Requests with long unknown fields
         are not kept meanwhile.
         """
-        lease_ids, refused = _parse_all(await call.read_all())
-        for start in range(0, len(lease_ids), limits.KEEPALIVES_PER_WRITE):
-            await self._renew_some(call, lease_ids[start : start + limits.KEEPALIVES_PER_WRITE])
+        lease_ids, refused = _parse_all(await call.read_some(limits.KEEPALIVES_PER_WRITE))
+        count = len(lease_ids)
+        if count:
+            await self._renew_some(call, lease_ids)
         if refused is not None:
             raise refused
-        return len(lease_ids)
+        return count
 
     async def _renew_some(self, call: StreamCall, lease_ids: list[int]) -> None:
         leases = self._leases
