@@ -3,12 +3,15 @@
 The events for a given history are tested in ``tests/watch``. These tests cover the service and its streams.
 """
 
+import asyncio
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from kvorum import limits
 from kvorum.errors import CANCELLED, INTERNAL
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event
@@ -85,6 +88,24 @@ def test_half_closing_does_not_end_the_watches(client: Client) -> None:
         watch.half_close()
         client.put(b"half", b"1")
         assert watch.take().events[0].kv.value == b"1"
+
+
+def test_watches_of_many_small_streams_do_not_end_in_one_turn(tmp_path: Path) -> None:
+    async def end_calls() -> None:
+        for task in asyncio.all_tasks() - others - {asyncio.current_task()}:
+            task.cancel()
+        hub = inside.node.watch_hub
+        while before := hub.watchers:
+            await asyncio.sleep(0)
+            assert before - hub.watchers <= 2 * limits.WATCH_ENDS_PER_TURN
+
+    with running_inside(tmp_path / "m") as inside, Client(inside.endpoint) as client, ExitStack() as stack:
+        others = inside.call(asyncio.all_tasks)
+        for _ in range(4):
+            watch = stack.enter_context(WatchCall(client))
+            for _ in range(120):
+                watch.create(b"key")
+        inside.run(end_calls())
 
 
 def test_cancelled_streams_leave_no_watchers(member: Member, client: Client) -> None:

@@ -87,8 +87,11 @@ class WatchService(V3Service):
                 self._close(stream)
 
     def _close(self, stream: WatchStream) -> None:
-        """Close a stream. One with very many watches is closed in steps, after those closed before it."""
-        if len(stream.watchers) <= limits.WATCH_ENDS_PER_TURN:
+        """Close a stream. Its watches end in steps, after those of the streams closed before it.
+
+        Hundreds of streams can end in one turn, so only a single watch ends at once.
+        """
+        if len(stream.watchers) <= 1:
             stream.close()
             return
         self._closing.append(stream)
@@ -96,8 +99,12 @@ class WatchService(V3Service):
             self.node.timers.call_later(0, self._close_more)
 
     def _close_more(self) -> None:
-        if not self._closing[0].end_some(limits.WATCH_ENDS_PER_TURN):
-            self._closing.popleft().close()
+        left = limits.WATCH_ENDS_PER_TURN
+        while self._closing and left > 0:
+            count = len(self._closing[0].watchers)
+            if not self._closing[0].end_some(left):
+                self._closing.popleft().close()
+            left -= count
         if self._closing:
             self.node.timers.call_later(0, self._close_more)
 
