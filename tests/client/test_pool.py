@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import pytest
 
-from kvorum import embed
+from kvorum import embed, limits
 from kvorum.client.address import Address, parse_address
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions, MemberConnection
@@ -124,6 +124,23 @@ def test_more_streams_than_a_connection_allows(cluster: Cluster, *, one_member: 
                         await connection.wait_closed()
             assert sum(connection.closed for connection in connections) >= len(connections) - 1
             await pool.close()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("together", [1, 2 * limits.RESET_CREDIT])
+def test_cancelled_streams_do_not_end_the_others(cluster: Cluster, together: int) -> None:
+    """A member closes a connection with too many resets."""
+
+    async def run() -> None:
+        pool = MemberPool(addresses(cluster)[:1], ConnectionOptions(), one_member=True)
+        watch = await pool.stream(WATCH)
+        for _ in range(2 * limits.RESET_CREDIT // together):
+            for stream in [await pool.stream(WATCH) for _ in range(together)]:
+                stream.cancel()
+        watch.write(creating(b"other"))
+        assert await watch.read() is not None
+        await pool.close()
 
     asyncio.run(run())
 

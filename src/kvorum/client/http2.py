@@ -132,8 +132,8 @@ class ClientEngine:
     __slots__ = (
         "_block", "_block_flags", "_block_stream", "_blocks", "_blocks_version", "_buffer", "_decoder",
         "_needed", "_next_id", "_received", "_table_announced", "calls", "draining", "failure", "frame_size",
-        "initial_window", "max_calls", "out", "paused", "seen_settings", "send_window", "sendable", "streams",
-        "waiting",
+        "initial_window", "max_calls", "out", "paused", "resets", "seen_settings", "send_window", "sendable",
+        "streams", "waiting",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -145,6 +145,8 @@ class ClientEngine:
         self.failure = ""
         self.streams = 0
         """The number of open calls with ``is_stream``, which may last long."""
+        self.resets = 0
+        """Calls that either side has reset. Each answer subtracts one, as it does at the member."""
         # Sending.
         self._next_id = 1
         self.paused = False
@@ -214,6 +216,7 @@ class ClientEngine:
         if call.closed or (call.id and not call.can_cancel and not call.unsent):
             return
         if call.id:
+            self.resets += 1
             self.out.append(frames.rst_stream_frame(call.id, frames.CANCEL))
         self._close(call)
 
@@ -501,6 +504,8 @@ class ClientEngine:
         Blocks that do not change the HPACK table mean the same until it changes, so their result is cached.
         """
         ended = bool(flags & _END_STREAM)
+        if self.resets:
+            self.resets -= 1
         try:
             end = self._blocks[block]
         except KeyError:
@@ -541,6 +546,7 @@ class ClientEngine:
             _check_size(payload, 4)
             call = self.calls.get(stream_id)
             if call is not None:
+                self.resets += 1
                 code = _UNPACK_U32(payload)[0]
                 text = f"the member ended the call with RST_STREAM, code {code}"
                 self._end(call, End(_RESET_CODES.get(code, INTERNAL), text, code == frames.REFUSED_STREAM))
