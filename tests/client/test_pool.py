@@ -16,6 +16,7 @@ from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions, MemberConnection
 from kvorum.client.errors import UnavailableError
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.rpc import frames
 from tests.client.scripted import serving
 from tests.support import process
@@ -26,6 +27,7 @@ from tests.support.process import Member
 
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
 PUT: Final = "/etcdserverpb.KV/Put"
+LOCK: Final = "/v3lockpb.Lock/Lock"
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 
 
@@ -141,6 +143,20 @@ def test_cancelled_streams_do_not_end_the_others(cluster: Cluster, together: int
         watch.write(creating(b"other"))
         assert await watch.read() is not None
         await pool.close()
+
+    asyncio.run(run())
+
+
+def test_calls_that_wait_for_a_lock_leave_room_for_others() -> None:
+    async def run() -> None:
+        async with embed.Member(max_concurrent_streams=10) as member:
+            pool = MemberPool([parse_address(member.endpoint)], ConnectionOptions(), one_member=True)
+            request = LockRequest(name=b"taken").SerializeToString()
+            await pool.unary(LOCK, request)
+            waiting = asyncio.gather(*(pool.unary(LOCK, request) for _ in range(10)), return_exceptions=True)
+            assert await asyncio.create_task(answering(pool))  # it begins after those
+            await pool.close()
+            await waiting
 
     asyncio.run(run())
 

@@ -35,6 +35,8 @@ _TXN: Final = "/etcdserverpb.KV/Txn"
 """Transactions are never cancelled at the member, because etcd 3.5.0 to 3.5.4 panics at that if the
 transaction only reads (etcd issue 14110). A connection that ends has the same effect, so recipes read with
 ranges."""
+_WAITING: Final = frozenset(("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"))
+"""Calls that wait for other clients without a limit. They count as streams of their connection."""
 
 
 @final
@@ -164,6 +166,7 @@ class MemberPool:
             )
             call = SingleCall(self._loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
+            call.is_stream = path in _WAITING
             connection.start(call, path, metadata, request, last=True)
             slot = None if deadline is None else self._deadlines.add(call, connection, deadline)
             try:

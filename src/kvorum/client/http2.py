@@ -99,7 +99,7 @@ class ClientCall:
         self.finished = False
         """Whether the client sends no more messages."""
         self.is_stream = False
-        """Whether the client could send more than one."""
+        """Whether the client could send more than one, or the call may last as long as such a stream."""
         self.send_window = 0
         self.unsent: deque[bytes | memoryview] | None = None
         self.max_message_bytes = max_message_bytes
@@ -183,7 +183,7 @@ class ClientEngine:
         """
         assert not self.draining
         call.finished = last
-        if not last:
+        if not last or call.is_stream:
             call.is_stream = True
             self.streams += 1
         if len(self.calls) >= self.max_calls:
