@@ -153,6 +153,19 @@ def test_headers_may_be_longer_than_a_frame(size: int, message: bytes | None) ->
     assert pair.received[1] == (prefixed(message) if message else b"")
 
 
+def test_an_answer_makes_up_for_one_reset_only() -> None:
+    """The member counts in this way, and closes a connection with too many resets."""
+    pair = Pair()
+    answered, *cancelled = calls = [Recorded() for _ in range(4)]
+    for call in calls:
+        pair.engine.start(call, HEADERS, b"request", last=True)
+    for call in cancelled:
+        pair.engine.cancel(call)
+    pair.exchange()
+    pair.answer(answered.id, [b"answer"])
+    assert pair.engine.resets == len(cancelled) - 1
+
+
 def test_a_slow_reader_stops_its_own_call_only() -> None:
     pair = Pair()
     slow, quick = Recorded(), Recorded()

@@ -504,7 +504,7 @@ class ClientEngine:
         Blocks that do not change the HPACK table mean the same until it changes, so their result is cached.
         """
         ended = bool(flags & _END_STREAM)
-        if self.resets:
+        if self.resets and not ended:
             self.resets -= 1
         try:
             end = self._blocks[block]
