@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from kvorum.client.http2 import ClientCall, ClientEngine, End
 from kvorum.client.limits import FRAME_BYTES, STREAM_WINDOW
 from kvorum.errors import INTERNAL, OK, RESOURCE_EXHAUSTED, UNAVAILABLE, UNKNOWN
+from kvorum.limits import RESET_CREDIT
 from kvorum.rpc import frames
 from kvorum.rpc.frames import encode_fields
 
@@ -164,6 +165,20 @@ def test_an_answer_makes_up_for_one_reset_only() -> None:
     pair.exchange()
     pair.answer(answered.id, [b"answer"])
     assert pair.engine.resets == len(cancelled) - 1
+
+
+def test_calls_that_time_out_together_cause_no_more_resets_than_a_member_allows() -> None:
+    engine = ClientEngine()
+    calls = [Recorded() for _ in range(RESET_CREDIT + 1)]
+    watch = Recorded()
+    for call in (*calls, watch):
+        engine.start(call, HEADERS, b"", last=call is not watch)
+    engine.out.clear()
+    for call in (*calls, watch):
+        engine.cancel(call)
+    assert len(engine.out) < RESET_CREDIT
+    assert engine.out[0] == frames.rst_stream_frame(calls[0].id, frames.CANCEL)
+    assert engine.out[-1] == frames.rst_stream_frame(watch.id, frames.CANCEL)
 
 
 def test_a_slow_reader_stops_its_own_call_only() -> None:

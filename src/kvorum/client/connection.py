@@ -11,7 +11,6 @@ from kvorum.client.address import Address
 from kvorum.client.http2 import ClientCall, ClientEngine
 from kvorum.client.limits import CLOSE_SECONDS, CONNECT_SECONDS, KEEPALIVE_SECONDS, KEEPALIVE_TIMEOUT_SECONDS
 from kvorum.client.security import context_of
-from kvorum.limits import RESET_CREDIT
 from kvorum.rpc.frames import encode_fields
 
 _USER_AGENT: Final = "kvorum"
@@ -133,10 +132,10 @@ class MemberConnection(asyncio.Protocol):
     def full(self) -> bool:
         """Whether watches and other streams take half of the calls that the member allows at once.
 
-        The same holds for the resets that it allows. Each open stream may become one.
+        The same holds for the resets that it allows.
         """
         engine = self.engine
-        return engine.streams * 2 > engine.max_calls or (engine.streams + engine.resets) * 2 > RESET_CREDIT
+        return engine.streams * 2 > engine.max_calls or engine.has_many_resets()
 
     @property
     def closed(self) -> bool:

@@ -208,12 +208,18 @@ class ClientEngine:
         if call.id and not call.unsent:
             self.out.append(_PACK_HEADER(0, _END_STREAM, call.id))
 
-    def cancel(self, call: ClientCall) -> None:
-        """End a call. Its methods are not called any more, unless ``can_cancel`` is false.
+    def has_many_resets(self) -> bool:
+        """Return whether half of the resets that a member allows are taken. Each stream may become one."""
+        return (self.streams + self.resets) * 2 > limits.RESET_CREDIT
 
+    def cancel(self, call: ClientCall) -> None:
+        """End a call, so that its methods are not called any more.
+
+        A call continues until its answer if ``can_cancel`` is false. After many resets, all but streams do.
         Until the member has the whole request, it has not begun, so every call can be cancelled.
         """
-        if call.closed or (call.id and not call.can_cancel and not call.unsent):
+        can_cancel = call.can_cancel and (call.is_stream or not self.has_many_resets())
+        if call.closed or (call.id and not can_cancel and not call.unsent):
             return
         if call.id:
             self.resets += 1
