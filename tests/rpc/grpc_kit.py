@@ -137,7 +137,7 @@ class Service:
 
     async def batches(self, call: StreamCall) -> None:
         """Echo the messages that have arrived in batches."""
-        while messages := await call.read_some(300):
+        while messages := await call.read_some(lambda: 300):
             while not call.write_batch(messages):
                 await call.drained()
 

@@ -244,7 +244,7 @@ def test_batches_of_messages_are_not_handled_all_at_once(server: Running) -> Non
     sizes: list[int] = []
 
     async def read(call: StreamCall) -> None:
-        while messages := await call.read_some(300):
+        while messages := await call.read_some(lambda: 300):
             work.run()
             sizes.append(len(messages))
 

@@ -114,15 +114,15 @@ class StreamCall(Stream):
             self.connection.flush_soon()
         return message
 
-    async def read_some(self, count: int) -> list[bytes]:
-        """Read a message, and return it with those that have arrived after it: ``count`` at most.
+    async def read_some(self, most: Callable[[], int]) -> list[bytes]:
+        """Read a message, and return it with those that have arrived after it: ``most()`` at most.
 
         Long messages make the list shorter. It is empty once the client has half-closed.
         """
         first = await self.read()
         if first is None:
             return []
-        messages = [first]
+        messages, count = [first], most()
         length = consumed = 0
         while self._messages and len(messages) < count and length < limits.STREAM_BATCH_BYTES:
             message, size = self._messages.popleft()
