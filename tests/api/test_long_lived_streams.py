@@ -10,7 +10,8 @@ import pytest
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
 from kvorum.rpc.grpc import StreamCall
-from tests.rpc.grpc_kit import SECONDS, Running, channel, running
+from tests.rpc.grpc_kit import SECONDS, RawClient, Running, channel, running
+from tests.support.waiting import wait_until
 
 
 @final
@@ -114,3 +115,27 @@ def test_all_streams_end_when_the_member_stops(server: Running) -> None:
         for call in calls:
             ended_with(call, ERR_STOPPED())
         ended_with(world.open(client), ERR_STOPPED())
+
+
+def test_many_streams_without_a_leader_end_in_several_turns(server: Running) -> None:
+    world = World(server)
+    calls: list[StreamCall] = []
+
+    async def stand(call: StreamCall) -> None:
+        calls.append(call)
+        await world.stand(call)
+
+    def lose_leader() -> int:
+        world.member.leader = 0
+        for _ in range(3):
+            world.member.election_timeout()
+        return sum(call.task is None for call in calls)
+
+    server.ask(lambda: server.server.stream("/test.Svc/Many", stand))
+    with RawClient(server) as client:
+        streams = [
+            client.request("/test.Svc/Many", b"", {"hasleader": "true"}, ended=False) for _ in range(300)
+        ]
+        wait_until(lambda: len(calls) == len(streams), "all streams are open")
+        assert 0 < server.ask(lose_leader) < len(streams)
+        assert {client.finish(stream)["grpc-message"] for stream in streams} == {ERR_NO_LEADER.message}

@@ -7,12 +7,14 @@ etcd ``server/etcdserver/api/v3rpc/interceptor.go`` (monitorLeader).
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final, Protocol, final
 
 from kvorum import limits
-from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED, EtcdError
+from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED
 from kvorum.rpc.grpc import StreamCall, UnaryCall
 from kvorum.timers import Timers
+from kvorum.turn_queue import TurnQueue
 
 LEADER_METADATA: Final = "hasleader"
 LEADER_REQUIRED: Final = "true"
@@ -45,6 +47,7 @@ class LongLivedStreams:
         self._member: Final = member
         self._open: Final[dict[StreamCall, bool]] = {}
         """By call: whether its client requires a leader."""
+        self._ending: Final = TurnQueue(limits.ENDED_CALLS_PER_TURN)
         self._check_scheduled = False
         self._elections_without_leader = 0
         self._stopped = False
@@ -77,13 +80,10 @@ class LongLivedStreams:
     def stop(self) -> None:
         """End all streams and refuse new ones."""
         self._stopped = True
-        self._end(list(self._open), ERR_STOPPED())
+        for call in list(self._open):
+            call.close(ERR_STOPPED.code, ERR_STOPPED.message)
         for callback in self._when_stopped:
             callback()
-
-    def _end(self, calls: list[StreamCall], error: EtcdError) -> None:
-        for call in calls:
-            call.close(error.code, error.message)
 
     def _schedule_leader_check(self) -> None:
         if not self._check_scheduled:
@@ -100,7 +100,8 @@ class LongLivedStreams:
         self._elections_without_leader = 0 if self._member.leader else self._elections_without_leader + 1
         calls = [call for call, needs_leader in self._open.items() if needs_leader]
         if self._elections_without_leader >= limits.MAX_NO_LEADER_ELECTIONS:
-            self._end(calls, ERR_NO_LEADER())
+            for call in calls:
+                self._ending.add(partial(call.close, ERR_NO_LEADER.code, ERR_NO_LEADER.message))
             self._elections_without_leader = 0
         elif calls and not self._stopped:
             self._schedule_leader_check()
