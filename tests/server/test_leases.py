@@ -245,3 +245,15 @@ def test_waiting_for_a_leader_times_out(leader: int, error: errors.EtcdError) ->
         assert failed.value.message == error.message
 
     run(scenario)
+
+
+def test_renewals_whose_confirmation_fails_continue_in_several_turns() -> None:
+    async def refuse_many() -> None:
+        member = Member()
+        member.deposed = True
+        renewals = [asyncio.create_task(member.leases.renew_if_leader([1])) for _ in range(1000)]
+        await renewals[0]
+        assert sum(renewal.done() for renewal in renewals) < 500
+        assert await asyncio.gather(*renewals) == [[None]] * 1000
+
+    asyncio.run(refuse_many())

@@ -116,10 +116,9 @@ class LeaderLeases:
             while self._queue:
                 taken = self._take()
                 lease_ids = [lease_id for part, _ in taken for lease_id in part]
-                ttls = await self._renew_together(lease_ids)
+                ttls = iter(await self._renew_together(lease_ids))
                 for part, answered in taken:
-                    settle(answered, ttls[: len(part)])
-                    ttls = ttls[len(part) :]
+                    settle(answered, [next(ttls) for _ in part])
         finally:
             self._sender = None
             for part, answered in (*taken, *self._queue):

@@ -38,6 +38,7 @@ from kvorum.server.fair_lock import FairLock
 from kvorum.server.propose import Done
 from kvorum.steps import Steps
 from kvorum.timers import Timers, pause
+from kvorum.turn_queue import TurnQueue
 
 T = TypeVar("T")
 
@@ -141,6 +142,7 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
+        self._woken: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
 
     def choose_id(self) -> int:
         """Return an ID for a lease whose client did not choose one."""
@@ -221,11 +223,8 @@ class Leases:
         member = self._member
         if not self.is_alone():
             started = self._timers.time()
-            try:
-                await member.linearizable_read()
-            except EtcdError:
-                return False
-            if self._timers.time() - started > member.election_seconds:
+            if not await self._catch_up() or self._timers.time() - started > member.election_seconds:
+                await self._take_turn()  # not after a success, because the wait would make it too old
                 return False
         return member.is_leader
 
@@ -262,6 +261,7 @@ class Leases:
             remote = self.leader_leases
             if remote is not None and remote.has_leader:
                 (ttl,) = [RENEW_SINGLY] if is_single else await remote.renew_many([lease_id])
+                await self._take_turn()
                 if ttl == RENEW_SINGLY:
                     renew = partial(remote.renew, lease_id)
                     ttl = await self._ask_leader(self._single_renewals, client, deadline, renew)
@@ -291,6 +291,7 @@ class Leases:
         while left and remote is not None and not self.lessor.primary:
             batch = list(left) if remote.has_leader else []
             renewals = zip(batch, await remote.renew_many(batch), strict=True)
+            await self._take_turn()
             ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
             left.difference_update(ttls)
             if left:
@@ -423,6 +424,12 @@ class Leases:
             return False
         return True
 
+    async def _take_turn(self) -> None:
+        """Continue in a later turn of the loop if many calls were woken. One answer can wake thousands."""
+        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._woken.add(partial(settle, turn, None))
+        await turn
+
     async def _wait_to_retry(self, deadline: float) -> None:
         """Wait before the next attempt.
 
@@ -435,6 +442,7 @@ class Leases:
             raise errors.ERR_TIMEOUT if leader else errors.ERR_NO_LEADER
         seconds = limits.LEASE_PRIMARY_RETRY_SECONDS if leader else limits.LEASE_LEADER_RETRY_SECONDS
         await pause(self._timers, min(seconds, left))
+        await self._take_turn()
 
 
 def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:
