@@ -14,6 +14,7 @@ an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar, final
 
@@ -41,6 +42,9 @@ from kvorum.timers import Timers, pause
 from kvorum.turn_queue import TurnQueue
 
 T = TypeVar("T")
+
+_RENEWAL_TASKS: Final = 2000
+"""Tasks for the single renewals of all batches. Beyond it, a batch has one task at a time."""
 
 _KEYS_TAG: Final = b"\x2a"
 """LeaseTimeToLiveResponse: keys = 5."""
@@ -142,6 +146,7 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
+        self._renewal_tasks = 0
         self._woken: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
 
     def choose_id(self) -> int:
@@ -280,27 +285,44 @@ class Leases:
         async with places.held_for(client):
             return await ask() if self._timers.time() < deadline else None
 
-    async def renew_all(self, lease_ids: Sequence[int], client: object = None) -> list[int]:
-        """Renew several leases as ``renew`` does, together where possible."""
+    async def renew_all(
+        self,
+        lease_ids: Sequence[int],
+        client: object = None,
+        while_forwarding: AbstractContextManager[None] | None = None,
+    ) -> list[int]:
+        """Renew several leases as ``renew`` does, together where possible.
+
+        ``while_forwarding`` is entered while the batch waits for another leader, but not for the single
+        renewals after it: those of expired leases can wait for many seconds.
+        """
         if len(lease_ids) == 1:
             return [await self.renew(lease_ids[0], client)]
         ttls: dict[int, int] = {}
         left = set(lease_ids)
         deadline = self._timers.time() + self._timeout_seconds
         remote = self.leader_leases
-        while left and remote is not None and not self.lessor.primary:
-            batch = list(left) if remote.has_leader else []
-            renewals = zip(batch, await remote.renew_many(batch), strict=True)
-            await self._take_turn()
-            ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
-            left.difference_update(ttls)
-            if left:
-                await self._wait_to_retry(deadline)
+        with while_forwarding or nullcontext():
+            while left and remote is not None and not self.lessor.primary:
+                batch = list(left) if remote.has_leader else []
+                renewals = zip(batch, await remote.renew_many(batch), strict=True)
+                await self._take_turn()
+                ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
+                left.difference_update(ttls)
+                if left:
+                    await self._wait_to_retry(deadline)
         single = [lease_id for lease_id in {*lease_ids} if ttls.get(lease_id, RENEW_SINGLY) == RENEW_SINGLY]
-        renewed = await asyncio.gather(
-            *(self.renew(lease_id, client, is_single=lease_id in ttls) for lease_id in single)
-        )
-        ttls.update(zip(single, renewed, strict=True))
+        while single:
+            count = max(1, (_RENEWAL_TASKS - self._renewal_tasks) // 4)
+            part, single = single[:count], single[count:]
+            self._renewal_tasks += len(part)
+            try:
+                renewed = await asyncio.gather(
+                    *(self.renew(lease_id, client, is_single=lease_id in ttls) for lease_id in part)
+                )
+            finally:
+                self._renewal_tasks -= len(part)
+            ttls.update(zip(part, renewed, strict=True))
         return [ttls[lease_id] for lease_id in lease_ids]
 
     async def renew_as_leader(self, lease_id: int) -> int:

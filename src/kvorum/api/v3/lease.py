@@ -6,9 +6,10 @@ A follower forwards renewals and TimeToLive requests to the leader. Source: etcd
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum import errors, limits
 from kvorum.api.gate import Gate
@@ -34,11 +35,9 @@ from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.steps import Steps
 
-T = TypeVar("T")
-
 _WAITING_KEEPALIVES: Final = 2000
-"""Keepalives of all streams that wait for the leader or a majority. Each may need a task, and all may
-continue in one turn of the loop. Beyond it, a stream renews one lease at a time (etcd: always)."""
+"""Keepalives of all streams that wait for the leader or a majority. All may continue in one turn of the
+loop. Beyond it, a stream renews one lease at a time (etcd: always)."""
 
 # LeaseKeepAliveResponse: ID = 2, TTL = 3. LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
 _ID_TAG: Final = b"\x10"
@@ -59,7 +58,7 @@ class LeaseService(V3Service):
         self._leases: Final = node.leases
         self._streams: Final = streams
         self._waiting_renewals = 0
-        """Renewals that wait, without the first one of each stream."""
+        """Renewals that wait in batches, without the first one of each stream."""
         self._waiting_by_connection: Final[Counter[object]] = Counter()
 
     def register(self, server: Methods) -> None:
@@ -121,12 +120,13 @@ class LeaseService(V3Service):
         room -= self._waiting_by_connection[call.connection]
         return max(1, min(room // 4, limits.KEEPALIVES_PER_WRITE))
 
-    async def _counted(self, call: StreamCall, count: int, renewals: Awaitable[T]) -> T:
+    @contextmanager
+    def _counted(self, call: StreamCall, count: int) -> Iterator[None]:
         waiting, connection = self._waiting_by_connection, call.connection
         self._waiting_renewals += count - 1
         waiting[connection] += count - 1
         try:
-            return await renewals
+            yield
         finally:
             self._waiting_renewals -= count - 1
             waiting[connection] -= count - 1
@@ -139,14 +139,15 @@ class LeaseService(V3Service):
         # revision.
         header = self.header.encode(self.node.revision, self.node.term)
         refused = self.gate.check_renewal(call, lease_ids) if self.users.enabled else None
-        ttls = await self._counted(call, len(lease_ids), leases.renew_if_leader(lease_ids))
+        with self._counted(call, len(lease_ids)):
+            ttls = await leases.renew_if_leader(lease_ids)
         if None in ttls:
             first = ttls.index(None)
             await _write(call, [*map(partial(_keep_alive_response, header), lease_ids[:first], ttls[:first])])
             del lease_ids[:first], ttls[:first]
             blocking_calls = [lease_id for lease_id, ttl in zip(lease_ids, ttls, strict=True) if ttl is None]
-            renewals = leases.renew_all(blocking_calls, call.connection)
-            renewed = iter(await self._counted(call, len(lease_ids), renewals))
+            counted = self._counted(call, len(lease_ids))
+            renewed = iter(await leases.renew_all(blocking_calls, call.connection, counted))
             ttls = [next(renewed) if ttl is None else ttl for ttl in ttls]
         await _write(call, [*map(partial(_keep_alive_response, header), lease_ids, ttls)])
         if refused is not None:
