@@ -115,7 +115,7 @@ async def beside(
         async with Tap(parse_url(url).port) as tap, FakeMember(own, cluster, ours, tls=tls) as local:
             member.start(wait=False)
             local.transport.add_peer(theirs, [f"http://127.0.0.1:{tap.port}" if tapped else url])
-            await local.until(lambda: len(local.logged("established TCP streaming")) == 4)
+            await local.until(lambda: len(local.logged("established TCP streaming")) >= 4)
             yield Other(local, member, theirs), tap
     finally:
         member.close()

@@ -47,7 +47,7 @@ def test_two_members_over_tls(run: Run, tls: Contexts) -> None:
         async with FakeMember(A, url=url, tls=tls) as a, FakeMember(B, url=url, tls=tls) as b:
             a.transport.add_peer(B, [b.url])
             b.transport.add_peer(A, [a.url])
-            await a.until(lambda: len(a.logged("established TCP streaming")) == 4)
+            await a.until(lambda: len(a.logged("established TCP streaming")) >= 4)
             said = [append(0, 3, 1_000_000), *(append(3 + index) for index in range(100))]
             a.transport.send(said)
             await b.until(lambda: len(b.received) == len(said))

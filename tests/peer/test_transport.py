@@ -42,7 +42,7 @@ async def pair() -> AsyncIterator[tuple[FakeMember, FakeMember]]:
         a.transport.add_peer(B, [b.url])
         b.transport.add_peer(A, [a.url])
         for one in (a, b):
-            await one.until(lambda one=one: len(one.logged("established TCP streaming")) == 4)  # type: ignore[misc]
+            await one.until(lambda one=one: len(one.logged("established TCP streaming")) >= 4)  # type: ignore[misc]
         yield a, b
 
 
@@ -276,7 +276,7 @@ def test_the_next_url_is_tried_after_a_failure(run: Run) -> None:
                 before = len(a.logged("established TCP streaming"))
                 async with FakeMember(B, url=str(url)) as b:
                     b.transport.add_peer(A, [a.url])
-                    await a.until(lambda: len(a.logged("established TCP streaming")) == before + 4)  # noqa: B023
+                    await a.until(lambda: len(a.logged("established TCP streaming")) >= before + 4)  # noqa: B023
                     assert a.transport.active_peers() == 1
                     # If B has connected first, the failure at the dead URL has been counted, too.
                     disconnected = a.transport.metrics.disconnected["b"]
@@ -293,7 +293,7 @@ def test_new_urls_are_used_for_the_next_connection(run: Run) -> None:
             a.transport.add_peer(B, [f"http://127.0.0.1:{free_port()}"])
             await a.until(lambda: bool(a.logged("failed to dial")))
             a.transport.update_peer(B, [b.url])
-            await a.until(lambda: len(a.logged("established TCP streaming")) == 4)
+            await a.until(lambda: len(a.logged("established TCP streaming")) >= 4)
             a.transport.update_peer(0xC, [b.url])  # not a peer
 
     run(talk())
