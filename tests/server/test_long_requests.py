@@ -126,23 +126,25 @@ def test_listing_a_v2_directory_alternates_with_writes_to_it(inside: Inside) -> 
     base = f"http://{inside.endpoint}/v2/keys"
     answers: list[bytes] = []
     with watched_turns(inside) as turns:
-        reader = threading.Thread(
-            target=lambda: answers.append(urlopen(f"{base}/wide?sorted=true", timeout=30).read())
-        )
-        reader.start()
-        written = 0
-        while reader.is_alive():
-            urlopen(Request(f"{base}/wide/new{written}", b"value=w", method="PUT"), timeout=30).close()
-            urlopen(Request(f"{base}{keys[written]}", method="DELETE"), timeout=30).close()
-            written += 1
-    nodes = json.loads(answers[0])["node"]["nodes"]
+        written = before = 0
+        while written - before <= 5 and len(answers) < 10:  # one slow sync can take as long as a listing
+            reader = threading.Thread(
+                target=lambda: answers.append(urlopen(f"{base}/wide?sorted=true", timeout=30).read())
+            )
+            reader.start()
+            before = written
+            while reader.is_alive():
+                urlopen(Request(f"{base}/wide/new{written}", b"value=w", method="PUT"), timeout=30).close()
+                urlopen(Request(f"{base}{keys[written]}", method="DELETE"), timeout=30).close()
+                written += 1
+    nodes = json.loads(answers[-1])["node"]["nodes"]
     names = [node["key"] for node in nodes]
     assert names == sorted(names)
     added = sum("new" in name for name in names)
     removed = 50_000 + added - len(names)
     assert {*names} == {f"/wide/new{number}" for number in range(added)}.union(keys[removed:])
     assert removed in (added, added - 1), "the listing shows one state"
-    assert written > 5
+    assert written - before > 5
     assert turns.longest < turns.allowed
 
 
