@@ -195,6 +195,7 @@ def test_a_lease_survives_a_step_of_the_clock(shared: Member, caplog: pytest.Log
         assert client.get("leased")
         shared.slow_disk(0.31)
         client.put("leased", "2")  # a slow request is logged
+        wait_until(lambda: "request stats" in caplog.text, "another thread has read the line")
         shared.heal()
     (slow,) = (vars(each)["fields"] for each in caplog.records if each.message.startswith("request stats"))
     assert datetime.fromisoformat(slow["ts"]) > datetime.now(UTC) + timedelta(hours=23)

@@ -56,7 +56,8 @@ def test_a_member_does_not_start_and_says_so_in_one_line() -> None:
 def test_kvorumctl_works(kvorum: Member) -> None:
     done = kvorumctl("--endpoints", kvorum.endpoint, "put", "colour", "green")
     assert (done.returncode, done.stdout, done.stderr) == (0, "OK\n", "")
-    done = kvorumctl("--endpoints", kvorum.endpoint, "lock", "door", "--", "python", "-c", "print(1)")
+    python = "python" if _WINDOWS_PYTHON else sys.executable
+    done = kvorumctl("--endpoints", kvorum.endpoint, "lock", "door", "--", python, "-c", "print(1)")
     assert (done.returncode, done.stdout, done.stderr) == (0, "1\n", "")
 
 
