@@ -28,7 +28,7 @@ def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 @pytest.fixture(scope="package")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three members, which the tests kill and pause. Each test leaves all of them running."""
-    programs = [process.kvorum(), process.etcd(), process.kvorum()]
+    programs = [process.kvorum(), process.killable_etcd(), process.kvorum()]
     with forming(tmp_path_factory.mktemp("cluster"), programs) as formed:
         yield formed
 

@@ -82,6 +82,7 @@ def test_reads_and_watches_survive_each_member(cluster: Cluster) -> None:
         assert len(acknowledged) > 20
 
     asyncio.run(run())
+    cluster.check_equal()
 
 
 def test_a_lease_survives_a_paused_member(cluster: Cluster) -> None:

@@ -13,7 +13,7 @@ from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Program
 
 KINDS: Final[dict[str, Callable[[], Program]]] = {
-    "etcd": process.etcd,
+    "etcd": process.killable_etcd,
     "etcd-3.4": process.etcd34,
     "etcd-3.6": process.etcd36,
     "etcd-3.7": process.etcd37,

@@ -20,7 +20,7 @@ SNAPSHOTS: Final = ("--snapshot-count=500",)
 
 
 def hosts_and_guest(
-    host: str, release: Callable[[], Program] = process.etcd
+    host: str, release: Callable[[], Program] = process.killable_etcd
 ) -> tuple[list[Program], Program]:
     """Return the programs of three equal members, and the other program for the member that joins.
 
@@ -29,7 +29,7 @@ def hosts_and_guest(
     ours, etcd = programs(1)[0], release()
     if host == "etcd":
         return [etcd] * 3, ours
-    return [process.kvorum_as("3.5.1") if release is process.etcd else ours] * 3, etcd
+    return [process.kvorum_as("3.5.1") if release is process.killable_etcd else ours] * 3, etcd
 
 
 def got_a_snapshot(member: Member) -> bool:
@@ -75,7 +75,7 @@ def test_a_guest_catches_up_by_a_snapshot_and_leads(form: Form, host: str) -> No
     leads_well(cluster, member, seed=36)
 
 
-@pytest.mark.parametrize("release", [process.etcd, process.etcd37])
+@pytest.mark.parametrize("release", [process.killable_etcd, process.etcd37])
 @pytest.mark.parametrize("host", ["etcd", "kvorum"])
 def test_a_guest_that_was_down_gets_a_snapshot(form: Form, host: str, release: Callable[[], Program]) -> None:
     hosts, guest = hosts_and_guest(host, release)

@@ -22,7 +22,7 @@ from tests.support.waiting import wait_until
 from tests.support.workload import everything
 
 FLAGS: Final = (*LOOSE, "--enable-v2", "--snapshot-count=50")
-PROGRAMS: Final = [process.kvorum, process.etcd]
+PROGRAMS: Final = [process.kvorum, process.killable_etcd]
 NAMES: Final = ["kvorum", "etcd"]
 
 

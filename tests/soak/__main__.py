@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.soak.episodes import EPISODE_SECONDS, Plan, soak
 from tests.support import process
 
-PROGRAMS = {"kvorum": process.kvorum, "etcd": process.etcd, "etcd-3.4": process.etcd34}
+PROGRAMS = {"kvorum": process.kvorum, "etcd": process.killable_etcd, "etcd-3.4": process.etcd34}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

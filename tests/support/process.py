@@ -57,6 +57,15 @@ def etcd() -> Program:
     return Program("etcd", (distro_binary("etcd"),))
 
 
+def killable_etcd() -> Program:
+    """Return etcd 3.5.1 without periodic commits, for tests that kill it and then use its data.
+
+    Such a commit can store the index of an entry without the entry's changes. After a kill the member skips
+    that entry, and its keys differ from those of the others (etcd issue 13766, fixed in 3.5.3).
+    """
+    return Program("etcd", (*etcd().command, "--backend-batch-interval=1h"))
+
+
 def etcd34() -> Program:
     """Return this machine's etcd 3.4. Its log does not have the first line of READY.
 
