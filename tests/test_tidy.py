@@ -273,9 +273,9 @@ def test_every_package_and_test_folder_is_a_package() -> None:
     )
 
 
-def _limits() -> Iterator[tuple[str, bool]]:
+def _limits(path: Path) -> Iterator[tuple[str, bool]]:
     """Yield the name of each limit, and whether a docstring follows it."""
-    body = parsed(PACKAGE / "limits.py").body
+    body = parsed(path).body
     for node, after in zip(body, [*body[1:], None], strict=True):
         if isinstance(node, ast.AnnAssign) and isinstance(node.target, ast.Name):
             documented = isinstance(after, ast.Expr) and isinstance(after.value, ast.Constant)
@@ -284,19 +284,18 @@ def _limits() -> Iterator[tuple[str, bool]]:
             assert not isinstance(node, ast.Assign), f"limits.py:{node.lineno}: limits are `NAME: Final = …`"
 
 
-def test_every_limit_has_a_reason_and_a_use() -> None:
-    elsewhere = "\n".join(text_of(path) for path in SOURCE if in_package(path) != "limits.py")
+@pytest.mark.parametrize("module", ["limits.py", "client/limits.py", "proxy/limits.py"])
+def test_every_limit_has_a_reason_and_a_use(module: str) -> None:
+    elsewhere = "\n".join(text_of(path) for path in SOURCE if in_package(path) != module)
     used = set(re.findall(r"\b[A-Z][A-Z0-9_]+\b", elsewhere))
-    own = re.findall(
-        r"\b[A-Z][A-Z0-9_]+\b", re.sub(r'"""(?s:.*?)"""|#.*', "", text_of(PACKAGE / "limits.py"))
-    )
+    own = re.findall(r"\b[A-Z][A-Z0-9_]+\b", re.sub(r'"""(?s:.*?)"""|#.*', "", text_of(PACKAGE / module)))
 
     def offences() -> Iterator[str]:
-        for name, documented in _limits():
+        for name, documented in _limits(PACKAGE / module):
             if not documented:
-                yield f"limits.{name}: no reason given below it"
+                yield f"{module}: {name} has no reason below it"
             if name not in used and own.count(name) < 2:
-                yield f"limits.{name}: used nowhere"
+                yield f"{module}: {name} is used nowhere"
 
     none_of(offences())
 

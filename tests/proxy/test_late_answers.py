@@ -10,9 +10,9 @@ from typing import Any, Final, final
 
 import grpc
 
-from kvorum import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event, KeyValue
+from kvorum.proxy.limits import PROXY_LEASING_PAUSE_SECONDS
 from tests.proxy.support import grpc_proxy
 from tests.support.client import Client
 from tests.support.process import kvorum
@@ -107,7 +107,7 @@ def test_a_late_answer_does_not_make_the_proxy_an_owner(tmp_path: Path) -> None:
         reading = pool.submit(read)
         assert member.asked.wait(10)
         member.ask_back(b"k")
-        time.sleep(limits.PROXY_LEASING_PAUSE_SECONDS)  # the proxy may own the key again after this
+        time.sleep(PROXY_LEASING_PAUSE_SECONDS)  # the proxy may own the key again after this
         member.ask_back(b"another")
         member.release.set()
         reading.result()

@@ -39,6 +39,7 @@ CALL_SECONDS: Final = 10.0
 FIRST_REPEAT_SECONDS: Final = 0.025
 """The pause before a call is repeated. It doubles each time."""
 LONGEST_REPEAT_SECONDS: Final = 1.0
+"""The longest such pause, about the time of an election."""
 LONGEST_LOGIN_PAUSE_SECONDS: Final = 60.0
 """The longest pause of an instance of a service after refused logins. The user may have a new password."""
 LOGINS: Final = 5
@@ -67,6 +68,7 @@ CHECK_SECONDS: Final = 0.1
 """How long a cached prefix waits for its watch before it asks whether there was a change at all. The pause
 doubles with each question."""
 LONGEST_CHECK_SECONDS: Final = 2.0
+"""The longest such pause."""
 TRANSACTION_ATTEMPTS: Final = 100
 """How often a transaction is tried. Its pauses then add up to about half a minute. A program that needs more
 has too many clients at the same keys."""
@@ -74,3 +76,4 @@ FIRST_CONFLICT_SECONDS: Final = 0.002
 """The longest pause after the first conflict of a transaction, about the time of one write. It doubles each
 time, and the pause is a random part of it."""
 LONGEST_CONFLICT_SECONDS: Final = 0.5
+"""The longest such pause."""

@@ -9,6 +9,7 @@
 | ``grpc/`` | the v3 proxy (``kvorum grpc-proxy start``) |
 | ``command`` | the command lines of the gateway and the v3 proxy |
 | ``process`` | signals and exit codes of all three |
+| ``limits`` | their bounds |
 
 This package uses the members' servers (``rpc``) towards clients and ``peer`` (HTTP/1.1) towards members. A
 proxy uses only those interfaces of a member that every client can use.

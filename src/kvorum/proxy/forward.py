@@ -15,11 +15,11 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final, final
 from urllib.parse import parse_qsl, urlencode
 
-from kvorum import limits
 from kvorum.logging import Logger
 from kvorum.peer.client import SAFE_METHODS, PeerClient, Response
 from kvorum.peer.connection import NotSentError
 from kvorum.proxy.director import Director, Endpoint
+from kvorum.proxy.limits import GATEWAY_PIECE_BYTES, PROXY_RETRY_SECONDS, PROXY_WHOLE_BODY_BYTES
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
 
@@ -91,7 +91,7 @@ class Forwarder:
             answer.close()
             return HttpResponse(answer.status, b"", headers)
         size = answer.header("content-length")
-        if size.isdecimal() and int(size) <= limits.PROXY_WHOLE_BODY_BYTES:
+        if size.isdecimal() and int(size) <= PROXY_WHOLE_BODY_BYTES:
             async with answer:
                 return HttpResponse(answer.status, await self._whole(answer, int(size)), headers)
         if answer.status == 200 and request.method == "GET" and _is_wait(request):
@@ -110,7 +110,7 @@ class Forwarder:
         if not endpoints:
             raise _FailedError(503, "zero endpoints currently available", "zero_endpoints")
         headers = _passed_on(request)
-        is_long = len(request.body) > limits.GATEWAY_PIECE_BYTES
+        is_long = len(request.body) > GATEWAY_PIECE_BYTES
         asked = 0
         for endpoint in endpoints:
             asked += 1
@@ -184,13 +184,13 @@ class Forwarder:
                 if answer.status < 500:  # otherwise the member has just started, or has no leader
                     return answer
                 answer.close()
-            await asyncio.sleep(limits.PROXY_RETRY_SECONDS)
+            await asyncio.sleep(PROXY_RETRY_SECONDS)
 
 
 async def _in_pieces(body: bytes) -> AsyncIterator[bytes]:
     """Yield a large body in pieces, so that a member that stops reading is noticed after each piece."""
-    for at in range(0, len(body), limits.GATEWAY_PIECE_BYTES):
-        yield body[at : at + limits.GATEWAY_PIECE_BYTES]
+    for at in range(0, len(body), GATEWAY_PIECE_BYTES):
+        yield body[at : at + GATEWAY_PIECE_BYTES]
 
 
 @final

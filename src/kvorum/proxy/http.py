@@ -20,6 +20,7 @@ from kvorum.peer.client import PeerClient
 from kvorum.proxy.cluster import ClusterFile, fetch_members, find_peers
 from kvorum.proxy.director import Director
 from kvorum.proxy.forward import Forwarder
+from kvorum.proxy.limits import PROXY_EMPTY_REFRESH_SECONDS, PROXY_GRACE_SECONDS, PROXY_LONG_REFRESH_SECONDS
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.proxy.process import serve
 from kvorum.proxy.security import member_tls, serving_tls
@@ -124,7 +125,7 @@ class HttpProxy:
         """Let running requests finish for a moment, then close."""
         if self._refreshing is not None:
             self._refreshing.cancel()
-        await self._listener.shutdown(limits.PROXY_GRACE_SECONDS)
+        await self._listener.shutdown(PROXY_GRACE_SECONDS)
         for client in (self._client, self._peer_client):
             client.close()
             await client.wait_closed()
@@ -158,8 +159,8 @@ class HttpProxy:
                 self._found = True
                 self._log.info("endpoints found", endpoints=endpoints)
             # without any member, half a minute is too long to wait for the next attempt
-            keeps_interval = bool(endpoints) or usual < limits.PROXY_LONG_REFRESH_SECONDS
-            await asyncio.sleep(usual if keeps_interval else limits.PROXY_EMPTY_REFRESH_SECONDS)
+            keeps_interval = bool(endpoints) or usual < PROXY_LONG_REFRESH_SECONDS
+            await asyncio.sleep(usual if keeps_interval else PROXY_EMPTY_REFRESH_SECONDS)
             await self._refresh()
 
     async def _refresh(self) -> None:

@@ -13,6 +13,7 @@ from typing import Final, cast, final
 
 from kvorum import host_names, limits
 from kvorum.logging import Logger
+from kvorum.proxy.limits import GATEWAY_CONNECT_SECONDS, GATEWAY_CONNECTIONS, GATEWAY_PIECE_BYTES
 from kvorum.proxy.load_balancer import GatewayEndpoint, LoadBalancer
 from kvorum.rpc.sockets import keep_alive
 
@@ -39,7 +40,7 @@ class Gateway:
         self._retry_seconds: Final = retry_seconds or _DEFAULT_RETRY_SECONDS
         self._log: Final = log
         self._connections: Final[set[asyncio.Task[None]]] = set()
-        self._free_slots: Final = asyncio.Semaphore(limits.GATEWAY_CONNECTIONS)
+        self._free_slots: Final = asyncio.Semaphore(GATEWAY_CONNECTIONS)
 
     async def run(self) -> None:
         """Accept connections until cancelled, then close all of them."""
@@ -136,7 +137,7 @@ class Gateway:
 async def _dial(loop: asyncio.AbstractEventLoop, remote: GatewayEndpoint) -> socket.socket:
     """Connect to an endpoint. Raises OSError."""
     try:
-        async with asyncio.timeout(limits.GATEWAY_CONNECT_SECONDS):
+        async with asyncio.timeout(GATEWAY_CONNECT_SECONDS):
             connected = await host_names.open_socket(remote.host, remote.port)
             keep_alive(connected)
             return connected
@@ -176,7 +177,7 @@ class _Side(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Write the bytes that the other side has received before this connection existed."""
         self.transport = cast("asyncio.Transport", transport)
-        self.transport.set_write_buffer_limits(high=limits.GATEWAY_PIECE_BYTES)
+        self.transport.set_write_buffer_limits(high=GATEWAY_PIECE_BYTES)
         other = self.other
         if other.transport is not None and not other.transport.is_closing():
             other.transport.resume_reading()  # before the write, which may pause it again

@@ -20,8 +20,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.proto import rpc_pb2
+from kvorum.proxy.limits import PROXY_CACHE_BYTES, PROXY_CACHE_ENTRIES, PROXY_CACHE_OVERHEAD_BYTES
 from kvorum.watch.intervals import IntervalTree
 
 ANSWER_SECONDS: Final = 10.0
@@ -67,8 +67,8 @@ class Cache:
 
     def __init__(
         self,
-        max_entries: int = limits.PROXY_CACHE_ENTRIES,
-        max_bytes: int = limits.PROXY_CACHE_BYTES,
+        max_entries: int = PROXY_CACHE_ENTRIES,
+        max_bytes: int = PROXY_CACHE_BYTES,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._max_entries: Final = max_entries
@@ -211,4 +211,4 @@ def _bounds(entry: CacheEntry) -> tuple[bytes, bytes]:
 
 
 def _size(entry: CacheEntry) -> int:
-    return len(entry.name) + len(entry.answer) + limits.PROXY_CACHE_OVERHEAD_BYTES
+    return len(entry.name) + len(entry.answer) + PROXY_CACHE_OVERHEAD_BYTES

@@ -14,13 +14,13 @@ import asyncio
 from collections import OrderedDict
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.client.calls import ClientStream as MemberStream
 from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Upstream
+from kvorum.proxy.limits import PROXY_RENEWAL_SHARE_SECONDS, PROXY_RENEWALS, PROXY_STREAM_RETRY_SECONDS
 from kvorum.rpc.connection import StreamHandler
 from kvorum.rpc.stream_call import StreamCall
 
@@ -107,13 +107,13 @@ class KeepAlive:
                 self._stream = None
             if self._pending:
                 self._is_needed.set()
-            await asyncio.sleep(limits.PROXY_STREAM_RETRY_SECONDS)
+            await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
 
     # --- within -------------------------------------------------------------------------------------------
 
     def _find_recent(self, lease: int) -> rpc_pb2.LeaseKeepAliveResponse | None:
         known = self._recent_responses.get(lease)
-        if known is None or known[0] + limits.PROXY_RENEWAL_SHARE_SECONDS < self._loop.time():
+        if known is None or known[0] + PROXY_RENEWAL_SHARE_SECONDS < self._loop.time():
             return None
         if known[1].TTL <= 1:
             return None
@@ -125,7 +125,7 @@ class KeepAlive:
     def _renew(self, lease: int, stream: _ClientStream) -> None:
         waiting = self._pending.get(lease)
         if waiting is None:
-            if len(self._pending) >= limits.PROXY_RENEWALS:
+            if len(self._pending) >= PROXY_RENEWALS:
                 raise EtcdError(RESOURCE_EXHAUSTED, "grpc: too many leases are being renewed by a proxy")
             waiting = self._pending[lease] = {}
             if self._stream is None:
@@ -153,7 +153,7 @@ class KeepAlive:
         now = self._loop.time()
         while (
             self._recent_responses
-            and next(iter(self._recent_responses.values()))[0] + limits.PROXY_RENEWAL_SHARE_SECONDS < now
+            and next(iter(self._recent_responses.values()))[0] + PROXY_RENEWAL_SHARE_SECONDS < now
         ):
             self._recent_responses.popitem(last=False)
         if response.TTL > 0:

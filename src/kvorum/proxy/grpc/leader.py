@@ -10,11 +10,11 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.client.errors import UnavailableError
 from kvorum.errors import ERR_NO_LEADER, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Upstream
+from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 from kvorum.rpc.stream_call import StreamCall
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
@@ -53,7 +53,7 @@ class Leader:
             failures = 1 if had else failures + 1
             if failures >= len(self._upstream):
                 self._lose()
-            await asyncio.sleep(limits.PROXY_STREAM_RETRY_SECONDS)
+            await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
 
     def require(self, call: StreamCall, metadata: Mapping[str, list[str]]) -> None:
         """End a client's stream when the leader is lost, if the client requires one. `release` undoes this.

@@ -38,6 +38,15 @@ from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import MethodWrapper, SendRequest
 from kvorum.proxy.grpc.proxy_lease import ProxyLease
 from kvorum.proxy.grpc.upstream import CREDENTIALS, HAS_LEADER, Metadata, Upstream
+from kvorum.proxy.limits import (
+    PROXY_GRACE_SECONDS,
+    PROXY_LEASED_ANSWER_BYTES,
+    PROXY_LEASED_KEYS,
+    PROXY_LEASING_BATCH,
+    PROXY_LEASING_PAUSE_SECONDS,
+    PROXY_LEASING_WAIT_SECONDS,
+    PROXY_STREAM_RETRY_SECONDS,
+)
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
 _REVOKE: Final = b"REVOKE"
@@ -196,7 +205,7 @@ class LeasedKeys:
         """Revoke a lease, so that others need not wait until it expires."""
         if session.lease:
             try:
-                async with asyncio.timeout(limits.PROXY_GRACE_SECONDS):
+                async with asyncio.timeout(PROXY_GRACE_SECONDS):
                     await session.revoke()
             except (EtcdError, TimeoutError) as error:
                 self._log.debug("failed to revoke the lease of leased keys", error=str(error))
@@ -220,7 +229,7 @@ class LeasedKeys:
                             revision = response.events[-1].kv.mod_revision + 1
             except EtcdError as error:
                 self._log.debug("lost the watch of leased keys", error=error.message)
-            await asyncio.sleep(limits.PROXY_STREAM_RETRY_SECONDS)
+            await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
 
     def _handle(self, events: Iterable[Event], session: ProxyLease) -> None:
         """Give back keys that others want to write, and wake writers whose keys were given back."""
@@ -237,7 +246,7 @@ class LeasedKeys:
 
     async def _delete(self) -> None:
         """Delete unwanted leasing keys until cancelled."""
-        size = limits.PROXY_LEASING_BATCH
+        size = PROXY_LEASING_BATCH
         while True:
             await self._has_unwanted.wait()
             batch = dict(list(self._unwanted.items())[:size])
@@ -251,9 +260,9 @@ class LeasedKeys:
                 await self._call(request, ())
             except EtcdError:
                 size = max(1, size // 2)  # the members may allow fewer operations (--max-txn-ops)
-                await asyncio.sleep(limits.PROXY_STREAM_RETRY_SECONDS)
+                await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
                 continue
-            size = limits.PROXY_LEASING_BATCH
+            size = PROXY_LEASING_BATCH
             for key, revision in batch.items():
                 if self._unwanted.get(key) == revision:
                     del self._unwanted[key]
@@ -267,7 +276,7 @@ class LeasedKeys:
         key, message = request.key, request.SerializeToString()
         began = self._loop.time()
         last = self._paused.get(key)
-        is_paused = last is not None and began - last < limits.PROXY_LEASING_PAUSE_SECONDS
+        is_paused = last is not None and began - last < PROXY_LEASING_PAUSE_SECONDS
         if is_paused or not session.is_good or len(key) > _LONGEST_KEY:
             return await send(message)
         leasing_key = self._leasing_key(key)
@@ -297,13 +306,13 @@ class LeasedKeys:
         elif (
             session is not self._session
             or self._paused.get(key, 0.0) >= began
-            or self._loop.time() - began > limits.PROXY_LEASING_PAUSE_SECONDS  # _paused may be incomplete
+            or self._loop.time() - began > PROXY_LEASING_PAUSE_SECONDS  # _paused may be incomplete
         ):
             self._discard(key, done.header.revision)
         else:
             owned = self._owned[key] = _OwnedKey(done.header.revision)
             _keep(owned, data, keys_only=request.keys_only)
-            while len(self._owned) > limits.PROXY_LEASED_KEYS:
+            while len(self._owned) > PROXY_LEASED_KEYS:
                 oldest = next(iter(self._owned))
                 self._discard(oldest, self._owned.pop(oldest).revision)
         return data
@@ -318,7 +327,7 @@ class LeasedKeys:
         now = self._loop.time()
         self._paused[key] = now
         self._paused.move_to_end(key)
-        while now - next(iter(self._paused.values())) > limits.PROXY_LEASING_PAUSE_SECONDS:
+        while now - next(iter(self._paused.values())) > PROXY_LEASING_PAUSE_SECONDS:
             self._paused.popitem(last=False)
 
     def _discard(self, key: bytes, revision: int) -> None:
@@ -331,7 +340,7 @@ class LeasedKeys:
         self, operation: rpc_pb2.RequestOp, written: Sequence[Interval], metadata: Metadata
     ) -> rpc_pb2.TxnResponse:
         """Run an operation once no other proxy owns a key that it writes. Raises EtcdError."""
-        end = self._loop.time() + limits.PROXY_LEASING_WAIT_SECONDS
+        end = self._loop.time() + PROXY_LEASING_WAIT_SECONDS
         while self._loop.time() < end:
             owned = {key: self._owned[key] for key, end in written if not end and key in self._owned}
             request = rpc_pb2.TxnRequest(success=[operation])
@@ -340,9 +349,7 @@ class LeasedKeys:
                 leasing_key, leasing_end = self._leasing_key(start), self._leasing_end(stop)
                 request.compare.append(_created(leasing_key, leasing_end, rpc_pb2.Compare.LESS, ours + 1))
                 request.failure.add().request_range.CopyFrom(
-                    rpc_pb2.RangeRequest(
-                        key=leasing_key, range_end=leasing_end, limit=limits.PROXY_LEASING_BATCH
-                    )
+                    rpc_pb2.RangeRequest(key=leasing_key, range_end=leasing_end, limit=PROXY_LEASING_BATCH)
                 )
             for one in owned.values():
                 one.answers.clear()
@@ -373,7 +380,7 @@ class LeasedKeys:
         for pair in pairs:
             if session is not None and pair.lease == session.lease:
                 self._give_back(self._key_of(pair.key), pair.create_revision)
-            elif pair.value != _REVOKE and len(request.success) < limits.PROXY_LEASING_BATCH:
+            elif pair.value != _REVOKE and len(request.success) < PROXY_LEASING_BATCH:
                 step = request.success.add().request_txn
                 step.compare.append(_created(pair.key, b"", rpc_pb2.Compare.EQUAL, pair.create_revision))
                 step.success.add().request_put.CopyFrom(
@@ -410,7 +417,7 @@ class LeasedKeys:
 
 def _keep(owned: _OwnedKey, answer: bytes, *, keys_only: bool) -> None:
     """Keep an answer in memory, unless it is too long, the key does not exist, or it is on a lease."""
-    if len(answer) > limits.PROXY_LEASED_ANSWER_BYTES:
+    if len(answer) > PROXY_LEASED_ANSWER_BYTES:
         return
     pairs = rpc_pb2.RangeResponse.FromString(answer).kvs
     if pairs and not pairs[0].lease:

@@ -11,7 +11,6 @@ import json
 import socket
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.errors import EtcdError
 from kvorum.key_range import prefix_end
 from kvorum.logging import Logger
@@ -20,6 +19,7 @@ from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.proxy_lease import ProxyLease
 from kvorum.proxy.grpc.upstream import Metadata, Upstream
+from kvorum.proxy.limits import PROXY_PEERS
 
 _CALL_SECONDS: Final = 5.0
 
@@ -84,9 +84,7 @@ class ClusterProxy:
     async def _registered(self) -> list[rpc_pb2.Member]:
         """Return the registered proxies, sorted by address. Raises EtcdError."""
         start = f"{self._prefix}/".encode()
-        request = rpc_pb2.RangeRequest(
-            key=start, range_end=prefix_end(start) or b"\0", limit=limits.PROXY_PEERS
-        )
+        request = rpc_pb2.RangeRequest(key=start, range_end=prefix_end(start) or b"\0", limit=PROXY_PEERS)
         self._namespace.enter(request)
         answer = await self._call("/etcdserverpb.KV/Range", request.SerializeToString())
         members = []

@@ -14,6 +14,7 @@ from kvorum import limits
 from kvorum.client.calls import ClientStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
+from kvorum.proxy.limits import PROXY_CALLS
 from kvorum.rpc.connection import StreamHandler, UnaryHandler
 from kvorum.rpc.messages import StatusError
 from kvorum.rpc.stream_call import StreamCall
@@ -42,7 +43,7 @@ class Passthrough:
         def handler(call: UnaryCall, message: bytes) -> None:
             size = len(message) if len(message) > limits.SHORT_REQUEST_BYTES else 0
             has_room = not size or self._long_requests + size <= limits.MAX_QUEUED_REQUEST_BYTES
-            if len(self._tasks) >= limits.PROXY_CALLS or not has_room:
+            if len(self._tasks) >= PROXY_CALLS or not has_room:
                 call.fail(RESOURCE_EXHAUSTED, "grpc: too many calls wait for members")
                 return
             task = self._loop.create_task(self._answer(call, method, message, wrapper, repeatable=repeatable))

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.client.channel import MemberPool
 from kvorum.duration import Duration
 from kvorum.errors import CODE_NAMES, EtcdError
@@ -32,6 +31,7 @@ from kvorum.proxy.grpc.passthrough import Passthrough
 from kvorum.proxy.grpc.service import install
 from kvorum.proxy.grpc.upstream import Upstream
 from kvorum.proxy.grpc.watching import WatchProxy
+from kvorum.proxy.limits import PROXY_GRACE_SECONDS, PROXY_REQUEST_BYTES, PROXY_SYNC_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.proxy.security import own_certificate
 from kvorum.redaction import without_credentials
@@ -135,7 +135,7 @@ class GrpcProxy:
 
     async def stop(self) -> None:
         """Let running calls finish for a moment, then close."""
-        await asyncio.gather(*(one.shutdown(limits.PROXY_GRACE_SECONDS) for one in self._listeners))
+        await asyncio.gather(*(one.shutdown(PROXY_GRACE_SECONDS) for one in self._listeners))
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -174,7 +174,7 @@ class GrpcProxy:
             await asyncio.sleep(self._seconds("endpoints-auto-sync-interval"))
             try:
                 answer = await self._upstream.unary(
-                    _MEMBER_LIST, request, seconds=limits.PROXY_SYNC_SECONDS, repeatable=True
+                    _MEMBER_LIST, request, seconds=PROXY_SYNC_SECONDS, repeatable=True
                 )
             except EtcdError as error:
                 self._log.info("Auto sync endpoints failed.", error=error.message)
@@ -226,7 +226,7 @@ class GrpcProxy:
     def _options(self) -> GrpcOptions:
         seconds = self._seconds
         return GrpcOptions(
-            max_message_bytes=limits.PROXY_REQUEST_BYTES,
+            max_message_bytes=PROXY_REQUEST_BYTES,
             max_concurrent_streams=int(str(self._values["max-concurrent-streams"])),
             keepalive_min_time=seconds("grpc-keepalive-min-time"),
             keepalive_interval=seconds("grpc-keepalive-interval"),

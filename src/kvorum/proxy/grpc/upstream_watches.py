@@ -9,13 +9,13 @@ import asyncio
 from collections import deque
 from typing import Final, Protocol, final
 
-from kvorum import limits
 from kvorum.client.calls import ClientStream
 from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.leader import WATCH
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Upstream
 from kvorum.proxy.grpc.watch_broadcast import WatchBroadcast
+from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
 
 
 class WatchResponseHandler(Protocol):
@@ -71,7 +71,7 @@ class UpstreamWatches:
                     self._refuse(error)
             finally:
                 self._stream = None
-            await asyncio.sleep(limits.PROXY_STREAM_RETRY_SECONDS)
+            await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
 
     def _create(self, broadcast: WatchBroadcast, stream: ClientStream) -> None:
         self._unanswered.append(broadcast.id)

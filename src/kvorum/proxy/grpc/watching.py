@@ -18,7 +18,6 @@ member's answer could contain a newer revision, whose events are still on their 
 import asyncio
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.errors import ERR_COMPACTED, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.cache import Cache
@@ -29,6 +28,7 @@ from kvorum.proxy.grpc.responses import SharedResponse, with_id
 from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
+from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS, PROXY_STREAM_WATCHERS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.rpc.stream_call import StreamCall
 
@@ -96,7 +96,7 @@ class WatchProxy:
             except EtcdError as error:
                 if error.code != UNAVAILABLE:
                     raise
-                await asyncio.sleep(limits.PROXY_STREAM_RETRY_SECONDS)
+                await asyncio.sleep(PROXY_STREAM_RETRY_SECONDS)
             else:
                 header = rpc_pb2.RangeResponse.FromString(answer).header
                 header.revision = max(header.revision, self._upstream.latest_revision)
@@ -289,7 +289,7 @@ class _ClientStream:
             response.cancel_reason = _EMPTY
         elif watch_id in self._watchers:
             response.cancel_reason = _TAKEN
-        elif len(self._watchers) >= limits.PROXY_STREAM_WATCHERS:
+        elif len(self._watchers) >= PROXY_STREAM_WATCHERS:
             raise EtcdError(RESOURCE_EXHAUSTED, "grpc: too many watchers on one stream of a proxy")
         else:
             response.watch_id, response.canceled = watch_id, False
