@@ -481,6 +481,9 @@ MAX_LEASES_PER_REQUEST: Final = 5000
 """Renewals in one request to the leader, some 10 ms of the leader's time (etcd: one)."""
 LEASE_BODY_BYTES: Final = 256 * 1024
 """Body of such a request: at most 22 bytes for each lease."""
+MAX_WAITING_RENEWALS: Final = 2000
+"""Renewals of all streams that wait together, and may continue in one turn of the loop. Beyond it, a stream
+renews one lease at a time (etcd: always)."""
 KEEPALIVES_PER_WRITE: Final = 300
 """Keepalive responses gathered for one write. At fifty bytes each they fit into one frame."""
 MAX_NO_LEADER_ELECTIONS: Final = 3

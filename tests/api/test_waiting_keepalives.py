@@ -1,11 +1,9 @@
 """Keepalives that wait for a majority."""
 
 import asyncio
-import gc
 import socket
 from pathlib import Path
 
-from kvorum.api.v3.lease import LeaseService
 from kvorum.proto.rpc_pb2 import LeaseKeepAliveRequest
 from kvorum.rpc import frames
 from tests.rpc.engine_kit import block
@@ -38,6 +36,4 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
             wait_until(lambda: inside.call(lambda: inside.node.reads.bytes) >= 20 * 2048, "all streams wait")
             assert inside.run(tasks_after_timeout()) < 1500
             # Single renewals can wait long, so they must not make the batches of other streams smaller.
-            gc.unfreeze()  # frozen objects are not found
-            services = [one for one in gc.get_referrers(inside.node.leases) if type(one) is LeaseService]
-            assert [service._waiting_renewals for service in services] == [0]
+            assert inside.node.leases.batches.waiting == 0

@@ -14,7 +14,6 @@ an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar, final
 
@@ -37,14 +36,12 @@ from kvorum.proto.wire import delimited
 from kvorum.server import requests
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.propose import Done
+from kvorum.server.renewal_budget import RenewalBudget
 from kvorum.steps import Steps
 from kvorum.timers import Timers, pause
 from kvorum.turn_queue import TurnQueue
 
 T = TypeVar("T")
-
-_RENEWAL_TASKS: Final = 2000
-"""Tasks for the single renewals of all batches. Beyond it, a batch has one task at a time."""
 
 _KEYS_TAG: Final = b"\x2a"
 """LeaseTimeToLiveResponse: keys = 5."""
@@ -146,7 +143,11 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
-        self._renewal_tasks = 0
+        self.batches: Final = RenewalBudget()
+        """Renewals that wait together for a majority or for another leader."""
+        self._singles: Final = RenewalBudget()
+        """Renewals with a task of their own. They are counted apart, because those of expired leases can wait
+        for many seconds, and must not make the batches of other streams smaller."""
         self._woken: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
 
     def choose_id(self) -> int:
@@ -187,10 +188,11 @@ class Leases:
 
     # --- renewing -----------------------------------------------------------------------------------------
 
-    async def renew_if_leader(self, lease_ids: Sequence[int]) -> list[int | None]:
+    async def renew_if_leader(self, lease_ids: Sequence[int], client: object = None) -> list[int | None]:
         """Renew leases as ``renew_together``, but return None for each if this member is not the leader."""
         try:
-            return await self.renew_together(lease_ids)
+            with self.batches.spend(client, len(lease_ids)):
+                return await self.renew_together(lease_ids)
         except NotPrimaryError:
             return [None] * len(lease_ids)
 
@@ -285,45 +287,41 @@ class Leases:
         async with places.held_for(client):
             return await ask() if self._timers.time() < deadline else None
 
-    async def renew_all(
-        self,
-        lease_ids: Sequence[int],
-        client: object = None,
-        while_forwarding: AbstractContextManager[None] | None = None,
-    ) -> list[int]:
-        """Renew several leases as ``renew`` does, together where possible.
-
-        ``while_forwarding`` is entered while the batch waits for another leader, but not for the single
-        renewals after it: those of expired leases can wait for many seconds.
-        """
+    async def renew_all(self, lease_ids: Sequence[int], client: object = None) -> list[int]:
+        """Renew several leases as ``renew`` does, together where possible."""
         if len(lease_ids) == 1:
             return [await self.renew(lease_ids[0], client)]
-        ttls: dict[int, int] = {}
-        left = set(lease_ids)
-        deadline = self._timers.time() + self._timeout_seconds
-        remote = self.leader_leases
-        with while_forwarding or nullcontext():
-            while left and remote is not None and not self.lessor.primary:
-                batch = list(left) if remote.has_leader else []
-                renewals = zip(batch, await remote.renew_many(batch), strict=True)
-                await self._take_turn()
-                ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
-                left.difference_update(ttls)
-                if left:
-                    await self._wait_to_retry(deadline)
+        with self.batches.spend(client, len(lease_ids)):
+            ttls = await self._forward_together(set(lease_ids))
         single = [lease_id for lease_id in {*lease_ids} if ttls.get(lease_id, RENEW_SINGLY) == RENEW_SINGLY]
         while single:
-            count = max(1, (_RENEWAL_TASKS - self._renewal_tasks) // 4)
+            count = self._singles.batch_size(client)
             part, single = single[:count], single[count:]
-            self._renewal_tasks += len(part)
-            try:
+            with self._singles.spend(client, len(part)):
                 renewed = await asyncio.gather(
                     *(self.renew(lease_id, client, is_single=lease_id in ttls) for lease_id in part)
                 )
-            finally:
-                self._renewal_tasks -= len(part)
             ttls.update(zip(part, renewed, strict=True))
         return [ttls[lease_id] for lease_id in lease_ids]
+
+    async def _forward_together(self, left: set[int]) -> dict[int, int]:
+        """Return another leader's answer for each lease. Some are missing if this member becomes the leader.
+
+        Raises:
+            EtcdError: ERR_NO_LEADER, ERR_TIMEOUT.
+        """
+        ttls: dict[int, int] = {}
+        deadline = self._timers.time() + self._timeout_seconds
+        remote = self.leader_leases
+        while left and remote is not None and not self.lessor.primary:
+            batch = list(left) if remote.has_leader else []
+            renewals = zip(batch, await remote.renew_many(batch), strict=True)
+            await self._take_turn()
+            ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
+            left.difference_update(ttls)
+            if left:
+                await self._wait_to_retry(deadline)
+        return ttls
 
     async def renew_as_leader(self, lease_id: int) -> int:
         """Renew one lease as ``renew`` does, but only if this member is the leader.

@@ -5,13 +5,10 @@ A follower forwards renewals and TimeToLive requests to the leader. Source: etcd
 """
 
 import asyncio
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import Final, final
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
@@ -35,10 +32,6 @@ from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.steps import Steps
 
-_WAITING_KEEPALIVES: Final = 2000
-"""Keepalives of all streams that wait for the leader or a majority. All may continue in one turn of the
-loop. Beyond it, a stream renews one lease at a time (etcd: always)."""
-
 # LeaseKeepAliveResponse: ID = 2, TTL = 3. LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
 _ID_TAG: Final = b"\x10"
 _TTL_TAG: Final = b"\x18"
@@ -57,9 +50,6 @@ class LeaseService(V3Service):
         self._blocking_calls: Final = blocking_calls
         self._leases: Final = node.leases
         self._streams: Final = streams
-        self._waiting_renewals = 0
-        """Renewals that wait in batches, without the first one of each stream."""
-        self._waiting_by_connection: Final[Counter[object]] = Counter()
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -103,7 +93,8 @@ class LeaseService(V3Service):
         Renewals that must wait (on a follower, all of them) wait together. Requests with long unknown fields
         are not kept meanwhile.
         """
-        lease_ids, refused = _parse_all(await call.read_some(partial(self._batch_size, call)))
+        batch_size = partial(self._leases.batches.batch_size, call.connection)
+        lease_ids, refused = _parse_all(await call.read_some(batch_size))
         count = len(lease_ids)
         if count:
             await self._renew_some(call, lease_ids)
@@ -111,43 +102,19 @@ class LeaseService(V3Service):
             raise refused
         return count
 
-    def _batch_size(self, call: StreamCall) -> int:
-        """Return how many leases a stream may renew together.
-
-        The renewals of its own connection count twice, so that half of the limit is left for other clients.
-        """
-        room = _WAITING_KEEPALIVES - self._waiting_renewals
-        room -= self._waiting_by_connection[call.connection]
-        return max(1, min(room // 4, limits.KEEPALIVES_PER_WRITE))
-
-    @contextmanager
-    def _counted(self, call: StreamCall, count: int) -> Iterator[None]:
-        waiting, connection = self._waiting_by_connection, call.connection
-        self._waiting_renewals += count - 1
-        waiting[connection] += count - 1
-        try:
-            yield
-        finally:
-            self._waiting_renewals -= count - 1
-            waiting[connection] -= count - 1
-            if not waiting[connection]:
-                del waiting[connection]
-
     async def _renew_some(self, call: StreamCall, lease_ids: list[int]) -> None:
         leases = self._leases
         # Made before the renewals: a lease that is answered as alive must have existed at the header's
         # revision.
         header = self.header.encode(self.node.revision, self.node.term)
         refused = self.gate.check_renewal(call, lease_ids) if self.users.enabled else None
-        with self._counted(call, len(lease_ids)):
-            ttls = await leases.renew_if_leader(lease_ids)
+        ttls = await leases.renew_if_leader(lease_ids, call.connection)
         if None in ttls:
             first = ttls.index(None)
             await _write(call, [*map(partial(_keep_alive_response, header), lease_ids[:first], ttls[:first])])
             del lease_ids[:first], ttls[:first]
-            blocking_calls = [lease_id for lease_id, ttl in zip(lease_ids, ttls, strict=True) if ttl is None]
-            counted = self._counted(call, len(lease_ids))
-            renewed = iter(await leases.renew_all(blocking_calls, call.connection, counted))
+            left = [lease_id for lease_id, ttl in zip(lease_ids, ttls, strict=True) if ttl is None]
+            renewed = iter(await leases.renew_all(left, call.connection))
             ttls = [next(renewed) if ttl is None else ttl for ttl in ttls]
         await _write(call, [*map(partial(_keep_alive_response, header), lease_ids, ttls)])
         if refused is not None:
