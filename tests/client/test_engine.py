@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.client.http2 import ClientCall, ClientEngine, End
-from kvorum.client.limits import FRAME_BYTES, STREAM_WINDOW
+from kvorum.client.limits import FRAME_BYTES, STREAM_WINDOW, UNSENT_CALLS
 from kvorum.errors import INTERNAL, OK, RESOURCE_EXHAUSTED, UNAVAILABLE, UNKNOWN
 from kvorum.limits import RESET_CREDIT
 from kvorum.rpc import frames
@@ -179,6 +179,33 @@ def test_calls_that_time_out_together_cause_no_more_resets_than_a_member_allows(
     assert len(engine.out) < RESET_CREDIT
     assert engine.out[0] == frames.rst_stream_frame(calls[0].id, frames.CANCEL)
     assert engine.out[-1] == frames.rst_stream_frame(watch.id, frames.CANCEL)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_requests_that_time_out_before_they_are_sent_cause_few_resets(is_paused: bool) -> None:
+    """The connection's window is used up, or the transport's buffer is full."""
+    engine = ClientEngine()
+    engine.set_paused(is_paused)
+    calls = [Recorded() for _ in range(3 * RESET_CREDIT)]
+    for call in calls:
+        engine.start(call, HEADERS, bytes(3000), last=True)
+    for call in calls:
+        engine.cancel(call)
+    assert engine.resets < RESET_CREDIT // 4
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_calls_that_wait_for_room_begin_in_their_order(is_paused: bool) -> None:
+    pair = Pair(settings={frames.SETTINGS_MAX_CONCURRENT_STREAMS: 10_000})
+    pair.engine.set_paused(is_paused)
+    messages = [b"%0500d" % number for number in range(3 * UNSENT_CALLS)]
+    for message in messages:
+        pair.engine.start(Recorded(), HEADERS, message, last=True)
+    assert pair.engine.waiting
+    pair.engine.set_paused(False)
+    pair.exchange()
+    assert len(pair.ended) == len(messages)
+    assert [*pair.received.values()] == [*map(prefixed, messages)]
 
 
 def test_a_slow_reader_stops_its_own_call_only() -> None:

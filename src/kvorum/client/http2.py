@@ -6,7 +6,8 @@ the event loop.
 
 Flow control:
 
-* **Sending.** A request that does not fit into the windows waits in its call's ``unsent``.
+* **Sending.** A request that does not fit into the windows waits in its call's ``unsent``. If many wait,
+  further calls do not begin.
 * **Receiving.** The connection's window is always open. A call's window closes while its reader leaves more
   than ``STREAM_WINDOW`` bytes of messages unread. So a slow reader delays only its own call.
 
@@ -19,7 +20,7 @@ from collections import deque
 from typing import Final, NamedTuple, final
 
 from kvorum import limits
-from kvorum.client.limits import FRAME_BYTES, MESSAGE_BYTES, STREAM_WINDOW
+from kvorum.client.limits import FRAME_BYTES, MESSAGE_BYTES, STREAM_WINDOW, UNSENT_CALLS
 from kvorum.errors import (
     CANCELLED,
     INTERNAL,
@@ -125,8 +126,8 @@ class ClientEngine:
     """One connection to a member.
 
     Invariants (``check_invariants``): ``calls`` contains the open calls. A call is in ``waiting`` instead
-    while the member allows no further stream. ``draining`` is set when the connection accepts no further
-    calls, and ``failure`` when it has ended.
+    while there is no room for it. ``draining`` is set when the connection accepts no further calls,
+    and ``failure`` when it has ended.
     """
 
     __slots__ = (
@@ -186,7 +187,7 @@ class ClientEngine:
         if not last or call.is_stream:
             call.is_stream = True
             self.streams += 1
-        if len(self.calls) >= self.max_calls:
+        if not self._has_room():
             self.waiting.append((call, headers, message))
             return
         self._open(call, headers, message)
@@ -240,6 +241,7 @@ class ClientEngine:
         self.paused = paused
         if not paused:
             self._pump()
+            self._open_waiting()
 
     def drain(self, reason: str, last_id: int = MAX_STREAM_ID) -> None:
         """Start no further calls. End those that wait, and those after ``last_id``, as unprocessed."""
@@ -264,6 +266,12 @@ class ClientEngine:
             self._end(call, End(UNAVAILABLE, reason))
         for call in waiting:
             self._end(call, End(UNAVAILABLE, reason, unprocessed=True))
+
+    def _has_room(self) -> bool:
+        """Return whether the member allows another call, and the connection can send its request soon."""
+        if len(self.sendable) >= UNSENT_CALLS and (self.send_window <= 0 or self.paused):
+            return False
+        return len(self.calls) < self.max_calls
 
     def _open(self, call: ClientCall, headers: bytes, message: bytes | None) -> None:
         call.id = self._next_id
@@ -358,10 +366,10 @@ class ClientEngine:
         self._open_waiting()
 
     def _open_waiting(self) -> None:
-        """Open the calls that the member now allows, and forget those that were given up meanwhile."""
+        """Open the calls for which there is room, and forget those that were given up meanwhile."""
         while self.waiting and not self.draining:
             waiting, headers, message = self.waiting[0]
-            if not waiting.closed and len(self.calls) >= self.max_calls:
+            if not waiting.closed and not self._has_room():
                 return
             self.waiting.popleft()
             if not waiting.closed:
@@ -577,6 +585,7 @@ class ClientEngine:
                 return
             call.send_window += increment
         self._pump()
+        self._open_waiting()
 
     def _settings(self, payload: bytes) -> None:
         """Apply and acknowledge SETTINGS (RFC 9113 6.5)."""
@@ -597,12 +606,12 @@ class ClientEngine:
             elif key == frames.SETTINGS_HEADER_TABLE_SIZE and value < limits.HEADER_TABLE_SIZE:
                 self._table_announced = False  # RFC 7541 4.2: the next block confirms the smaller table
         self.out.append(frames.frame(frames.SETTINGS, frames.ACK, 0))
-        self._open_waiting()
         self._pump()
+        self._open_waiting()
 
     def check_invariants(self) -> None:
         """Assert the invariants of the class, for tests."""
-        assert len(self.calls) <= self.max_calls or not self.waiting
+        assert not (self.waiting and self._has_room())
         assert all(call.id == stream_id and not call.closed for stream_id, call in self.calls.items())
         assert all(call.unsent for call in self.sendable if not call.closed)
         assert len(self._blocks) <= limits.HEADER_CACHE_ENTRIES

@@ -8,6 +8,9 @@ STREAM_WINDOW: Final = 1024 * 1024
 memory."""
 FRAME_BYTES: Final = 1024 * 1024
 """SETTINGS_MAX_FRAME_SIZE. A large frame costs less than many small ones."""
+UNSENT_CALLS: Final = 256
+"""Open calls whose requests wait until the connection has room. Further calls do not begin, so their timeouts
+cost no reset, and another member can get them if the connection ends."""
 MESSAGE_BYTES: Final = 2**31 - 1
 """The largest message of a member, as in etcd's client. A range of all keys is one message."""
 
