@@ -8,11 +8,10 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from typing import Final, final
 
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import LOW_14_BITS, varint
 
 _HIGHEST_BIT: Final = 1 << 63
 _LOW_63_BITS: Final = _HIGHEST_BIT - 1
-_LOW_14_BITS: Final = tuple(bytes((n & 0x7F | 0x80, n >> 7 | 0x80)) for n in range(1 << 14))
 
 
 def _first_eight(data: bytes) -> int:
@@ -61,4 +60,4 @@ class RequestIdGenerator:
 
     def next_varint(self) -> bytes:
         """Return the next ID as a varint. Its two lowest bytes come from a table."""
-        return _LOW_14_BITS[self.next() & 0x3FFF] + self._high
+        return LOW_14_BITS[self.next() & 0x3FFF] + self._high

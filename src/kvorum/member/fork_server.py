@@ -134,8 +134,10 @@ def serve(descriptor: int, directory: str) -> bool:
     remove_at_end(directory)
     clock_steps.install()
     server = ForkServer(socket.socket(fileno=descriptor))
+    gc.disable()  # imports leave no garbage, and collections take a tenth of their time
     for name in _LOADED:
         with suppress(ImportError):  # uvloop does not exist for every platform
             importlib.import_module(name)
     gc.freeze()
+    gc.enable()
     return server.serve()

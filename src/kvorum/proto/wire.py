@@ -8,10 +8,12 @@ https://protobuf.dev/programming-guides/encoding/.
 from collections.abc import Iterator
 from typing import Final
 
-SHORT_VARINTS: Final = tuple(
-    bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(1 << 14)
-)
+_LAST_BYTES: Final = [bytes((n,)) for n in range(0x80)]
+_INNER_BYTES: Final = [bytes((n | 0x80,)) for n in range(0x80)]
+SHORT_VARINTS: Final = (*_LAST_BYTES, *[low + high for high in _LAST_BYTES[1:] for low in _INNER_BYTES])
 """The varints of one and two bytes, by number. Hot paths use this table instead of calling ``varint``."""
+LOW_14_BITS: Final = tuple(low + high for high in _INNER_BYTES for low in _INNER_BYTES)
+"""The first two bytes of a longer varint, by the lowest 14 bits of its number."""
 _MASK_64: Final = (1 << 64) - 1
 
 

@@ -22,7 +22,7 @@ from typing import Final, final
 
 from crc32c import crc32c
 
-from kvorum.proto.wire import read_varint, varint
+from kvorum.proto.wire import LOW_14_BITS, read_varint, varint
 from kvorum.raft.codec import CodecError, encode_conf_state, encode_entry, encode_hard_state
 from kvorum.raft.types import ConfState, Entry, HardState
 
@@ -37,15 +37,13 @@ FRAME_BYTES: Final = 8
 LENGTH: Final = Struct("<Q")
 _PADDING: Final = tuple(bytes(n) for n in range(8))
 LENGTH_FLAGS: Final = (0, *(((0x80 | n) << 56) for n in range(1, 8)))
-_BOTH_GROUPS: Final = tuple(bytes((n & 0x7F | 0x80, n >> 7 | 0x80)) for n in range(1 << 14))
-"""Two groups of a longer varint. Of all CRCs, 15 in 16 consist of two of these and one byte."""
 _LAST_GROUP: Final = tuple(bytes((n,)) for n in range(16))
 
 
 def crc_varint(crc: int) -> bytes:
     """Encode a CRC from tables, since every record has one."""
     if crc >= 1 << 28:
-        return _BOTH_GROUPS[crc & 0x3FFF] + _BOTH_GROUPS[crc >> 14 & 0x3FFF] + _LAST_GROUP[crc >> 28]
+        return LOW_14_BITS[crc & 0x3FFF] + LOW_14_BITS[crc >> 14 & 0x3FFF] + _LAST_GROUP[crc >> 28]
     return varint(crc)
 
 
@@ -94,8 +92,8 @@ def encode_batch(entries: Sequence[Entry], state: HardState | None, crc: int) ->
                 b"%b\x08\x02\x10%b%b%c\x1a%c%c%b%b"
                 % (
                     pack(total | LENGTH_FLAGS[pad]),
-                    _BOTH_GROUPS[crc & 0x3FFF],
-                    _BOTH_GROUPS[crc >> 14 & 0x3FFF],
+                    LOW_14_BITS[crc & 0x3FFF],
+                    LOW_14_BITS[crc >> 14 & 0x3FFF],
                     crc >> 28,
                     size & 0x7F | 0x80,
                     size >> 7,
