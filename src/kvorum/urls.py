@@ -16,7 +16,7 @@ from kvorum.golang import quote
 SCHEMES: Final = ("http", "https", "unix", "unixs")
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]*"
 _PORT: Final = r"(:[0-9]*)?"
-_HOST: Final = r"[A-Za-z0-9\-._~!$&'()*+,;=:\[\]<>\"%\u0080-\U0010ffff]*"
+_HOST: Final = r"[^\x00- #/?@\\^`{|}\x7f]*"  # a range of all other characters takes 10 ms to compile
 _BAD_ESCAPE: Final = "%(?!25|[89A-Fa-f][0-9A-Fa-f])"
 """These are compiled when they are used, because that takes a tenth of the time in which a tool starts."""
 
