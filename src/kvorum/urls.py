@@ -17,7 +17,8 @@ SCHEMES: Final = ("http", "https", "unix", "unixs")
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]*"
 _PORT: Final = r"(:[0-9]*)?"
 _HOST: Final = r"[^\x00- #/?@\\^`{|}\x7f]*"  # a range of all other characters takes 10 ms to compile
-_BAD_ESCAPE: Final = "%(?!25|[89A-Fa-f][0-9A-Fa-f])"
+_BAD_HOST_ESCAPE: Final = "%(?!25|[89A-Fa-f][0-9A-Fa-f])"
+_BAD_PATH_ESCAPE: Final = "%(?![0-9A-Fa-f]{2})"
 """These are compiled when they are used, because that takes a tenth of the time in which a tool starts."""
 
 
@@ -44,8 +45,12 @@ class Url:
         return self._host_and_port()[1]
 
     def _host_and_port(self) -> tuple[str, str]:
-        is_path = self.is_unix and ("/" in self.address or ":" not in self.address)
-        return ("", "") if is_path else split_host_port(self.address)
+        return ("", "") if self.is_path else split_host_port(self.address)
+
+    @property
+    def is_path(self) -> bool:
+        """Whether this is the URL of a Unix socket whose name does not have the form ``host:port``."""
+        return self.is_unix and ("/" in self.address or not _is_host_and_port(self.address))
 
     @property
     def secure(self) -> bool:
@@ -70,10 +75,24 @@ def split_host_port(address: str) -> tuple[str, str]:
         if end + 1 != colon:
             problem = "too many colons" if address[end + 1 : end + 2] == ":" else "missing port"
             raise ValueError(f"address {address}: {problem} in address")
-        return address[1:end], address[colon + 1 :]
-    if ":" in address[:colon]:
-        raise ValueError(f"address {address}: too many colons in address")
-    return address[:colon], address[colon + 1 :]
+        host = address[1:end]
+    else:
+        host = address[:colon]
+        if ":" in host:
+            raise ValueError(f"address {address}: too many colons in address")
+    port = address[colon + 1 :]
+    for bracket in "[]":
+        if bracket in host + port:
+            raise ValueError(f"address {address}: unexpected '{bracket}' in address")
+    return host, port
+
+
+def _is_host_and_port(address: str) -> bool:
+    try:
+        split_host_port(address)
+    except ValueError:
+        return False
+    return True
 
 
 def join_host_port(host: str, port: int | str) -> str:
@@ -115,28 +134,31 @@ def parse_url(text: str) -> Url:
         raise ValueError(f"URL scheme must be http, https, unix, or unixs: {text}")
     if scheme in ("unix", "unixs"):
         return Url(scheme, address + path)
-    try:
-        split_host_port(address)
-    except ValueError:
-        raise ValueError(f'URL address does not have the form "host:port": {text}') from None
+    if not _is_host_and_port(address):
+        raise ValueError(f'URL address does not have the form "host:port": {text}')
     if path:
         raise ValueError(f"URL must not contain a path: {text}")
     return Url(scheme, address)
 
 
 def is_valid_for_etcd(url: Url) -> bool:
-    """Return whether all releases of etcd accept the host of a parsed URL.
+    """Return whether etcd and Kvorum can parse the text of a URL again.
 
-    In a host, only a percent sign and bytes beyond ASCII may be escaped. Newer releases require an IPv6
-    address in brackets.
+    In a host, only a percent sign and bytes beyond ASCII may be escaped. Newer releases of etcd require an
+    IPv6 address in brackets.
     """
-    authority = url.address.partition("/")[0]
-    if re.search(_BAD_ESCAPE, authority):
+    try:
+        if parse_url(str(url)) != url:  # ``unix:a b`` has a path, but its text has a host
+            return False
+    except ValueError:
+        return False
+    authority, _, path = url.address.partition("/")
+    if re.search(_BAD_HOST_ESCAPE, authority) or re.search(_BAD_PATH_ESCAPE, path):
         return False
     if "[" not in authority:
         return True
     address = authority[1:].partition("]")[0].partition("%25")[0]
-    return ":" in address and is_ip_address(address)
+    return ":" in address and is_ip_address(address) and _is_host_and_port(authority)
 
 
 def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:

@@ -134,6 +134,8 @@ BAD_URLS: Final[tuple[list[str], ...]] = (
     ["http://127.0.0.1:1/path"],
     ["http://127.0.0.1:1", "x"],
     ["http://[::1:1"],
+    ["http://a]:1"],
+    ["unix:///%zz"],
     ["http://a%20b:1"],
     ["http://%41:1"],
     ["http://[::1%lo]:1"],

@@ -222,6 +222,49 @@ def test_updating_a_learner_does_not_promote_it() -> None:
 # --- leaving ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("url", ["http://10.0.0.9:1?" + 501 * "{", "unix:///" + 498 * "[", "unix:a::1"])
+def test_a_member_applies_and_stores_each_url_that_etcd_accepts(url: str) -> None:
+    """Otherwise the members would count different voters, or could not start again."""
+    machine = Machine()
+    assert machine.apply_steps(conf_changes.adding(MemberInfo(7, (url,)))) is None
+    machine.cluster.set_attributes(7, "name", ["http://10.0.0.9:2379"])
+    machine.check()
+    assert machine.connections.peers == {7: (url,)}
+
+
+def test_a_change_that_is_ignored_is_answered_with_an_error() -> None:
+    error = Machine().apply_steps(conf_changes.adding(MemberInfo(7, ("no URL",))))
+    assert isinstance(error, errors.ERR_MEMBER_BAD_URLS)
+
+
+@pytest.mark.parametrize(
+    ("url", "version"),
+    [
+        *((url, "3.7.0") for url in ("http://a]:1", "unix:///%zz", "unix:a b", "unix://[::1]]")),
+        ("unix:///run/etcd", "3.5.0"),
+        ("unix://socket", "3.4.0"),
+    ],
+)
+def test_urls_at_which_members_of_etcd_would_panic_are_refused(url: str, version: str) -> None:
+    machine = Machine().elect()
+    machine.cluster.set_version(version)
+    for change in (machine.reconfigure.add_member([url], True), machine.reconfigure.update_member(1, [url])):
+        assert isinstance(refusal(machine, change), errors.ERR_MEMBER_BAD_URLS)
+
+
+@pytest.mark.parametrize(("url", "version"), [("unix:///run/etcd", "3.6.0"), ("unix://socket:1", "3.4.0")])
+def test_a_member_may_have_a_unix_socket(url: str, version: str) -> None:
+    async def scenario() -> None:
+        machine = Machine().elect()
+        machine.cluster.set_version(version)
+        adding = asyncio.ensure_future(machine.reconfigure.add_member([url], True))
+        await settle()
+        machine.drive()
+        assert (await adding)[0].peer_urls == (url,)
+
+    run(scenario)
+
+
 def test_a_removed_member_stops_after_a_while() -> None:
     machine = Machine()
     assert machine.apply_steps(conf_changes.adding(member(2)), conf_changes.removing(LOCAL)) is None

@@ -8,6 +8,7 @@ applied as an empty change. All functions are pure. Source: etcd ``api/membershi
 """
 
 import json
+import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, final
@@ -35,6 +36,8 @@ KIND_NAMES: Final = (
 
 _MAX_BRACKETS: Final = 500
 """A change of a hundred members has about four hundred brackets."""
+_STRING: Final = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
+"""A string of JSON. Brackets in it do not count, because clients choose the URLs."""
 
 ERR_ID_REMOVED: Final = known_error(errors.NOT_FOUND, errors.ERR_MEMBER_NOT_FOUND.message)
 """To gRPC clients, a removed member looks like an unknown one. Over HTTP the two errors differ."""
@@ -52,7 +55,9 @@ def read_json(text: bytes | str) -> Any:
             is recursive, and its maximum depth depends on the call stack. All members must agree on what is
             valid.
     """
-    brackets = sum(map(text.count, (b"[", b"{"))) if isinstance(text, bytes) else sum(map(text.count, "[{"))
+    if isinstance(text, bytes):
+        text = text.decode("utf-8", "surrogatepass")
+    brackets = sum(map(_STRING.sub("", text).count, "[{"))
     if brackets > _MAX_BRACKETS:
         raise ValueError(f"{brackets} brackets")
     return json.loads(text)

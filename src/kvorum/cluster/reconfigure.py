@@ -51,6 +51,8 @@ from kvorum.urls import is_valid_for_etcd, parse_urls
 
 Done = Callable[[EtcdError | None], None]
 _NO_CHANGE: Final = ConfChange(CONF_CHANGE_UPDATE_NODE, NONE)
+_VERSIONS_WITHOUT_PATHS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
+"""Clusters that may have members of etcd before 3.5.13. These need ``host:port`` also for a Unix socket."""
 
 
 class RaftMembership(Protocol):
@@ -176,7 +178,7 @@ class Reconfigure:
         Raises:
             EtcdError: ERR_MEMBER_BAD_URLS; or the error of the strict check, the change, or a timeout.
         """
-        peer_urls = _parse_peer_urls(urls)
+        peer_urls = _parse_peer_urls(urls, self._cluster.version)
         member_id = request_ids.member_id(peer_urls, "", int(self._unix_time()))
         member = MemberInfo(member_id, peer_urls, is_learner=is_learner)
         self._strict.before_add(member)
@@ -194,7 +196,7 @@ class Reconfigure:
             EtcdError: ERR_MEMBER_BAD_URLS (etcd accepts bad URLs, and every member that applies them panics);
                 or the error of the change, or a timeout.
         """
-        peer_urls = _parse_peer_urls(urls)
+        peer_urls = _parse_peer_urls(urls, self._cluster.version)
         known = self._cluster.member(member_id)
         # Members of etcd before 3.5.31 and 3.6.12 list a learner as a voter unless the change says otherwise.
         is_learner = known is not None and known.is_learner
@@ -340,6 +342,7 @@ class Reconfigure:
             change, steps = _without_effect(change), []
         except (CodecError, BadContextError) as bad:
             self._log.warn("ignored a malformed membership change", error=bad)
+            error = errors.ERR_MEMBER_BAD_URLS()
             change, steps = _without_effect(change), []
         try:
             conf_state = self._raft.apply_conf_change(change)
@@ -434,7 +437,7 @@ def _without_effect(change: ConfChange | ConfChangeV2) -> ConfChange | ConfChang
     return replace(change, changes=tuple(ConfChangeSingle(step.type, 0) for step in change.changes))
 
 
-def _parse_peer_urls(urls: Sequence[str]) -> tuple[str, ...]:
+def _parse_peer_urls(urls: Sequence[str], cluster_version: str | None) -> tuple[str, ...]:
     """Return URLs in etcd's normal form. Raises EtcdError: ERR_MEMBER_BAD_URLS.
 
     Members of etcd panic when they apply a URL that they cannot parse, also after each restart.
@@ -446,5 +449,7 @@ def _parse_peer_urls(urls: Sequence[str]) -> tuple[str, ...]:
     except ValueError:
         raise errors.ERR_MEMBER_BAD_URLS from None
     if not checked or not all(map(is_valid_for_etcd, checked)):
+        raise errors.ERR_MEMBER_BAD_URLS
+    if cluster_version in _VERSIONS_WITHOUT_PATHS and any(url.is_path for url in checked):
         raise errors.ERR_MEMBER_BAD_URLS
     return tuple(map(str, checked))

@@ -28,7 +28,7 @@ from kvorum.raft.types import MSG_SNAP, NONE, Message
 from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import HttpRequest
 from kvorum.tls.dial import ClientTls
-from kvorum.urls import Url, parse_urls
+from kvorum.urls import Url, parse_url
 
 __all__ = ["MemberIdentity", "SnapshotToSend", "PeerTransport", "LocalMember"]
 
@@ -255,4 +255,4 @@ class PeerTransport:
 
 
 def _urls(urls: Sequence[Url | str]) -> tuple[Url, ...]:
-    return parse_urls(str(url) for url in urls)
+    return tuple(sorted((parse_url(url) if isinstance(url, str) else url for url in urls), key=str))
