@@ -78,6 +78,16 @@ def test_every_message_is_written_and_read_like_protobuf(monkeypatch: pytest.Mon
                 assert parse(type(message), first_value(text.encode())) == message
 
 
+def test_very_many_keys_of_a_lease_are_written_in_small_pieces() -> None:
+    response = rpc_pb2.LeaseTimeToLiveResponse(ID=7, keys=[b"%020d" % number for number in range(10_000)])
+    pieces: list[bytes] = []
+    kind: Any = response.DESCRIPTOR
+    for _ in to_json.write(kind, response.SerializeToString(), pieces):
+        assert sum(map(len, pieces)) < 2 * to_json.STEP_BYTES
+        pieces.clear()
+    assert sum(map(len, pieces)) < 2 * to_json.STEP_BYTES
+
+
 @pytest.mark.parametrize(
     ("text", "fields"),
     [

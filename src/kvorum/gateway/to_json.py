@@ -32,6 +32,7 @@ _AS_TEXT: Final = (
     FieldDescriptor.TYPE_INT64,
     FieldDescriptor.TYPE_UINT64,
 )
+_STRINGS: Final = (FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_STRING)
 
 
 def write(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]) -> Steps[None]:
@@ -102,7 +103,7 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
             small.append(varint(number << 3) + varint(content))
             continue
         size += len(content)
-        if field is not None and field.message_type and (is_repeated(field) or len(content) > STEP_BYTES):
+        if field is not None and _is_written_in_steps(field, content):
             large.setdefault(field, []).append(content)
         else:
             small.append(delimited(varint(number << 3 | 2), content))
@@ -112,20 +113,29 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
     for field, contents in large.items():
         pieces.append(comma + f'"{field.name}":'.encode() + b"[" * is_repeated(field))
         comma = b","
-        assert field.message_type is not None
-        yield from _write_messages(field.message_type, contents, pieces)
+        yield from _write_values(field, contents, pieces)
         if is_repeated(field):
             pieces.append(b"]")
     pieces.append(b"}")
 
 
-def _write_messages(kind: Descriptor, contents: list[bytes], pieces: list[bytes]) -> Steps[None]:
-    """Add the JSON of messages to ``pieces``, separated by commas."""
+def _is_written_in_steps(field: FieldDescriptor, content: bytes) -> bool:
+    if is_repeated(field):
+        return field.message_type is not None or field.type in _STRINGS
+    return field.message_type is not None and len(content) > STEP_BYTES
+
+
+def _write_values(field: FieldDescriptor, contents: list[bytes], pieces: list[bytes]) -> Steps[None]:
+    """Add the JSON of a field's messages, texts or bytes to ``pieces``, separated by commas."""
+    kind = field.message_type
     size = 0
     for count, content in enumerate(contents):
         if count:
             pieces.append(b",")
-        if len(content) > STEP_BYTES:
+        if kind is None:
+            is_bytes = field.type == FieldDescriptor.TYPE_BYTES
+            pieces.append((_base64(content) if is_bytes else _quoted(str(content, "utf-8"))).encode())
+        elif len(content) > STEP_BYTES:
             yield from _write_large(kind, content, pieces)
         else:
             pieces.append(write_small(kind, content))
