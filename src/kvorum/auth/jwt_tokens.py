@@ -1,7 +1,8 @@
 """Signed tokens: JSON Web Tokens (RFC 7519) with the claims ``username``, ``revision`` and ``exp``.
 
-Any member with the key can verify them, so no member stores them. They cannot be revoked before they expire,
-but a token with an older revision of users and roles is rejected. All signature methods of etcd are
+Any member with the key can verify them, so no member stores them. They cannot be revoked before they expire.
+Requests for keys are refused if the token has an older revision of users and roles. As in etcd, calls that
+need the role root are not, because each of them may change that revision. All signature methods of etcd are
 supported. Each member uses one method, and rejects tokens that were signed by another method. Source of
 behaviour: etcd ``server/auth/jwt.go``, ``options.go``.
 """
