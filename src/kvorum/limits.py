@@ -517,6 +517,16 @@ V2_MEMBER_BODY_BYTES: Final = 16 * 1024
 a byte (etcd: no bound)."""
 V2_USER_BODY_BYTES: Final = 256 * 1024
 """A user with its roles, or a role with its paths, as JSON (etcd: no bound)."""
+V2_MAX_USERS: Final = 10_000
+"""Users of the v2 API, and as many roles. A list sorts their names in one step (etcd: no bound)."""
+V2_MAX_ROLES_OF_USER: Final = 100
+"""Roles of one such user. Each request for a key checks all of them (etcd: no bound)."""
+V2_MAX_PATTERNS_OF_ROLE: Final = 1000
+"""Key patterns that a role may read, and as many that it may write (etcd: no bound)."""
+V2_PARSED_ROLES: Final = 512
+"""Roles that are kept parsed, so that a request for a key need not parse them again."""
+V2_USER_LIST_BYTES: Final = 64 * 1024 * 1024
+"""A list of users or roles, as JSON. It repeats a role for each of its users (etcd: no bound)."""
 V2_PATH_COST_BYTES: Final = 8 * 1024 * 1024
 """Number of a path's parts times its length. Each parent directory stores its own path, so a request of 40 kB
 could otherwise create 20,000 directories with 400 MB of paths (etcd: no bound)."""

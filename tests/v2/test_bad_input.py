@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psutil
 import pytest
 
+from kvorum import limits
 from tests.support import process
 from tests.support.process import Member
 from tests.v2.differential.steps import FORM
@@ -51,6 +52,34 @@ def test_values_above_the_limit_are_refused(client: Connection, member: Member) 
     escaped = put(client, "escaped", b"value=" + b"%41" * MIB)
     assert escaped.status == 201
     assert json.loads(escaped.body)["node"]["value"] == "A" * MIB
+
+
+def put_json(client: Connection, path: str, fields: dict[str, object]) -> Answer:
+    return client.ask("PUT", f"/v2/auth/{path}".encode(), (), json.dumps(fields).encode())
+
+
+def test_users_and_roles_cannot_grow_without_a_limit(client: Connection) -> None:
+    patterns = [f"/{number}" for number in range(limits.V2_MAX_PATTERNS_OF_ROLE)]
+    role: dict[str, object] = {"role": "full", "permissions": {"kv": {"read": patterns}}}
+    assert put_json(client, "roles/full", role).status == 201
+    refused = put_json(client, "roles/full", {"role": "full", "grant": {"kv": {"read": ["/more"]}}})
+    assert (refused.status, b"at most 1000 permissions" in refused.body) == (400, True)
+    for letter, status in (("a", 200), ("b", 400)):
+        grant = {"kv": {"write": [letter * 200_000]}}
+        assert put_json(client, "roles/full", {"role": "full", "grant": grant}).status == status
+    refused = put_json(client, "users/many", {"user": "many", "password": "p", "roles": ["full"] * 101})
+    assert (refused.status, b"at most 100 roles" in refused.body) == (400, True)
+
+
+def test_a_list_of_users_with_large_roles_has_a_limit(client: Connection) -> None:
+    role: dict[str, object] = {"role": "big", "permissions": {"kv": {"read": ["x" * 250_000], "write": []}}}
+    assert put_json(client, "roles/big", role).status == 201
+    for name in "abc":
+        user: dict[str, object] = {"user": name, "password": "p", "roles": ["big"] * 100}
+        assert put_json(client, f"users/{name}", user).status == 200
+    one = client.ask("GET", b"/v2/auth/users/a", (), b"")
+    assert json.loads(one.body) == {"user": "a", "roles": [role] * 100}
+    assert client.ask("GET", b"/v2/auth/users", (), b"").status == 500
 
 
 def test_a_body_of_ten_mebibytes_is_refused_unread(member: Member) -> None:

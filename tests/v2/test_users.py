@@ -80,7 +80,7 @@ def test_json_round_trip() -> None:
         '"grant":{"kv":{"read":null,"write":[]}}}'
     )
     assert Role.from_fields(json.loads(role.to_json())) == role
-    assert with_roles_json(User("x"), []) == '{"user":"x"}'
+    assert "".join(with_roles_json(User("x"), [])) == '{"user":"x"}'
 
 
 def test_names_in_any_case_and_nulls() -> None:

@@ -4,12 +4,17 @@ Source of behaviour: etcd 3.4.23 ``v2http/client_auth.go``, ``v2auth/auth.go``.
 """
 
 import posixpath
-from collections.abc import Awaitable, Callable
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
-from typing import Final, TypeAlias, final
+from typing import Final, TypeAlias, TypeVar, final
 
+from kvorum import limits
 from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse
+from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.server.long_reads import LongReads
+from kvorum.steps import Steps
 from kvorum.v2.api.credentials import OPERATION_ERRORS, Credentials, V2Access
 from kvorum.v2.api.form_parser import FormError, read_form
 from kvorum.v2.api.go_json import first_value
@@ -20,13 +25,17 @@ from kvorum.v2.api.responses import (
     internal_error,
     method_not_allowed,
 )
-from kvorum.v2.api.users import Role, User, with_roles_json
+from kvorum.v2.api.users import Role, User, auth_error, with_roles_json
 
 PREFIX: Final = "/v2/auth"
 _ONE: Final = ("GET", "PUT", "DELETE")
 _ALL: Final = ("GET",)
 _BAD_JSON: Final = "Invalid JSON in request body."
+_STEP_BYTES: Final = 8192
+_STEP_TEXTS: Final = 100
+"""The JSON that is written in one step, in about a millisecond."""
 
+T = TypeVar("T")
 Operation: TypeAlias = Callable[[HttpRequest, str], Awaitable[HttpResponse]]
 
 
@@ -34,7 +43,10 @@ Operation: TypeAlias = Callable[[HttpRequest, str], Awaitable[HttpResponse]]
 class AuthHandlers:
     """Handles the routes below ``/v2/auth``."""
 
-    def __init__(self, responses: V2Responses, credentials: Credentials, access: V2Access) -> None:
+    def __init__(
+        self, responses: V2Responses, credentials: Credentials, access: V2Access, reads: LongReads
+    ) -> None:
+        self._reads: Final = reads
         self._responses: Final = responses
         self._credentials: Final = credentials
         self._access: Final = access
@@ -86,23 +98,26 @@ class AuthHandlers:
         except OPERATION_ERRORS as error:
             return self._responses.refusal(error)
 
+    async def _in_steps(self, request: HttpRequest, begin: Callable[[], Iterator[str]]) -> HttpResponse:
+        """Return a response with the pieces of JSON from ``begin``. Other requests run between them."""
+        pieces = await self._reads.finish(request.peer, lambda: _gather(begin()))
+        body = pieces[0] if len(pieces) == 1 else pieces
+        return HttpResponse(200, body, (APPLICATION_JSON, self._responses.cluster))
+
     # --- users --------------------------------------------------------------------------------------------
 
     async def _list_users(self, request: HttpRequest, name: str) -> HttpResponse:
-        credentials = self._credentials
         _check_form(request)
-        users = map(credentials.user, credentials.user_names())
-        shown = [with_roles_json(user, self._known_roles(user)) for user in users]
-        return self._responses.json(f'{{"users":{"[" + ",".join(shown) + "]" if shown else "null"}}}\n')
+        return await self._in_steps(request, self._all_users)
 
-    def _known_roles(self, user: User) -> list[Role]:
-        roles = []
-        for name in user.roles or ():
-            try:
-                roles.append(self._credentials.role(name))
-            except (MessageError, ValueError):
-                continue
-        return roles
+    def _all_users(self) -> Iterator[str]:
+        credentials = self._credentials
+        names = credentials.user_names()
+        yield '{"users":[' if names else '{"users":null'
+        for count, user in enumerate(_existing(credentials.user, names)):
+            yield "," if count else ""
+            yield from with_roles_json(user, _existing(credentials.role, user.roles or ()))
+        yield "]}" if names else "}"
 
     async def _one_user(self, request: HttpRequest, name: str) -> HttpResponse:
         credentials = self._credentials
@@ -112,8 +127,9 @@ class AuthHandlers:
         if request.method == "GET":
             user = credentials.user(name)
             _check_form(request)
-            roles = [credentials.role(role) for role in user.roles or ()]
-            return self._responses.json(with_roles_json(user, roles) + "\n")
+            return await self._in_steps(
+                request, lambda: with_roles_json(user, map(credentials.role, user.roles or ()))
+            )
         try:
             wanted = User.from_fields(first_value(request.body))
         except ValueError:
@@ -126,10 +142,14 @@ class AuthHandlers:
     # --- roles --------------------------------------------------------------------------------------------
 
     async def _list_roles(self, request: HttpRequest, name: str) -> HttpResponse:
-        names = self._credentials.role_names()
         _check_form(request)
-        shown = ",".join([self._credentials.role(role).to_json() for role in names])
-        return self._responses.json(f'{{"roles":[{shown}]}}\n')
+        return await self._in_steps(request, self._all_roles)
+
+    def _all_roles(self) -> Iterator[str]:
+        yield '{"roles":['
+        for count, role in enumerate(_existing(self._credentials.role, self._credentials.role_names())):
+            yield ("," if count else "") + role.to_json()
+        yield "]}"
 
     async def _one_role(self, request: HttpRequest, name: str) -> HttpResponse:
         credentials = self._credentials
@@ -159,6 +179,31 @@ class AuthHandlers:
             return self._responses.json(f'{{"enabled":{"true" if credentials.enabled else "false"}}}\n')
         await (credentials.enable() if request.method == "PUT" else credentials.disable())
         return self._responses.json("")
+
+
+def _existing(find: Callable[[str], T], names: Iterable[str]) -> Iterator[T]:
+    """Yield the users or roles with these names, except those that are deleted or cannot be parsed."""
+    for name in names:
+        with suppress(MessageError, ValueError):
+            yield find(name)
+
+
+def _gather(texts: Iterator[str]) -> Steps[deque[bytes]]:
+    """Return the texts and a newline as the body of a response. Raises MessageError if it is too large."""
+    pieces: deque[bytes] = deque()
+    piece = bytearray()
+    size = 0
+    for count, text in enumerate(texts, 1):
+        piece += text.encode("utf-8", "surrogateescape")
+        if len(piece) > _STEP_BYTES or not count % _STEP_TEXTS:
+            size += len(piece)
+            if size > limits.V2_USER_LIST_BYTES:
+                raise auth_error(500, f"The response would have more than {limits.V2_USER_LIST_BYTES} bytes.")
+            pieces.append(bytes(piece))
+            piece.clear()
+            yield
+    pieces.append(bytes(piece) + b"\n")
+    return pieces
 
 
 def _has_changes(role: Role) -> bool:

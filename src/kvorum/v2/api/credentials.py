@@ -6,11 +6,14 @@ authentication is off, that costs one lookup in the tree. Source: etcd 3.4.23 ``
 ``auth_requests.go``, ``v2http/client_auth.go``.
 """
 
+import asyncio
 import json
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Hashable, Iterable
+from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias, final
 
+from kvorum import limits
 from kvorum.api.gate import COMMON_NAME
 from kvorum.errors import EtcdError
 from kvorum.logging import Logger
@@ -28,6 +31,8 @@ PREFIX: Final = "/2"
 
 _ENABLED: Final = PREFIX + "/enabled"
 _READ: Final = frozenset(("GET", "HEAD"))
+_ROLES_PER_TURN: Final = 4
+"""Roles that one request parses in a turn of the loop. The largest take 2 ms each."""
 
 UpToDate: TypeAlias = Callable[[], Awaitable[None]]
 """Returns once this member has applied all committed entries. Raises EtcdError."""
@@ -82,19 +87,19 @@ class Credentials:
 
     def user(self, name: str) -> User:
         """Return a user. Raises MessageError if it doesn't exist."""
-        value = self._read("users", name)
-        if value is None:
+        text = self._read("users", name)
+        if text is None:
             raise auth_error(404, f"User {name} does not exist.")
-        return User.from_fields(value).as_stored()
+        return User.from_fields(json.loads(text)).as_stored()
 
     def role(self, name: str) -> Role:
         """Return a role. Raises MessageError if it doesn't exist."""
         if name == ROOT:
             return ROOT_ROLE
-        value = self._read("roles", name)
-        if value is None:
+        text = self._read("roles", name)
+        if text is None:
             raise auth_error(404, f"Role {name} does not exist.")
-        return Role.from_fields(value)
+        return _parse_role(text)
 
     def user_names(self) -> list[str]:
         """Return the names of all users, sorted."""
@@ -104,7 +109,7 @@ class Credentials:
         """Return the names of all roles including root, sorted."""
         return sorted([ROOT, *self._names("roles")])
 
-    def _read(self, kind: str, name: str) -> Any:
+    def _read(self, kind: str, name: str) -> str | None:
         """Return the stored record of a user or role, or None if it doesn't exist.
 
         The name comes from the client, by Basic auth. With a slash or dots it could lead to an ordinary key,
@@ -112,17 +117,11 @@ class Credentials:
         """
         if not name or "/" in name or name in (".", ".."):
             return None
-        text = self._v2.peek(_path(kind, name))
-        return None if text is None else json.loads(text)
+        return self._v2.peek(_path(kind, name))
 
     def _names(self, kind: str) -> list[str]:
-        try:
-            event = self._v2.get(_path(kind))
-        except V2Error as error:
-            if error.code == KEY_NOT_FOUND:
-                return []
-            raise
-        return [node.key.rpartition("/")[2] for node in event.node.nodes or ()]
+        """Return the names of all users or roles, without the hidden ones."""
+        return [name for name in self._v2.store.names_in(_path(kind)) if not name.startswith("_")]
 
     # --- changing users -----------------------------------------------------------------------------------
 
@@ -152,7 +151,7 @@ class Credentials:
         hashed = await self.passwords.hashed(user.password, user.name)
         user = User(user.name, hashed, user.roles, user.grant, user.revoke)
         try:
-            await self._put(_path("users", user.name), user.to_json(), exists=False)
+            await self._store_user(user, exists=False)
         except V2Error as error:
             if error.code == NODE_EXIST:
                 raise auth_error(409, f"User {user.name} already exists.") from None
@@ -167,7 +166,7 @@ class Credentials:
         new = old.merged(change, hashed)
         if new == old:
             raise auth_error(400, "User not updated. Use grant/revoke/password to update the user.")
-        await self._put(_path("users", change.name), new.to_json(), exists=True)
+        await self._store_user(new, exists=True)
         self._log.info("updated a user", user_name=change.name)
         return new
 
@@ -189,7 +188,7 @@ class Credentials:
         """Create a role. Raises MessageError."""
         self._check_not_root(role.name)
         try:
-            await self._put(_path("roles", role.name), role.to_json(), exists=False)
+            await self._store_role(role, exists=False)
         except V2Error as error:
             if error.code == NODE_EXIST:
                 raise auth_error(409, f"Role {role.name} already exists.") from None
@@ -204,7 +203,7 @@ class Credentials:
         new = old.merged(change)
         if new == old:
             raise auth_error(400, "Role not updated. Use grant/revoke to update the role.")
-        await self._put(_path("roles", change.name), new.to_json(), exists=True)
+        await self._store_role(new, exists=True)
         self._log.info("updated a new role", role_name=change.name)
         return new
 
@@ -247,6 +246,25 @@ class Credentials:
 
     # --- proposals ----------------------------------------------------------------------------------------
 
+    async def _store_user(self, user: User, *, exists: bool) -> None:
+        if len(user.roles or ()) > limits.V2_MAX_ROLES_OF_USER:
+            raise auth_error(400, f"A user may have at most {limits.V2_MAX_ROLES_OF_USER} roles.")
+        await self._store("users", user.name, user.to_json(), exists=exists)
+
+    async def _store_role(self, role: Role, *, exists: bool) -> None:
+        most = limits.V2_MAX_PATTERNS_OF_ROLE
+        if max(len(role.permissions.read or ()), len(role.permissions.write or ())) > most:
+            raise auth_error(400, f"A role may have at most {most} permissions to read, and {most} to write.")
+        await self._store("roles", role.name, role.to_json(), exists=exists)
+
+    async def _store(self, kind: str, name: str, text: str, *, exists: bool) -> None:
+        """Store the record of a user or role. Raises MessageError if it is too large, or one too many."""
+        if len(text) > limits.V2_USER_BODY_BYTES:
+            raise auth_error(400, f"A user or role may have at most {limits.V2_USER_BODY_BYTES} bytes.")
+        if not exists and len(self._v2.store.names_in(_path(kind))) >= limits.V2_MAX_USERS:
+            raise auth_error(400, f"There may be at most {limits.V2_MAX_USERS} {kind}.")
+        await self._put(_path(kind, name), text, exists=exists)
+
     async def _put(self, path: str, value: str, *, exists: bool) -> None:
         await self._create_directories()
         request = V2Request("PUT", path, value)
@@ -275,6 +293,11 @@ class Credentials:
         except V2Error as error:
             if error.code != NODE_EXIST:
                 raise
+
+
+@lru_cache(limits.V2_PARSED_ROLES)
+def _parse_role(text: str) -> Role:
+    return Role.from_fields(json.loads(text))
 
 
 def _path(kind: str, name: str = "") -> str:
@@ -338,6 +361,10 @@ class V2Access:
         write = request.method not in _READ
         user = await self._user(request)
         is_guest = user is None and not request.header("authorization")
+        for count, name in enumerate(self._roles_of(user) if user is not None else (), 1):
+            self._role_or_none(name)  # parse it now, because ``is_allowed`` cannot pause
+            if not count % _ROLES_PER_TURN:
+                await asyncio.sleep(0)
 
         def is_allowed() -> bool:
             for name in self._roles_of(user) if user is not None else (GUEST,) * is_guest:

@@ -44,7 +44,7 @@ class V2Api:
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, call_soon, log))
         self._keys: Final = KeysHandler(keys, responses, access, time.time_ns)
-        self._auth: Final = AuthHandlers(responses, credentials, access)
+        self._auth: Final = AuthHandlers(responses, credentials, access, node.background_jobs.reads)
         self._members: Final = MembersHandler(
             responses, self.membership, node.cluster, node.reconfigure, lambda: node.leader
         )

@@ -4,7 +4,7 @@ None stands for Go's nil slice. Its JSON is ``null``, and etcd distinguishes it 
 checks whether an update changes anything. Source: etcd 3.4.23 ``v2auth/auth.go``.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final, TypeAlias, final
 
@@ -172,10 +172,13 @@ class User:
         )
 
 
-def with_roles_json(user: User, roles: Sequence[Role]) -> str:
-    """Return the JSON of a user with its complete roles, for lists."""
-    shown = f',"roles":[{",".join(role.to_json() for role in roles)}]' if roles else ""
-    return f'{{"user":{json_string(user.name)}{shown}}}'
+def with_roles_json(user: User, roles: Iterable[Role]) -> Iterator[str]:
+    """Yield the JSON of a user with its complete roles, with a piece for each role."""
+    yield f'{{"user":{json_string(user.name)}'
+    count = 0
+    for count, role in enumerate(roles, 1):
+        yield (',"roles":[' if count == 1 else ",") + role.to_json()
+    yield "]}" if count else "}"
 
 
 def _json_names(names: Names) -> str:

@@ -16,7 +16,7 @@ A failed operation changes only counters. As in etcd, some failures are counted 
 counted twice. Source: etcd 3.4.23 ``v2store/store.go``.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, final
 
 from kvorum import limits
@@ -142,13 +142,22 @@ class V2Store:
 
     def peek(self, path: str) -> str | None:
         """Return the value at a clean path, or None. Doesn't count as a read."""
+        node = self._node_or_none(path)
+        return None if node is None or node.children is not None else node.value
+
+    def names_in(self, path: str) -> Collection[str]:
+        """Return the names in the directory at a clean path, also hidden ones. Doesn't count as a read."""
+        node = self._node_or_none(path)
+        return () if node is None or node.children is None else node.children.keys()
+
+    def _node_or_none(self, path: str) -> TreeNode | None:
         node = self._root
         for name in path[1:].split("/"):
             child = None if node.children is None else node.children.get(name)
             if child is None:
                 return None
             node = child
-        return None if node.children is not None else node.value
+        return node
 
     def watch(self, path: str, recursive: bool = False, stream: bool = False, since: int = 0) -> V2Watcher:
         """Watch a key from index ``since`` on (0: from now on). See ``hub.py``.
