@@ -4,6 +4,8 @@ import asyncio
 import math
 import pickle
 import threading
+import time
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
@@ -30,6 +32,7 @@ from kvorum.client import (
 )
 from tests.client.asynchronous import with_clients
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 
 def test_put_get_and_delete(client: Client) -> None:
@@ -154,6 +157,49 @@ def test_a_large_answer_is_no_large_request(member: Member) -> None:
         with pytest.raises(EtcdError, match="larger than max") as raised:
             client.get("long")
     assert type(raised.value) is EtcdError
+
+
+def test_an_answer_with_the_size_of_its_request_is_no_large_request(member: Member) -> None:
+    """The put was executed, so its error must not say that the member has refused it."""
+    with Client(member.endpoint, max_message_bytes=100) as client:
+        for size in range(1000, 1100):
+            client.put("echo", "x" * 1000)
+            with pytest.raises(EtcdError, match="larger than max") as raised:
+                client.put("echo", "y" * size, previous=True)
+            assert type(raised.value) is EtcdError
+
+
+def test_a_lease_is_renewed_while_other_calls_fill_their_connection(member: Member) -> None:
+    async def run() -> None:
+        host, _, port = member.endpoint.partition(":")
+        from_clients: list[asyncio.StreamWriter] = []
+
+        async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            with closing(writer), suppress(ConnectionError):
+                while data := await reader.read(65536):
+                    writer.write(data)
+
+        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            from_clients.append(writer)
+            answers, requests = await asyncio.open_connection(host, port)
+            await asyncio.gather(carry(reader, requests), carry(answers, writer))
+
+        server = await asyncio.start_server(relay, "127.0.0.1")
+        async with server, AsyncClient(f"127.0.0.1:{server.sockets[0].getsockname()[1]}") as client:
+            lease = client.lease(4)
+            await lease.grant()
+            first: Any = from_clients[0].transport
+            first.pause_reading()
+            granted = lease.remaining + time.monotonic()
+            await asyncio.to_thread(
+                wait_until,
+                lambda: lease.lost or lease.remaining + time.monotonic() > granted + 1 or None,
+                "the lease is renewed or lost",
+            )
+            assert not lease.lost
+            first.resume_reading()
+
+    asyncio.run(run())
 
 
 def test_a_watch_returns_every_change_once(client: Client) -> None:

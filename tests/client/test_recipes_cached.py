@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import threading
+from typing import Any
 
 import pytest
 
@@ -218,12 +219,13 @@ async def test_each_block_of_instances_begins_with_the_present_ones(client: Asyn
 
 @with_clients(1)
 async def test_nested_blocks_of_one_object_leave_no_task(client: AsyncClient) -> None:
-    async with client.lease(600):
-        for recipe in (client.registry("nested").register("a", ttl=600), client.cached("nested/")):
-            await client.get("nested")
-            before = asyncio.all_tasks()
+    def tasks_of_recipes() -> set[asyncio.Task[Any]]:
+        return {task for task in asyncio.all_tasks() if "/client/recipes/" in repr(task)}
+
+    for recipe in (client.registry("nested").register("a", ttl=600), client.cached("nested/")):
+        before = tasks_of_recipes()
+        async with recipe:
+            (task,) = tasks_of_recipes() - before
             async with recipe:
-                (task,) = asyncio.all_tasks() - before
-                async with recipe:
-                    pass
-            assert task.cancelling()
+                pass
+        assert task.cancelling()

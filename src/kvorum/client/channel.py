@@ -183,7 +183,8 @@ class MemberPool:
                 return call.answer
             if end.code in (UNAVAILABLE, DEADLINE_EXCEEDED) or is_from_learner(end.message):
                 self.avoid(connection)
-            if end.message.startswith(f"grpc: received message larger than max ({len(request)} "):
+            too_large = f"grpc: received message larger than max ({len(request)} "
+            if end.message.startswith(too_large) and not call.need:  # a large answer has the same text
                 raise RequestTooLargeError(end.code, end.message)  # the member has not even read it
             repeats += 1
             elsewhere = endpoint is None and len(self._endpoints) > 1

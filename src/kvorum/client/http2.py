@@ -483,6 +483,7 @@ class ClientEngine:
             if len(body) < PREFIX_BYTES:
                 return False
             size = _UNPACK_U32(body, 1)[0]
+            call.need = size + PREFIX_BYTES
             if body[0] or size > call.max_message_bytes:
                 self.out.append(frames.rst_stream_frame(call.id, frames.CANCEL))
                 text = "grpc: the member sent a compressed message, which the client did not ask for"
@@ -490,7 +491,6 @@ class ClientEngine:
                     text = f"grpc: received message larger than max ({size} vs. {call.max_message_bytes})"
                 self._end(call, End(INTERNAL if body[0] else RESOURCE_EXHAUSTED, text))
                 return False
-            call.need = size + PREFIX_BYTES
         return len(body) >= call.need
 
     def _reopen(self, call: ClientCall) -> None:

@@ -110,7 +110,9 @@ class Renewals:
             sending = None
             pause = limits.FIRST_RETRY_SECONDS
             try:
-                call = await self._session.stream("Lease/LeaseKeepAlive", limits.RENEWAL_SECONDS)
+                call = await self._session.stream(
+                    "Lease/LeaseKeepAlive", limits.RENEWAL_SECONDS, channel=self._session.renewal_channel
+                )
                 refused_logins = 0
                 sending = asyncio.create_task(self._send(call))
                 while (message := await call.read()) is not None:
@@ -122,7 +124,7 @@ class Renewals:
                 elif isinstance(error, EtcdError) and self._session.is_stale_token(error):
                     pass  # the next stream begins with a login
                 elif call is not None:
-                    self._session.channel.avoid(call.connection)
+                    self._session.renewal_channel.avoid(call.connection)
                 elif isinstance(error, AuthenticationError):  # a member works long to check a password
                     pause = min(pause * 2 ** min(refused_logins, 10), limits.LONGEST_RETRY_SECONDS)
                     refused_logins += 1
@@ -157,7 +159,7 @@ class Renewals:
                     call.write(pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
             late_at = min((late_at for _, late_at in self._sent.values()), default=inf)
             if now >= late_at:
-                self._session.channel.avoid(call.connection)
+                self._session.renewal_channel.avoid(call.connection)
                 call.cancel()
                 return
             next_at = min(late_at, self._due[0][0] if self._due else inf)

@@ -54,6 +54,7 @@ class ClientSession:
     def __init__(self, settings: ClientSettings) -> None:
         self._settings: Final = settings
         self._channel: MemberPool | None = None
+        self._renewal_channel: MemberPool | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
         """Whether ``close`` was called."""
@@ -70,21 +71,30 @@ class ClientSession:
     def channel(self) -> MemberPool:
         """The connections, which begin with the first call."""
         if self._channel is None:
-            if self.closed:
-                raise EtcdError(CANCELLED, "the client was closed")
             self._loop = _running_loop()
-            settings = self._settings
-            self._channel = MemberPool(settings.addresses, settings.connection, settings.max_message_bytes)
+            self._channel = self._new_channel()
         elif self._loop is not asyncio.get_running_loop():
             raise RuntimeError("the client belongs to another event loop; create one for each loop")
         return self._channel
+
+    @property
+    def renewal_channel(self) -> MemberPool:
+        """The connections for renewals of leases, which must not wait behind megabytes of other calls."""
+        if self._renewal_channel is None:
+            self._renewal_channel = self._new_channel()
+        return self._renewal_channel
+
+    def _new_channel(self) -> MemberPool:
+        if self.closed:
+            raise EtcdError(CANCELLED, "the client was closed")
+        settings = self._settings
+        return MemberPool(settings.addresses, settings.connection, settings.max_message_bytes)
 
     async def close(self) -> None:
         """Stop renewing leases, and close the connections."""
         self.closed = True
         self.renewals.close()
-        if self._channel is not None:
-            await self._channel.close()
+        await asyncio.gather(*(pool.close() for pool in (self._channel, self._renewal_channel) if pool))
 
     async def call(
         self,
@@ -156,6 +166,7 @@ class ClientSession:
         *,
         require_leader: bool = False,
         endpoint: str | None = None,
+        channel: MemberPool | None = None,
     ) -> ClientStream:
         """Open a stream. ``timeout_seconds`` is for the connection and the login.
 
@@ -164,6 +175,7 @@ class ClientSession:
             timeout_seconds: The longest time, or None for no limit.
             require_leader: Make the member end the stream when it loses its leader.
             endpoint: The member to call, or None for any.
+            channel: The connections to use, if not those of all calls.
 
         Raises:
             EtcdError: No member answers in time, or the login was refused.
@@ -173,7 +185,7 @@ class ClientSession:
             metadata = await self.login(timeout_seconds)
         if require_leader:
             metadata += _REQUIRE_LEADER
-        return await self.channel.stream(
+        return await (channel or self.channel).stream(
             path_of(method), metadata=metadata, timeout_seconds=timeout_seconds, endpoint=endpoint
         )
 
@@ -201,7 +213,8 @@ class ClientSession:
     async def _authenticate(self, timeout_seconds: float | None) -> bytes:
         request = pb.AuthenticateRequest(name=self._settings.user, password=self._settings.password)
         try:
-            answer = await self.channel.unary(
+            # Renewals may wait for the login, so it must not wait behind other calls either.
+            answer = await (self._renewal_channel or self.channel).unary(
                 path_of("Auth/Authenticate"),
                 request.SerializeToString(),
                 timeout_seconds=timeout_seconds,
