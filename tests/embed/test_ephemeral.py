@@ -1,6 +1,8 @@
 """``kvorum --ephemeral``, for tests in any language."""
 
 import json
+import os
+import signal
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -50,6 +52,17 @@ def test_the_member_ends_with_its_parent(tmp_path: Path) -> None:
         parent.kill()
         wait_until(lambda: not psutil.pid_exists(printed["pid"]) or None, "the member has ended")
     assert [path.name for path in tmp_path.iterdir()] == ["kept"]
+
+
+def test_the_member_ends_if_its_parent_has_ended_during_its_start(tmp_path: Path) -> None:
+    """The member may never have seen that parent. But the pipe for its address has no reader."""
+    reader, writer = os.pipe()
+    os.close(reader)
+    environment = clean_environment({"TMPDIR": str(tmp_path)})
+    with os.fdopen(writer) as output:
+        done = subprocess.run([KVORUM, "--ephemeral"], env=environment, stdout=output, timeout=60)
+    assert done.returncode == -signal.SIGTERM
+    wait_until(lambda: not list(tmp_path.iterdir()) or None, "the data is removed")
 
 
 def test_a_wrong_flag(tmp_path: Path) -> None:

@@ -16,10 +16,10 @@ line ``name=terms`` of the standard input sets one, and is printed again when it
 import io
 import json
 import os
+import signal
 import tempfile
 import threading
 from collections.abc import Mapping, MutableMapping, Sequence
-from contextlib import suppress
 from typing import Final
 
 from kvorum import failpoint
@@ -69,9 +69,13 @@ def complete_flags(arguments: Sequence[str]) -> list[str]:
 
 
 def print_address(config: Config) -> None:
-    """Print where the member serves clients."""
+    """Print where the member serves clients. Stop the member if no process reads that.
+
+    The parent may have ended before this process knew its ID.
+    """
     endpoints = [str(url) for url in config.advertise_client_urls]
-    _print(json.dumps({"endpoints": endpoints, "name": config.name, "pid": os.getpid()}))
+    if not _print(json.dumps({"endpoints": endpoints, "name": config.name, "pid": os.getpid()})):
+        os.kill(os.getpid(), signal.SIGTERM)
 
 
 def _addresses(given: Mapping[str, Value]) -> dict[str, str]:
@@ -114,6 +118,10 @@ def _set_failpoints() -> None:
             _print(line)
 
 
-def _print(line: str) -> None:
-    with suppress(BrokenPipeError):  # the parent reads no more
+def _print(line: str) -> bool:
+    """Print a line. Returns False if the reader has closed its pipe."""
+    try:
         os.write(1, f"{line}\n".encode())
+    except BrokenPipeError:
+        return False
+    return True
