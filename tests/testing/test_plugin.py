@@ -2,7 +2,8 @@
 
 import pytest
 
-from kvorum.embed import Member
+from kvorum.embed import Cluster, Member
+from kvorum.proto import rpc_pb2 as pb
 from kvorum.testing.shared import Shared
 
 pytest_plugins = ["pytester"]
@@ -246,6 +247,21 @@ def test_the_next_run_loads_the_server_sooner(project: pytest.Pytester) -> None:
 def test_the_plugin_costs_nothing_without_its_fixtures(project: pytest.Pytester) -> None:
     project.makepyfile(UNUSED)
     project.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+def test_a_lease_that_a_follower_has_not_applied_is_removed() -> None:
+    with Shared(Cluster) as shared:
+        for _ in range(3):  # the calls that remove the data go to each member in turn
+            cluster = shared.fresh()
+            leader = cluster.leader()
+            client = leader.client()
+            assert not client.call(
+                "Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse
+            ).leases
+            for member in cluster.members:
+                if member is not leader:
+                    member.set_failpoint("beforeApplyOneEntryNormal", "1*sleep(500)")
+            client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600), pb.LeaseGrantResponse)
 
 
 def test_the_clients_of_a_test_end_before_the_next_one() -> None:

@@ -71,21 +71,24 @@ class Shared(Generic[S]):
         """Remove faults and data. Return False if that fails, for example because of authentication."""
         try:
             served.heal()
-            return self._portal.run(self._remove_data(served))
+            return self._portal.run(self._remove_data(served, _leader(served).endpoint))
         except (EtcdError, StartError, TimeoutError):
             return False
 
-    async def _remove_data(self, served: S) -> bool:
+    async def _remove_data(self, served: S, leader: str) -> bool:
         """Remove keys, leases, users and roles. The calls run together, because each waits for the member.
 
         Return False for what only a new member or cluster can replace: alarms, and other members.
+        The member at ``leader`` lists the leases, because a follower may not have all of them yet.
         """
         if self._cleaner is None:
             self._cleaner = served.async_client().with_timeout(_CLEAN_SECONDS)
         client = self._cleaner
         _, leases, users, roles, alarms, members = await asyncio.gather(
             client.delete(EVERYTHING),
-            client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse),
+            client.call(
+                "Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, endpoint=leader
+            ),
             client.users.list(),
             client.roles.list(),
             client.maintenance.alarms(),
@@ -107,6 +110,10 @@ def _clients(served: Member | Cluster | None) -> Sequence[Client]:
     """Return the clients that tests have got, also those of one member of a cluster."""
     members = served.members if isinstance(served, Cluster) else ()
     return [] if served is None else [client for each in (served, *members) for client in each._clients]
+
+
+def _leader(served: Member | Cluster) -> Member:
+    return served.leader() if isinstance(served, Cluster) else served
 
 
 def _members(served: Member | Cluster) -> Sequence[Member]:
