@@ -305,7 +305,7 @@ def _read_term(text: str) -> _Term:
     value: object = written.strip('"')
     if action == "sleep":
         seconds = parse_duration(str(value)).seconds if written[:1] == '"' else int(written or 0) / 1000
-        return _Term(action, seconds, conditions)
+        return _Term(action, max(seconds, 0.0), conditions)  # Go does not sleep for a negative time
     return _Term(_EXIT if action == "panic" else action, value, conditions)
 
 

@@ -71,6 +71,22 @@ def test_a_member_that_cannot_serve_again_keeps_its_data(cluster: Cluster) -> No
         client.put("again", "1")
 
 
+def test_a_member_restarts_without_a_majority(cluster: Cluster) -> None:
+    one = cluster.members[0]
+    cluster.partition(one)
+    cluster.restart(one)
+    assert one.running
+    cluster.partition()
+    cluster.kill(*cluster.members)
+    cluster.restart(one)
+    assert one.running
+
+
+def test_members_cannot_share_a_directory() -> None:
+    with pytest.raises(ValueError, match="cannot share a directory"):
+        Cluster(3, data_dir="shared")
+
+
 def test_a_member_that_is_about_to_stop_starts_again(cluster: Cluster) -> None:
     former = cluster.members[0].pid
     cluster.members[0].begin_stop()

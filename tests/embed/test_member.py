@@ -14,6 +14,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -475,6 +476,19 @@ def test_data_in_memory_is_small_and_ends_with_a_killed_program() -> None:
         assert sum(512 * path.stat().st_blocks for path in Path(directory).rglob("*")) < 4 << 20
         program.kill()
     wait_until(lambda: not Path(directory).parent.exists(), "the data is removed")
+
+
+def test_wrong_values_are_named() -> None:
+    with pytest.raises(TypeError, match="quota_backend_bytes"):
+        Member(quota_backend_bytes=None)  # type: ignore[arg-type]
+    with closing(Member()) as member, pytest.raises(ValueError, match="-1 seconds"):
+        member.slow_disk(-1)
+
+
+def test_a_negative_pause_of_a_failpoint_does_not_end_the_member(shared: Member) -> None:
+    shared.set_failpoint("walBeforeSync", "1*sleep(-1)")
+    with shared.client() as client:
+        client.put("negative", "1")
 
 
 def test_kept_data_cannot_be_in_memory(tmp_path: Path) -> None:

@@ -45,6 +45,10 @@ class Cluster(Started):
         """
         super().__init__()
         given = merge_flags(flags, more_flags)
+        if size > 1 and not given.keys().isdisjoint(("data-dir", "wal-dir")):
+            raise ValueError("the members of a Cluster cannot share a directory; their data is temporary")
+        self._group_of: Mapping[Member, int] = {}
+        """The groups of the present partition."""
         self._metrics_ports: Final = [ReservedPort() for _ in range(size)]
         """Where ``leader`` asks the members. These ports need no login and no certificate."""
         self._allowed_host: Final = given.get("host-whitelist", "127.0.0.1").partition(",")[0]
@@ -107,14 +111,27 @@ class Cluster(Started):
             member.kill()
 
     def restart(self, *members: Member) -> None:
-        """Stop members, and start them with the same data. Without members, restart all."""
+        """Stop members, and start them with the same data. Without members, restart all.
+
+        The call waits until they serve clients, except for those that cannot reach a majority.
+        """
         chosen = members or self.members
         for member in chosen:
             member.stop()
         for member in chosen:
             member.start(wait=False)
         for member in chosen:
-            member.wait_ready()
+            if self._reaches_majority(member):
+                member.wait_ready()
+
+    def _reaches_majority(self, member: Member) -> bool:
+        group = self._group_of.get(member)
+        reached = [
+            other
+            for other in self.members
+            if other is member or (other.running and not other.paused and self._group_of.get(other) == group)
+        ]
+        return len(reached) * 2 > len(self.members)
 
     def pause(self, *members: Member) -> None:
         """Suspend members. Their connections stay open, but they do not answer."""
@@ -133,7 +150,7 @@ class Cluster(Started):
             groups: One member each, or several. Members that are not listed form another group, so that
                 ``partition(etcd.leader())`` cuts off the leader. Without groups, all reach each other.
         """
-        group_of = {
+        group_of = self._group_of = {
             member: number
             for number, group in enumerate(groups)
             for member in ((group,) if isinstance(group, Member) else group)
@@ -150,6 +167,7 @@ class Cluster(Started):
             if member.paused:
                 member.resume()
             member.clear_failpoints()
+        self._group_of = {}
         self.start()
 
 

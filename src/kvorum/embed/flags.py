@@ -12,7 +12,7 @@ FlagValue: TypeAlias = Plain | Iterable[Plain]
 def merge_flags(given: Mapping[str, FlagValue] | None, named: Mapping[str, FlagValue]) -> dict[str, str]:
     """Return texts by flag name. ``heartbeat_interval`` and ``heartbeat-interval`` are the same flag."""
     both = {**(given or {}), **named}
-    return {name.replace("_", "-").lstrip("-"): _text(value) for name, value in both.items()}
+    return {name.replace("_", "-").lstrip("-"): _text(name, value) for name, value in both.items()}
 
 
 def kept_directory(
@@ -25,9 +25,11 @@ def kept_directory(
     return None if chosen is None else os.path.abspath(chosen)
 
 
-def _text(value: FlagValue) -> str:
+def _text(name: str, value: FlagValue) -> str:
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, (str, int, float, os.PathLike)):
         return os.fspath(value) if isinstance(value, os.PathLike) else str(value)
-    return ",".join(map(_text, value))
+    if not isinstance(value, Iterable):
+        raise TypeError(f"the flag {name} needs a text, a number, a path or a list, not {value!r}")
+    return ",".join(_text(name, part) for part in value)

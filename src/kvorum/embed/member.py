@@ -205,6 +205,8 @@ class Member(Started):
 
     def slow_disk(self, seconds: float) -> None:
         """Make each sync of the log take this much longer. 0 ends that."""
+        if seconds < 0:
+            raise ValueError(f"a sync cannot take {seconds} seconds")
         self.set_failpoint("walBeforeSync", f"sleep({round(seconds * 1000)})" if seconds else "")
 
     def step_clock(self, seconds: float) -> None:
