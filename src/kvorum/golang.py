@@ -122,6 +122,7 @@ _JSON_ESCAPES: Final = {
     },
     **dict.fromkeys(range(0xD800, 0xE000), "\\ufffd"),
 }
+_JSON_LOSSLESS_ESCAPES: Final = _JSON_ESCAPES | {code: f"\\u{code:04x}" for code in range(0xDC80, 0xDD00)}
 _JSON_RARE: Final = re.compile("[\b\f]")
 """Characters that Python's encoder escapes differently from Go's."""
 _JSON_INVALID: Final = re.compile("[\ud800-\udfff]")
@@ -152,6 +153,16 @@ def json_string(text: str) -> str:
     for char, escape in _JSON_UNESCAPED.items():
         text = text.replace(char, escape)
     return text
+
+
+def lossless_json_string(text: str) -> str:
+    """Return ``json_string(text)``, but with each byte that is not valid UTF-8 as an escaped lone surrogate.
+
+    Python's decoder returns the same text again. Go's decoder returns the replacement character for each.
+    """
+    if not _JSON_INVALID.search(text):
+        return json_string(text)
+    return '"' + text.translate(_JSON_LOSSLESS_ESCAPES) + '"'
 
 
 def json_pieces(text: str) -> Iterator[str]:

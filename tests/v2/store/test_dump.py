@@ -80,7 +80,9 @@ def without_what_is_not_kept(data: bytes) -> bytes:
 
 def same(body: bytes, event: V2Event) -> bool:
     """Return whether etcd's response equals our event."""
-    return without_what_is_not_kept(body) == without_what_is_not_kept(event.to_json("/1") + b"\n")
+    # etcd has replaced bytes that are not UTF-8 when it read them, so it does not escape the replacement.
+    ours = event.to_json("/1").replace(b"\\ufffd", "\ufffd".encode())
+    return without_what_is_not_kept(body) == without_what_is_not_kept(ours + b"\n")
 
 
 @pytest.mark.parametrize("program", [etcd34(), etcd()], ids=lambda program: program.name)
@@ -104,6 +106,7 @@ def test_etcds_json_is_read_and_written_byte_for_byte_and_etcd_reads_ours(
         assert store.get("/1/öäü/😀").node.value == "x"
         changed = [
             store.set("/1/ours/text", value='<&>"\\\n\x08\x00é\u2028😀'),
+            store.set("/1/ours/bytes", value="\udcff\udcfe😀\udce9"),
             store.create("/1/ours/dir/a", True, expires=FAR),
             store.create("/1/ours/dir/a", value="in order", unique=True),
             store.update("/1/ours/text", "", FAR, refresh=True),
@@ -134,12 +137,19 @@ def test_a_new_store_is_written_like_etcds() -> None:
     assert json.loads(save_json(tables)) == state
 
 
-def test_invalid_utf8_is_replaced() -> None:
+@pytest.mark.parametrize("depth", [1, 1_500], ids=["flat", "deeper than the stack"])
+def test_bytes_that_are_not_utf8_are_kept(depth: int) -> None:
     tables, copy = MemoryTables(), MemoryTables()
-    V2Store(tables, Clock()).set("/1/k", value="a\udcff\udcfe")
+    store = V2Store(tables, Clock())
+    store.set("/1" + "/d" * depth, value="x")
+    for raw in (b"\xe8", b"\xe9", b"\xed\xa0\x80\xff", b"\\udce9\\\xe9?\x08", "\ufffd😀".encode() + b"\x80"):
+        text = raw.decode("utf-8", "surrogateescape")
+        store.set(f"/1/{text}/{text}", value=text)
+        store.set(f"/1/{text}/{text}", value=text + bytes(range(256)).decode("utf-8", "surrogateescape"))
     recover_json(save_json(tables), copy)
-    assert V2Store(copy, Clock()).get("/1/k").node.value == "a\ufffd\ufffd"
-    assert V2Store(tables, Clock()).get("/1/k").node.value == "a\udcff\udcfe"
+    assert list(copy.records(b"v2_event")) == list(tables.records(b"v2_event"))
+    ours, theirs = (sorted(record for _, record in each.records(b"v2_node")) for each in (tables, copy))
+    assert theirs == ours
 
 
 def test_directories_deeper_than_the_stack() -> None:

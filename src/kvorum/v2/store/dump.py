@@ -4,6 +4,9 @@ The JSON is created only from the tables, so that another process can do it with
 also read into the tables, before a store loads them. Nothing here recurses, because directories may be nested
 deeper than Python's stack.
 
+Keys and values may contain any bytes. Those that are not UTF-8 are written as lone surrogates, so Kvorum
+reads the same bytes again. etcd reads U+FFFD for each, as from its own snapshots.
+
 etcd keeps its history in a ring. It is written as etcd would have filled it: the event of index i has
 position i - 1. The ``ttl`` of past events is not stored (``tables.py``), so it is left out. A tree that lacks
 writes has a field of Kvorum's own, which etcd ignores. Source: etcd 3.4.23 ``v2store/store.go`` (Save,
@@ -16,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final, Protocol
 
 from kvorum import limits
-from kvorum.golang import json_string
+from kvorum.golang import lossless_json_string
 from kvorum.tables import BackendTables, MemoryTables
 from kvorum.v2.store.deep_json import parse
 from kvorum.v2.store.event import NodeView, V2Event
@@ -113,9 +116,8 @@ def _write_tree(root: TreeNode, parts: list[str]) -> None:
             parts.append("}}")
             first = False
             continue
-        parts.append(
-            f"{'' if first else ','}{json_string(name_of(child.path))}:{_json_up_to_children(child)}"
-        )
+        name = lossless_json_string(name_of(child.path))
+        parts.append(f"{'' if first else ','}{name}:{_json_up_to_children(child)}")
         first = child.children is not None
         if child.children is None:
             parts.append("null}")
@@ -127,9 +129,9 @@ def _json_up_to_children(node: TreeNode) -> str:
     """Return a node's JSON up to its children."""
     expires = format_time(node.expires) if node.expires else ZERO_TIME
     return (
-        f'{{"Path":{json_string(node.path)},"CreatedIndex":{node.created_index},'
+        f'{{"Path":{lossless_json_string(node.path)},"CreatedIndex":{node.created_index},'
         f'"ModifiedIndex":{node.modified_index},"ExpireTime":"{expires}",'
-        f'"Value":{json_string(node.value)},"Children":{"" if node.children is None else "{"}'
+        f'"Value":{lossless_json_string(node.value)},"Children":{"" if node.children is None else "{"}'
     )
 
 
@@ -160,8 +162,9 @@ def _write_history(history: list[V2Event], parts: list[str]) -> None:
 
 
 def _event_json(event: V2Event) -> str:
-    text = event.to_json().decode()
-    return f'{text[:-1]},"refresh":true}}' if event.refresh else text
+    prev = "" if event.prev_node is None else f',"prevNode":{event.prev_node.to_lossless_json()}'
+    refresh = ',"refresh":true' if event.refresh else ""
+    return f'{{"action":"{event.action}","node":{event.node.to_lossless_json()}{prev}{refresh}}}'
 
 
 # --- JSON to tables --------------------------------------------------------------------------------------

@@ -4,10 +4,10 @@ An event is created once, when its log entry is applied. The response, the histo
 so it must not change. Source: etcd 3.4.23 ``v2store/event.go``, ``node_extern.go``; Go ``encoding/json``.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, final
 
-from kvorum.golang import json_pieces, json_string
+from kvorum.golang import json_pieces, json_string, lossless_json_string
 from kvorum.v2.store.times import format_time
 
 GET: Final = "get"
@@ -89,6 +89,10 @@ class NodeView:
             )
         return "{" + ",".join(self._members_before(trim) + self._members_after()) + "}"
 
+    def to_lossless_json(self) -> str:
+        """Return the JSON of the node for a snapshot, which keeps bytes that are not UTF-8."""
+        return "{" + ",".join(self._members_before("", lossless_json_string) + self._members_after()) + "}"
+
     def in_pieces(self, trim: str) -> Iterator[str]:
         """Yield the text of ``to_json`` in pieces, if the value is long."""
         if not self.value or len(self.value) < LONG_VALUE:
@@ -111,14 +115,14 @@ class NodeView:
         """Return a directory's JSON after its nodes."""
         return "]" + "".join(["," + member for member in self._members_after()]) + "}"
 
-    def _members_before(self, trim: str) -> list[str]:
+    def _members_before(self, trim: str, quote: Callable[[str], str] = json_string) -> list[str]:
         """Return the fields before ``nodes``. Empty ones are left out, as with Go's ``omitempty``."""
         members: list[str] = []
         key = self.key.removeprefix(trim)
         if key:
-            members.append(f'"key":{json_string(key)}')
+            members.append(f'"key":{quote(key)}')
         if self.value is not None:
-            members.append(f'"value":{json_string(self.value)}')
+            members.append(f'"value":{quote(self.value)}')
         if self.dir:
             members.append('"dir":true')
         if self.expiration:
