@@ -613,6 +613,9 @@ PEER_IDLE_SECONDS: Final = PEER_READ_SECONDS - 1
 # --- v2 store (v2/store) ------------------------------------------------------------------------------------
 V2_HISTORY_EVENTS: Final = 1000
 """Events for watchers that start in the past. Snapshots contain them, so the number is etcd's."""
+V2_HISTORY_CHARACTERS: Final = 8 * 1024 * 1024
+"""Keys and values of these events; the newest event is always kept. In a snapshot's JSON, a character takes
+up to six bytes (etcd: no bound)."""
 V2_WATCHER_QUEUE_EVENTS: Final = 2000
 """Events queued for a stream before it is closed: the whole history, and as much again while that is written
 (etcd: a channel of 100; here a batch of entries is applied before any stream is written)."""

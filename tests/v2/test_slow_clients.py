@@ -168,6 +168,7 @@ def test_many_clients_that_continue_to_read_a_long_value_take_turns(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kvorum.golang._JSON_PIECE", 1 << 18)
+    monkeypatch.setattr("kvorum.limits.V2_HISTORY_CHARACTERS", 1 << 25)
     store, paths = inside.node.v2.store, [f"long/{number}" for number in range(40)]
     inside.call(lambda: [store.set(f"/1/{path}", False, path + "\udcff" * 600_000, 0) for path in paths])
     query = f"?wait=true&waitIndex={store.index - len(paths) + 1}"

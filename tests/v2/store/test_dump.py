@@ -12,10 +12,12 @@ from urllib.parse import quote, urlencode
 
 import pytest
 
+from kvorum import limits
 from kvorum.raft.types import Snapshot
 from kvorum.snapshot.snap_file import encode_snap_file, read_snap_file
 from kvorum.steps import finish
 from kvorum.v2.store.dump import pack_records, recover_json, save_json, unpack_records
+from kvorum.v2.store.errors import EVENT_INDEX_CLEARED, V2Error
 from kvorum.v2.store.event import V2Event
 from kvorum.v2.store.store import V2Store
 from tests.support.process import Member, Program, etcd, etcd34
@@ -202,6 +204,43 @@ def test_a_history_with_a_gap_starts_after_it() -> None:
     assert not recovered.hub.history.events
     assert recovered.set("/1/k", value="x").index == 10
     recovered.check_invariants()
+
+
+def with_large_history(tables: MemoryTables) -> V2Store:
+    """Return a store after 20 writes. Each event but the first has 2,008 characters."""
+    store = V2Store(tables, Clock())
+    for number in range(20):
+        store.set("/1/k", value="\x01" * 1000, refresh=bool(number & 1))
+    return store
+
+
+def test_large_events_shorten_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "V2_HISTORY_CHARACTERS", 3 * 2008)
+    tables = MemoryTables()
+    store = with_large_history(tables)
+    with pytest.raises(V2Error, match=r"\[18/17\]") as caught:
+        store.watch("/1/k", since=17)
+    assert caught.value.code == EVENT_INDEX_CLEARED
+    assert len(list(tables.records(b"v2_event"))) == 3
+    assert len(save_json(tables)) < len(save_json(MemoryTables())) + 6 * (3 * 2008 + 1000) + 1000
+    store.set("/1/k", value="x" * 10_000)
+    assert [event.index for event in V2Store(tables, Clock()).hub.history.events] == [21]
+    for _ in range(limits.V2_HISTORY_EVENTS + 1):
+        store.set("/1/k")
+    assert len(store.hub.history.events) == 3 * 2008 // 8
+    store.check_invariants()
+
+
+def test_a_longer_history_is_shortened_when_it_is_loaded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Members of etcd keep 1,000 events of any size."""
+    tables, copy = MemoryTables(), MemoryTables()
+    with_large_history(tables)
+    data = save_json(tables)
+    monkeypatch.setattr(limits, "V2_HISTORY_CHARACTERS", 3 * 2008)
+    recover_json(data, copy)
+    assert V2Store(tables, Clock()).hub.history.start_index == 18
+    assert len(list(copy.records(b"v2_event"))) == 3
+    assert save_json(copy) == save_json(tables)
 
 
 def test_a_node_without_its_directory_is_refused() -> None:

@@ -23,6 +23,7 @@ from kvorum.golang import lossless_json_string
 from kvorum.tables import BackendTables, MemoryTables
 from kvorum.v2.store.deep_json import parse
 from kvorum.v2.store.event import NodeView, V2Event
+from kvorum.v2.store.hub import EventHistory
 from kvorum.v2.store.node import TreeNode
 from kvorum.v2.store.paths import join, name_of
 from kvorum.v2.store.stats import NOTHING_DONE, Stats
@@ -304,7 +305,7 @@ def _read_tree(root: dict[str, Any]) -> Iterator[TreeNode]:
 
 
 def _read_history(fields: dict[str, Any], index: int) -> list[V2Event]:
-    """Return the events in order, from the last gap up to ``index``."""
+    """Return the events in order, from the last gap up to ``index``, as far as the history keeps them."""
     queue = fields["Queue"]
     slots = queue["Events"]
     front = int(queue["Front"])
@@ -315,8 +316,10 @@ def _read_history(fields: dict[str, Any], index: int) -> list[V2Event]:
         if event is None or event.index != index - len(events):
             break
         events.append(event)
-    events.reverse()
-    return events
+    history = EventHistory()
+    for event in reversed(events):
+        history.add(event)
+    return list(history.events)
 
 
 def _read_event(fields: dict[str, Any]) -> V2Event:

@@ -27,12 +27,13 @@ from kvorum.v2.store.paths import is_hidden
 
 @final
 class EventHistory:
-    """The last events, at most V2_HISTORY_EVENTS. Their indices are consecutive."""
+    """The last events, within V2_HISTORY_EVENTS and V2_HISTORY_CHARACTERS. Their indices are consecutive."""
 
-    __slots__ = ("events",)
+    __slots__ = ("_characters", "events")
 
     def __init__(self) -> None:
-        self.events: deque[V2Event] = deque(maxlen=limits.V2_HISTORY_EVENTS)
+        self.events: deque[V2Event] = deque()
+        self._characters = 0
 
     @property
     def start_index(self) -> int:
@@ -44,10 +45,22 @@ class EventHistory:
         """The index of the newest event, or 0."""
         return self.events[-1].index if self.events else 0
 
-    def add(self, event: V2Event) -> None:
-        """Append an event. The oldest one is dropped if the history is full."""
-        assert not self.events or event.index == self.last_index + 1, "indices follow each other"
-        self.events.append(event)
+    def add(self, event: V2Event) -> list[V2Event]:
+        """Append an event, and drop the oldest ones if the history is full.
+
+        Returns the events that were dropped for their size. The new event is never among them.
+        """
+        events = self.events
+        assert not events or event.index == self.last_index + 1, "indices follow each other"
+        if len(events) == limits.V2_HISTORY_EVENTS:
+            self._characters -= _characters_of(events.popleft())
+        self._characters += _characters_of(event)
+        dropped = []
+        while events and self._characters > limits.V2_HISTORY_CHARACTERS:
+            dropped.append(events.popleft())
+            self._characters -= _characters_of(dropped[-1])
+        events.append(event)
+        return dropped
 
     def scan(self, key: str, recursive: bool, since: int, store_index: int) -> Iterator[V2Event]:
         """Return the events from index ``since`` on for a watcher of ``key``, oldest first.
@@ -68,6 +81,11 @@ class EventHistory:
             for event in islice(self.events, since - start, None)
             if not event.refresh and _concerns(event, key, recursive)
         )
+
+
+def _characters_of(event: V2Event) -> int:
+    """Return the number of characters of an event's keys and values."""
+    return event.value_size + len(event.node.key) * (1 if event.prev_node is None else 2)
 
 
 def _concerns(event: V2Event, key: str, recursive: bool) -> bool:
@@ -205,8 +223,7 @@ class WatcherHub:
                 del self._watchers[watcher.key]
 
     def notify(self, event: V2Event) -> None:
-        """Add an event to the history, and to the watchers of its key and of all directories above."""
-        self.history.add(event)
+        """Add an event to the watchers of its key and of all directories above."""
         if not self._watchers:
             return
         self.notify_at("/", event, False)

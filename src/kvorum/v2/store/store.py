@@ -499,12 +499,11 @@ class V2Store:
 
     def _publish(self, event: V2Event, refresh: bool = False) -> V2Event:
         """Add an event to the history, and notify the watchers."""
-        if refresh:
-            event.refresh = True
-            self._records.put_event(event)
-            self.hub.history.add(event)
-        else:
-            self._records.put_event(event)
+        event.refresh = refresh
+        self._records.put_event(event)
+        for dropped in self.hub.history.add(event):
+            self._records.delete_event(dropped)
+        if not refresh:
             self.hub.notify(event)
         return event
 
@@ -604,7 +603,8 @@ def _plain(node: TreeNode) -> tuple[object, ...]:
 class LoadedTree:
     """The content of the tables. The counts of writes are loaded into ``stats``.
 
-    Missing namespaces are created. ``now`` is the current time, for the TTLs of past events.
+    Missing namespaces are created, and events that exceed the history's bounds are deleted.
+    ``now`` is the current time, for the TTLs of past events.
     """
 
     __slots__ = ("_records", "history", "index", "next_id", "root", "ttl")
@@ -620,7 +620,8 @@ class LoadedTree:
         missing = sorted(namespaces - {"/"} - {node.path for node in nodes})
         self._connect([self._new_directory(path) for path in missing] + nodes)
         for event in records.events(now):
-            self.history.add(event)
+            for dropped in self.history.add(event):
+                records.delete_event(dropped)
         assert self.history.last_index in (0, self.index), "the newest event of the v2 tree is another one"
 
     def _new_directory(self, path: str) -> TreeNode:

@@ -109,6 +109,10 @@ class Records:
             record += _pack_view(prev)
         self._event.put(_EVENT_KEY.pack(event.index % limits.V2_HISTORY_EVENTS), record)
 
+    def delete_event(self, event: V2Event) -> None:
+        """Delete an event that no newer one has replaced."""
+        self._event.delete(_EVENT_KEY.pack(event.index % limits.V2_HISTORY_EVENTS))
+
     def replace_events(self, history: Iterable[V2Event]) -> None:
         """Store other events instead of the present ones."""
         for key, _ in list(self._event.iterate()):
