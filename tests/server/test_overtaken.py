@@ -59,7 +59,7 @@ def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
         following.node.receive(append)
         await written.wait()
         assert following.node.store.paused
-        sent = await leading.process.result_of(leading.peers.peering.source.open)
+        sent = await leading.process.result_of(leading.peers.peering.source.open_for_member)
         database = [piece async for piece in sent.pieces()]
         sent.close()
         message = Message(MSG_SNAP, to=follower.id, from_=leader.id, term=append.term, snapshot=sent.snapshot)

@@ -27,7 +27,7 @@ def snapshot(inside: Inside, index: int, term: int) -> Message:
 async def send(inside: Inside, message: Message) -> None:
     """Send the member its own database as that of a snapshot."""
     callbacks = inside.member._transport.callbacks
-    outgoing = await callbacks.source.open()
+    outgoing = await callbacks.source.open_for_member()
 
     async def pieces() -> AsyncIterator[bytes]:
         async for piece in outgoing.pieces():

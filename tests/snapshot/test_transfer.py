@@ -116,7 +116,7 @@ async def pieces_of(content: bytes, size: int = 10_000, cut: bool = False) -> As
 
 
 async def sent(member: SnapshotMember) -> tuple[Message, bytes]:
-    outgoing = await member.source.open()
+    outgoing = await member.source.open_for_member()
     content = await content_of(outgoing)
     outgoing.close()
     return message_of(outgoing), content
@@ -168,6 +168,18 @@ def test_an_outgoing_snapshot_is_consistent_and_leaves_no_files(
         with BboltReader(str(tmp_path / "db")) as reader:
             assert sum(1 for _ in reader.records(b"key")) == 300
             assert reader.size_bytes == outgoing.size
+
+    run(test())
+
+
+def test_a_snapshot_for_a_client_has_no_v2_tree(members: Callable[[], SnapshotMember]) -> None:
+    member = members()
+    member.fill(1)
+
+    async def test() -> None:
+        outgoing = await member.source.open()
+        outgoing.close()
+        assert outgoing.snapshot.data == b""
 
     run(test())
 

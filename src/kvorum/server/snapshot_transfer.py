@@ -145,30 +145,32 @@ class SnapshotSource:
         return self._clients.outgoing >= limits.MAX_OUTGOING_SNAPSHOTS
 
     async def open_for_member(self, *, v2_keys: bool = True) -> ExportedSnapshot:
-        """Export a snapshot as ``open`` does, for a member that will also need the log after it.
+        """Export a snapshot with the v2 tree, for a member that will also need the log after it.
+
+        Without ``v2_keys``, the tree has only the cluster's members.
 
         Raises: as ``open``.
         """
-        snapshot = await self._open(self._members, v2_keys)
+        snapshot = await self._open(self._members, "json" if v2_keys else "members")
         snapshot.when_closed(self._member_served)
         return snapshot
 
     def _member_served(self) -> None:
         self._held_until = asyncio.get_running_loop().time() + limits.SNAPSHOT_RELEASE_DELAY_SECONDS
 
-    async def open(self, *, v2_keys: bool = True) -> ExportedSnapshot:
+    async def open(self) -> ExportedSnapshot:
         """Export a snapshot of everything applied so far, or of a slightly later state.
 
-        Without ``v2_keys``, its v2 tree has only the cluster's members.
+        It is for a client, which gets only the database. So it has no v2 tree.
 
         Raises:
             OSError: the disk or the export process failed, or there is no space for a copy.
             TransferError: too many snapshots are being sent.
             BackendError: the database failed.
         """
-        return await self._open(self._clients, v2_keys)
+        return await self._open(self._clients, "none")
 
-    async def _open(self, receivers: _Receivers, v2_keys: bool) -> ExportedSnapshot:
+    async def _open(self, receivers: _Receivers, v2_form: str) -> ExportedSnapshot:
         if receivers.outgoing >= limits.MAX_OUTGOING_SNAPSHOTS:
             raise TransferError("too many snapshots are being sent")
         receivers.outgoing += 1
@@ -179,7 +181,7 @@ class SnapshotSource:
                 # The file has no name. Where that is not supported, it is deleted right after its creation.
                 file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
                 try:
-                    exported, v2 = await self._export("json" if v2_keys else "members", file)
+                    exported, v2 = await self._export(v2_form, file)
                 except BaseException:
                     file.close()
                     raise

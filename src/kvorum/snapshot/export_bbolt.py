@@ -15,7 +15,7 @@ any other error, with a line on standard error.
 import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from typing import BinaryIO, Final
 
@@ -36,13 +36,14 @@ from kvorum.snapshot.schema import (
 from kvorum.v2.store.dump import pack_records, save_json
 
 DATABASE_REPLACED: Final = 3
-V2_FORMS: Final = {
+V2_FORMS: Final[dict[str, Callable[[CommittedReader], bytes]]] = {
     "json": save_json,
     "members": lambda view: save_json(view, members_only=True),
     "records": pack_records,
+    "none": lambda _view: b"",
 }
-"""How the v2 tree is exported: for another member's snapshot, with or without clients' keys, or for
-``v2/recovery.py``."""
+"""How the v2 tree is exported: for another member's snapshot, with or without clients' keys; for
+``v2/recovery.py``; or not at all, for a client's snapshot."""
 
 
 @dataclass(frozen=True)
