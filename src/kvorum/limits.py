@@ -306,6 +306,9 @@ SNAPSHOT_READ_AHEAD_BYTES: Final = 4 * 1024 * 1024
 """How far the kernel is asked to read ahead in a snapshot file."""
 SNAPSHOT_WRITE_BYTES: Final = 1024 * 1024
 """Bytes of a received snapshot gathered before a thread writes them."""
+SNAPSHOT_COPY_BYTES: Final = 1024 * 1024
+"""Size of a snapshot's v2 tree from which a thread joins and decodes it. Each copy takes half a millisecond a
+megabyte."""
 MAX_PREPARED_SNAPSHOTS: Final = 2
 """Received databases that wait for Raft to accept them, each with its keys in memory. The leader sends one; a
 former leader may have sent another."""

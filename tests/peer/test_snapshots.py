@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from kvorum import limits
-from kvorum.peer.codec import frame
+from kvorum.peer.codec import frame, frame_parts
 from kvorum.peer.snapshots import human_bytes
 from kvorum.raft.types import MSG_SNAP, MSG_VOTE, ConfState, Message, Snapshot, SnapshotMetadata
 from tests.peer.fake_member import FakeMember, Pieces
@@ -50,6 +50,23 @@ def test_a_complete_snapshot(run: Run) -> None:
             assert b.received == [
                 vote(B, A)
             ]  # `receive_snapshot` passes the MsgSnap to Raft, not the transport
+
+    run(talk())
+
+
+def test_a_large_v2_tree_is_framed_without_a_copy_and_arrives(run: Run) -> None:
+    snapshot = Snapshot(b"".join(database(3_000_000)), SNAPSHOT.metadata)
+    message = Message(MSG_SNAP, to=B, from_=A, term=4, snapshot=snapshot)
+    parts = frame_parts(message)
+    assert any(part is snapshot.data for part in parts)
+    assert b"".join(parts) == frame(message)
+
+    async def talk() -> None:
+        async with pair() as (a, b):
+            a.outgoing = Pieces(snapshot, [b"database"])
+            a.transport.send([ASKED])
+            await a.until(lambda: bool(a.snapshots))
+            assert b.databases == [(message, b"database")]
 
     run(talk())
 

@@ -259,7 +259,7 @@ def test_a_process_beside_the_writer_exports_one_commit(tmp_path: Path) -> None:
             txn.put(b"not committed", b"")
         done = run_export(tmp_path / "first", identity, tmp_path / "db")
         assert done.code == 0, done.error
-        exported = ExportResult.from_line(done.output.split(b"\n")[0] + b"\n")
+        exported = ExportResult.from_line(done.first_line)
         assert exported.position == SnapshotPosition(409, 3, JOINT)
         assert exported.size == (tmp_path / "db").stat().st_size
         import_database(str(tmp_path / "db"), str(tmp_path / "second"), exported.position, b"")

@@ -23,7 +23,14 @@ from struct import Struct
 from typing import Final, Protocol, final
 
 from kvorum import limits
-from kvorum.raft.codec import CodecError, decode_entry, decode_message, encode_entry, encode_message
+from kvorum.raft.codec import (
+    CodecError,
+    decode_entry,
+    decode_message,
+    encode_entry,
+    encode_message,
+    message_parts,
+)
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, NONE, Entry, Message
 
 _LENGTH: Final = Struct(">Q")
@@ -88,9 +95,15 @@ class MessageEncoder:
 
 
 def frame(message: Message) -> bytes:
-    """Return a message with its length, as in ``message`` streams and at the start of a snapshot upload."""
+    """Return a message with its length, as in ``message`` streams."""
     body = encode_message(message)
     return _pack(len(body)) + body
+
+
+def frame_parts(message: Message) -> list[bytes]:
+    """Return the parts of ``frame``, for the start of a snapshot upload. The v2 tree is not copied."""
+    parts = message_parts(message)
+    return [_pack(sum(map(len, parts))), *parts]
 
 
 @final

@@ -338,9 +338,20 @@ async def read_snapshot_message(read: Callable[[], Coroutine[Any, Any, bytes]]) 
             need += int.from_bytes(pieces[0][:_LENGTH_BYTES], "big")
             if need - _LENGTH_BYTES > limits.PEER_SNAPSHOT_MESSAGE_BYTES:
                 raise StreamError("rafthttp: error limit exceeded")
+    end = len(pieces[-1]) - (have - need)
+    pieces[-1], rest = pieces[-1][:end], pieces[-1][end:]
+    pieces[0] = pieces[0][_LENGTH_BYTES:]
+    is_large = need > limits.SNAPSHOT_COPY_BYTES
+    message = await asyncio.to_thread(_decode_pieces, pieces) if is_large else _decode_pieces(pieces)
+    return message, need - _LENGTH_BYTES, rest
+
+
+def _decode_pieces(pieces: list[bytes]) -> Message:
+    """Decode a message, and empty the list of its pieces. Raises StreamError."""
     whole = b"".join(pieces)
+    pieces.clear()
     try:
-        return decode_message(whole[_LENGTH_BYTES:need]), need - _LENGTH_BYTES, whole[need:]
+        return decode_message(whole)
     except CodecError as error:
         raise StreamError(str(error)) from error
 

@@ -12,7 +12,7 @@ from typing import Final, final
 from kvorum import limits
 from kvorum.golang import human_bytes as human_bytes
 from kvorum.peer.client import ClientResponse
-from kvorum.peer.codec import frame
+from kvorum.peer.codec import frame_parts
 from kvorum.peer.interfaces import SnapshotToSend
 from kvorum.peer.peer_context import Link, MemberRemovedError
 from kvorum.peer.pipeline import check_post
@@ -69,14 +69,14 @@ class SnapshotSender:
     async def _post(self, url: Url, message: Message, snapshot: SnapshotToSend) -> None:
         """Upload the snapshot. Raises OSError, MemberRemovedError, or any error from reading the snapshot."""
         link = self._link
-        head = frame(with_snapshot(message, snapshot.snapshot))
+        head = frame_parts(with_snapshot(message, snapshot.snapshot))
         async with await link.posts.open(
             "POST",
             url,
             SNAPSHOT_PATH,
             headers=(("Content-Type", "application/octet-stream"), *link.identity.headers),
             body=_body(head, snapshot),
-            size=len(head) + snapshot.size,
+            size=sum(map(len, head)) + snapshot.size,
             answer_seconds=limits.PEER_SNAPSHOT_ANSWER_SECONDS,
         ) as response:
             async with asyncio.timeout(limits.PEER_READ_SECONDS):
@@ -103,8 +103,17 @@ class SnapshotSender:
         link.member.snapshot_sent(link.peer_id, True)
 
 
-async def _body(head: bytes, snapshot: SnapshotToSend) -> AsyncIterator[bytes]:
-    yield head
+async def _body(head: list[bytes], snapshot: SnapshotToSend) -> AsyncIterator[bytes]:
+    """Yield the parts of the message, joined or cut to the size of a piece, and then the database."""
+    size = limits.SNAPSHOT_PIECE_BYTES
+    waiting = b""
+    for part in head:
+        for at in range(0, len(part), size):
+            waiting += part[at : at + size]
+            if len(waiting) >= size:
+                yield waiting
+                waiting = b""
+    yield waiting
     async for piece in snapshot.pieces():
         yield piece
 

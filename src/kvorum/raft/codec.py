@@ -217,11 +217,15 @@ def encode_snapshot_metadata(metadata: SnapshotMetadata) -> bytes:
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
     """Encode a snapshot: always its metadata; data only if not empty."""
+    return b"".join(_snapshot_parts(snapshot))
+
+
+def _snapshot_parts(snapshot: Snapshot) -> list[bytes]:
     metadata = encode_snapshot_metadata(snapshot.metadata)
     tail = b"\x12%b%b" % (varint(len(metadata)), metadata)
     if not snapshot.data:
-        return tail
-    return b"\x0a%b%b%b" % (varint(len(snapshot.data)), snapshot.data, tail)
+        return [tail]
+    return [b"\x0a", varint(len(snapshot.data)), snapshot.data, tail]
 
 
 def decode_snapshot_metadata(data: Bytes) -> SnapshotMetadata:
@@ -324,6 +328,11 @@ def conf_change_of(entry: Entry) -> ConfChange | ConfChangeV2:
 
 def encode_message(message: Message) -> bytes:
     """Encode a message for a peer: all fields except empty entries and context, but with empty snapshots."""
+    return b"".join(message_parts(message))
+
+
+def message_parts(message: Message) -> list[bytes]:
+    """Return the parts of ``encode_message``. The data of a snapshot is one of them, and is not copied."""
     parts = [
         b"\x08%b\x10%b\x18%b\x20%b\x28%b\x30%b"
         % (
@@ -342,12 +351,12 @@ def encode_message(message: Message) -> bytes:
     if message.snapshot is EMPTY_SNAPSHOT:
         parts.append(_EMPTY_SNAPSHOT_FIELD)
     else:
-        snapshot = encode_snapshot(message.snapshot)
-        parts += (b"\x4a", varint(len(snapshot)), snapshot)
+        snapshot = _snapshot_parts(message.snapshot)
+        parts += (b"\x4a", varint(sum(map(len, snapshot))), *snapshot)
     parts += (b"\x50\x01\x58" if message.reject else b"\x50\x00\x58", varint(message.reject_hint))
     if message.context:
         parts += (b"\x62", varint(len(message.context)), message.context)
-    return b"".join(parts)
+    return parts
 
 
 def decode_addresses(data: bytes) -> tuple[int, int]:

@@ -222,8 +222,7 @@ class SnapshotSource:
                 break
         if done.code:
             raise OSError(f"cannot export the database: {done.error}")
-        line, _, v2 = done.output.partition(b"\n")
-        exported = ExportResult.from_line(line)
+        exported, v2 = ExportResult.from_line(done.first_line), done.rest
         if len(v2) != exported.v2_bytes:
             raise OSError("cannot export the database: the output of the process is incomplete")
         return exported, v2
@@ -378,7 +377,7 @@ class SnapshotSink:
         try:
             size = await self._write(source, pieces)
             self._log.info("saved database snapshot to disk", path=source, bytes=size)
-            await self._in_thread(_write_file, message, encode_snap_file(snapshot))
+            await self._in_thread(_write_snap_file, message, snapshot)
             async with self._turn:
                 await self._convert(source, target, message, keep_v2)
                 await self._in_thread(_rename, target, path)
@@ -436,8 +435,8 @@ class SnapshotSink:
                 backend.forget_dead_readers()
         if done.code:
             raise TransferError(f"the received snapshot is invalid: {done.error}")
-        counts, *left_out = done.output.decode().splitlines()
-        records, seconds = counts.split()
+        records, seconds = done.first_line.split()
+        left_out = done.rest.decode().splitlines()
         self._sync_seconds.observe(float(seconds))
         self._log.info("imported a database snapshot", records=int(records))
         if left_out:
@@ -480,9 +479,9 @@ def _write_all(file: FileIO, data: bytes) -> None:
         view = view[file.write(view) :]
 
 
-def _write_file(path: str, data: bytes) -> None:
+def _write_snap_file(path: str, snapshot: Snapshot) -> None:
     with open(path, "wb") as file:
-        file.write(data)
+        file.write(encode_snap_file(snapshot))
 
 
 def _rename(source: str, target: str) -> None:

@@ -9,13 +9,17 @@ from pathlib import Path
 from typing import NamedTuple
 
 import kvorum
+from kvorum import limits
 
 
 class ProcessResult(NamedTuple):
     """The result of a process. A negative code is a signal."""
 
     code: int
-    output: bytes
+    first_line: bytes
+    """The first line of standard output."""
+    rest: bytes
+    """What follows that line. It may be very large."""
     error: str
     """The last line of standard error."""
 
@@ -42,7 +46,7 @@ async def run(module: str, arguments: Sequence[str], pass_fds: Sequence[int] = (
     assert process.stdout is not None
     assert process.stderr is not None
     try:
-        output, error = await asyncio.gather(process.stdout.read(), process.stderr.read())
+        (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
         code = await process.wait()
     finally:
         if process.returncode is None:
@@ -52,7 +56,17 @@ async def run(module: str, arguments: Sequence[str], pass_fds: Sequence[int] = (
         assert process.stdin is not None
         process.stdin.close()
     lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
-    return ProcessResult(code, output, lines[-1] if lines else f"the process ended with {code}")
+    return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
+
+
+async def _read_output(output: asyncio.StreamReader) -> tuple[bytes, bytes]:
+    """Return the first line and the rest. A large rest is copied only by a thread."""
+    line = await output.readline()
+    pieces = []
+    while piece := await output.read(limits.SNAPSHOT_PIECE_BYTES):
+        pieces.append(piece)
+    is_large = sum(map(len, pieces)) > limits.SNAPSHOT_COPY_BYTES
+    return line, await asyncio.to_thread(b"".join, pieces) if is_large else b"".join(pieces)
 
 
 def _environment() -> dict[str, str]:
