@@ -626,6 +626,10 @@ V2_SYNC_SECONDS: Final = 0.5
 """How often the leader looks for expired v2 keys (etcd ``server.go``: ``SyncTicker``)."""
 V2_EXPIRIES_PER_ENTRY: Final = 500
 """Expired keys that one log entry removes, in some 10 ms, for which other writes wait (etcd: no bound)."""
+V2_TREE_JSON_BYTES: Final = PEER_SNAPSHOT_MESSAGE_BYTES // 2
+"""The nodes of the tree as JSON, by an estimate that is never too low. Writes beyond it are refused, because
+a snapshot's message must carry the tree. The other half of the message is for the history, and for writes
+that other members accept at the same time (etcd: no bound)."""
 V2_TREE_BYTES: Final = PEER_SNAPSHOT_MESSAGE_BYTES
 """The records of the tree that one member gets from another. A snapshot's message has them as JSON."""
 V2_TREE_SECONDS: Final = 60.0

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum import limits
 from kvorum.errors import ERR_NO_SPACE
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.check import check_database
@@ -23,7 +24,7 @@ from kvorum.mvcc.store import Store
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
-from kvorum.snapshot import process
+from kvorum.snapshot import export_bbolt, process
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.bbolt_writer import BboltWriter
 from kvorum.snapshot.export_bbolt import DATABASE_REPLACED, ExportResult, export
@@ -265,6 +266,19 @@ def test_a_process_beside_the_writer_exports_one_commit(tmp_path: Path) -> None:
         import_database(str(tmp_path / "db"), str(tmp_path / "second"), exported.position, b"")
         with opened(tmp_path / "second") as copy:
             assert copy.hash_kv() == expected
+
+
+def test_a_v2_tree_that_no_member_accepts_is_not_exported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(limits, "PEER_SNAPSHOT_MESSAGE_BYTES", 1000)
+    path = tmp_path / "first"
+    with opened(path) as store:
+        fill(store, 1)
+    assert export_bbolt.main(["json", str(path), *map(str, (MAP_BYTES, *FileIdentity.of(str(path))))]) == 1
+    output, error = capsys.readouterr()
+    assert not output
+    assert "more than the 1000 that a snapshot can carry; delete v2 keys" in error
 
 
 def test_a_replaced_database_is_detected(tmp_path: Path) -> None:

@@ -32,6 +32,7 @@ from kvorum.v2.store.errors import RAFT_INTERNAL, V2Error
 from kvorum.v2.store.event import V2Event
 from kvorum.v2.store.hub import V2Watcher
 from kvorum.v2.store.listing import is_long, list_in_steps
+from kvorum.v2.store.node import json_bytes_of
 from kvorum.v2.store.request import V2Request
 from kvorum.v2.store.store import V2Store
 
@@ -42,6 +43,10 @@ Done: TypeAlias = Callable[[Outcome], None]
 
 LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tree of another member"
 """The cause of the error while this member's tree is not complete."""
+FULL: Final = "the v2 store is full: a snapshot could not carry more; delete v2 keys"
+"""The cause of the error for a write beyond V2_TREE_JSON_BYTES."""
+_UNIQUE_NAME: Final = "/" + "0" * 20
+"""As long as what a POST appends to its path."""
 
 
 class ReadQueue(Protocol):
@@ -113,6 +118,8 @@ class V2Server:
         self._next_sync_at = 0.0
         self._frozen_at = 0
         self._freeze_if_grown()
+        self._proposed_bytes = 0
+        """How much the writes that this member waits for may add to the tree's JSON."""
         self._syncing = False
         self._expire_until = 0
         """The time of the last search for expired keys."""
@@ -146,10 +153,13 @@ class V2Server:
 
         The request must not change afterwards. ``done`` may get these cluster errors: ERR_TIMEOUT,
         ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, and
-        UNAVAILABLE if a member cannot apply v2 requests.
+        UNAVAILABLE if a member cannot apply v2 requests. A write that may not fit into the tree gets
+        RAFT_INTERNAL.
         """
+        growth = _growth_of(request)
 
         def applied(result: Result) -> None:
+            self._proposed_bytes -= growth
             if result.error is not None:
                 done(result.error)
                 return
@@ -176,9 +186,14 @@ class V2Server:
                 )
             )
             return
+        if growth and self.store.json_bytes + self._proposed_bytes + growth > limits.V2_TREE_JSON_BYTES:
+            done(V2Error(RAFT_INTERNAL, FULL))
+            return
+        self._proposed_bytes += growth
         try:
             self._member.propose(requests.V2, request.encode(), applied, request)
         except EtcdError as error:
+            self._proposed_bytes -= growth
             done(error)
 
     async def do(self, request: V2Request) -> V2Event:
@@ -335,3 +350,11 @@ class V2Server:
         self._syncing = False
         if result.error is None:
             self._expire()  # the others that had expired
+
+
+def _growth_of(request: V2Request) -> int:
+    """Return how many bytes a request adds to the tree's JSON, at most. It may create all its directories."""
+    if request.method == "DELETE" or (request.refresh and request.prev_exist is not False):
+        return 0
+    directories = request.path.count("/") * json_bytes_of("", request.path * 2)
+    return directories + json_bytes_of(request.path + _UNIQUE_NAME, request.val)

@@ -154,6 +154,16 @@ def test_bytes_that_are_not_utf8_are_kept(depth: int) -> None:
     assert theirs == ours
 
 
+@pytest.mark.parametrize("text", ["plain", "\x01", "<&>", '"\\', "\udcff", "\u2028", "😀", "\x7f"])
+def test_the_size_of_a_tree_is_never_underestimated(text: str) -> None:
+    tables = MemoryTables()
+    store = V2Store(tables, Clock())
+    store.index = 1 << 63
+    store.set(f"/1/{text * 500}/{text * 500}", value=text * 500, expires=FAR + 123_456_789)
+    tree = save_json(tables).partition(b',"WatcherHub"')[0]
+    assert len(tree) <= store.json_bytes < 6 * len(tree)
+
+
 def test_directories_deeper_than_the_stack() -> None:
     tables, copy = MemoryTables(), MemoryTables()
     store = V2Store(tables, Clock())

@@ -1,5 +1,6 @@
 """The v2 store in a running member: proposals, restarts, crashes and expiry."""
 
+import asyncio
 import http.client
 import threading
 import time
@@ -58,6 +59,27 @@ def test_writes_go_through_the_log_and_return_their_event(inside: Inside) -> Non
     with pytest.raises(EtcdError) as too_large:
         inside.run(v2.do(put("/1/k", "x" * 2_000_000)))
     assert too_large.value == ERR_REQUEST_TOO_LARGE()
+
+
+def test_a_tree_does_not_outgrow_a_snapshot(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Writes that are not applied yet count as well."""
+    monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 100_000)
+    v2, value = inside.node.v2, "\x01" * 5000
+
+    async def write_at_once() -> list[V2Event | BaseException]:
+        writes = [v2.do(put(f"/1/{number}", value)) for number in range(5)]
+        return await asyncio.gather(*writes, return_exceptions=True)
+
+    assert [type(outcome) for outcome in inside.run(write_at_once())] == [V2Event] * 3 + [V2Error] * 2
+    with pytest.raises(V2Error, match="the v2 store is full"):
+        inside.run(v2.do(V2Request("POST", "/1/queue", value)))
+    monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 70_000)
+    refresh = put("/1/0", ttl_seconds=100)
+    refresh.refresh = True
+    inside.run(v2.do(refresh))
+    for key in ("/1/0", "/1/1"):
+        inside.run(v2.do(V2Request("DELETE", key)))
+    inside.run(v2.do(put("/1/new", value)))
 
 
 def test_reads_with_a_quorum_need_no_entry(inside: Inside) -> None:

@@ -9,6 +9,17 @@ from kvorum.v2.store.errors import NOT_FILE, TEST_FAILED, V2Error
 from kvorum.v2.store.event import NodeView
 from kvorum.v2.store.times import NANOSECONDS
 
+_FIELDS_BYTES: Final = 168
+"""A node's JSON in a snapshot without name, path and value, at most."""
+_PLAIN: Final = bytes(code for code in range(0x20, 0x80) if code not in b'"\\<>&?')
+"""Characters that take one byte in JSON. The question mark stands for all characters beyond ASCII."""
+
+
+def json_bytes_of(path: str, value: str) -> int:
+    """Return how many bytes a node takes in a snapshot's JSON, at most. An escaped character takes six."""
+    text = (path + path[path.rfind("/") + 1 :] + value).encode("ascii", "replace")
+    return _FIELDS_BYTES + len(text) + 5 * len(text.translate(None, _PLAIN))
+
 
 def seconds_until(expires: int, now: int) -> int:
     """Return the whole seconds from ``now`` to ``expires`` (nanoseconds), rounded up, or 0 for no expiry."""
@@ -23,7 +34,16 @@ class TreeNode:
     Once a node is in the store's tree, only the content of ``children`` changes.
     """
 
-    __slots__ = ("children", "created_index", "expires", "id", "modified_index", "path", "value")
+    __slots__ = (
+        "children",
+        "created_index",
+        "expires",
+        "id",
+        "json_bytes",
+        "modified_index",
+        "path",
+        "value",
+    )
 
     def __init__(
         self, node_id: int, path: str, index: int, value: str = "", expires: int = 0, *, is_dir: bool = False
@@ -32,7 +52,8 @@ class TreeNode:
         self.path: Final = path
         self.created_index = index
         self.modified_index = index
-        self.value = value
+        self.value: Final = value
+        self.json_bytes: Final = json_bytes_of(path, value)
         self.expires = expires
         self.children: dict[str, TreeNode] | None = {} if is_dir else None
 

@@ -83,6 +83,7 @@ class V2Store:
         "expired_to",
         "hub",
         "index",
+        "json_bytes",
         "lacks_after",
         "listings",
         "stats",
@@ -104,6 +105,8 @@ class V2Store:
         self.listings: Final[dict[Listing, None]] = {}
         """The running listings."""
         self.index = 0
+        self.json_bytes = 0
+        """How many bytes the nodes take in a snapshot's JSON, at most."""
         self.changed_at = 0
         """The log index of the last entry that may have changed the tree, except by the expiry of nodes."""
         self.expired_to = 0
@@ -430,14 +433,16 @@ class V2Store:
         """Put a node into a directory, or remove one (None)."""
         children = directory.children
         assert children is not None
+        old = children.get(name)
         if self.listings:
-            path, old = join(directory.path, name), children.get(name)
+            path = join(directory.path, name)
             for listing in self.listings:
                 listing.save(directory, path, old)
         if node is None:
             del children[name]
         else:
             children[name] = node
+            self.json_bytes += node.json_bytes - (0 if old is None else old.json_bytes)
 
     def _new_id(self) -> int:
         node_id = self._next_id
@@ -479,6 +484,7 @@ class V2Store:
             if each.expires:
                 self._ttl.discard(each)
             self._records.delete_node(each)
+            self.json_bytes -= each.json_bytes
             if not number % _STEP_REMOVED:
                 yield
         self._count(counter)
@@ -556,6 +562,7 @@ class V2Store:
         self.declare_complete()
         self.index = records.load_state(self.stats)
         self._root, self._ttl, self._next_id = other._root, other._ttl, other._next_id
+        self.json_bytes = other.json_bytes
         self.listings.clear()
         self.hub.history = other.hub.history
 
@@ -567,6 +574,7 @@ class V2Store:
         self.listings.clear()  # the tree that they show no longer changes
         self._ttl = loaded.ttl
         self._next_id = loaded.next_id
+        self.json_bytes = loaded.json_bytes
         self.lacks_after = self._records.load_lacks_after()
         self.changed_at = self._log_index()
         self.expired_to = 0
@@ -582,6 +590,7 @@ class V2Store:
             assert siblings[node.path[at + 1 :]] is node
             assert (node in self._ttl) == bool(node.expires)
         assert len(self._ttl) == sum(bool(node.expires) for node in nodes)
+        assert self.json_bytes == sum(node.json_bytes for node in (self._root, *nodes))
         assert not self.hub.history.events or self.hub.history.last_index == self.index
         assert self._records.load_state(Stats()) == self.index
         assert sorted(map(_plain, self._records.nodes())) == sorted(map(_plain, nodes))
@@ -607,12 +616,13 @@ class LoadedTree:
     ``now`` is the current time, for the TTLs of past events.
     """
 
-    __slots__ = ("_records", "history", "index", "next_id", "root", "ttl")
+    __slots__ = ("_records", "history", "index", "json_bytes", "next_id", "root", "ttl")
 
     def __init__(self, records: Records, stats: Stats, namespaces: frozenset[str], now: int) -> None:
         self._records: Final = records
         self.index: Final = records.load_state(stats)
         self.root: Final = TreeNode(0, "/", 0, is_dir=True)
+        self.json_bytes = self.root.json_bytes
         self.ttl: Final = TtlQueue()
         self.history: Final = EventHistory()
         nodes = list(records.nodes())
@@ -641,5 +651,6 @@ class LoadedTree:
             assert parent is not None, f"the v2 tree has {node.path!r}, but not the directory it is in"
             assert parent.children is not None, f"the v2 tree has {node.path!r} below a value"
             parent.children[node.path[at + 1 :]] = node
+            self.json_bytes += node.json_bytes
             if node.expires:
                 self.ttl.put(node)
