@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.lease.lessor import Lessor
 from kvorum.logging import Logger
 from kvorum.mvcc.store import Store
 from kvorum.raft.codec import encode_conf_state
@@ -20,7 +19,7 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
-from kvorum.server.snapshots import SnapshotOptions, Snapshots
+from kvorum.server.snapshots import LoadedState, SnapshotOptions, Snapshots
 from kvorum.wal.record import WalSnapshot
 
 VOTERS = ConfState((1, 2, 3))
@@ -41,7 +40,7 @@ class Files:
     def release_to(self, index: int) -> None:
         pass
 
-    def install(self, index: int) -> Lessor:
+    def install(self, index: int) -> LoadedState:
         raise AssertionError("no snapshot is installed here")
 
 

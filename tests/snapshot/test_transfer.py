@@ -36,6 +36,7 @@ from kvorum.snapshot.pending_install import (
 from kvorum.v2.store.store import V2Store
 from kvorum.v2.store.tables import Records
 from tests.support.turns import fixed_work
+from tests.v2.store.clock import Clock
 
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
 open_aside = partial(open_store, beside_loop=True)
@@ -137,7 +138,7 @@ def test_very_many_leases_are_installed_in_a_moment(members: Callable[[], Snapsh
         message, content = await sent(theirs)
         await own.sink.receive(message, pieces_of(content, size=1 << 20))
         started = time.thread_time()
-        lessor.restore(own.sink.install(message.snapshot.metadata.index))
+        lessor.restore(own.sink.install(message.snapshot.metadata.index).leases)
         assert time.thread_time() - started < fixed_work()
 
     run(test())
@@ -146,6 +147,32 @@ def test_very_many_leases_are_installed_in_a_moment(members: Callable[[], Snapsh
     lessor.promote(0.0, 0.0)
     assert lessor.expiries([7])[0][0] >= 2.0
     lessor.check_invariants()
+
+
+def test_the_v2_tree_is_loaded_before_it_is_installed(members: Callable[[], SnapshotMember]) -> None:
+    theirs, own = members(), members()
+    V2Store(theirs.store, Clock()).set("/1" + "/d" * 300, value="sent", expires=Clock().now + 5 * 10**9)
+    theirs.fill(1)
+    tree = V2Store(own.store, Clock())
+    tree.set("/1/own")
+    calls: list[str] = []
+
+    async def test() -> None:
+        message, content = await sent(theirs)
+        await own.sink.receive(message, pieces_of(content))
+        sys.setprofile(lambda frame, _event, _argument: calls.append(frame.f_code.co_name))
+        try:
+            tree.reload(own.store, own.sink.install(10).v2_tree)
+        finally:
+            sys.setprofile(None)
+
+    run(test())
+    assert "reload" in calls
+    assert "unpack_node" not in calls
+    assert (tree.peek("/1" + "/d" * 300), tree.peek("/1/own")) == ("sent", None)
+    assert tree.hub.history.events[-1].node.ttl == 5
+    tree.set("/1/later")
+    tree.check_invariants()
 
 
 def test_an_outgoing_snapshot_is_consistent_and_leaves_no_files(

@@ -10,10 +10,10 @@ from typing import Final, final
 
 from kvorum.config import Config
 from kvorum.golang import quote
-from kvorum.lease.lessor import Lessor
 from kvorum.logging import Logger
 from kvorum.raft.types import Snapshot
 from kvorum.server.snapshot_transfer import SnapshotSink
+from kvorum.server.snapshots import LoadedState
 from kvorum.snapshot.snap_file import SaveDurations, Snapshotter
 from kvorum.wal import segments
 from kvorum.wal.disk import OsDisk
@@ -72,8 +72,8 @@ class MemberFiles:
         """Release the segments that a replay from ``index`` doesn't need."""
         self._wal.release_to(index)
 
-    def install(self, index: int) -> Lessor:
-        """Replace the database by the received one for the snapshot at ``index``. Returns its leases."""
+    def install(self, index: int) -> LoadedState:
+        """Replace the database by the received one for the snapshot at ``index``."""
         return self._sink.install(index)
 
     def purge(self, newest: WalSnapshot) -> None:

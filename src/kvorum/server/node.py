@@ -363,17 +363,17 @@ class Node:
         self._log.info("applying snapshot", fields)
         self._apply_queue.discard()
         store = self.store
-        leases = self._snapshots.install(snapshot)
+        loaded = self._snapshots.install(snapshot)
         assert store.consistent_index <= metadata.index, "the database is newer than its snapshot"
         store.consistent_index, store.term = metadata.index, metadata.term
         store.conf_state = encode_conf_state(metadata.conf_state)
         self.applied_index, self.term = metadata.index, self._raft.term
         self.cluster.recover(store)
         self.cluster.report_recovered()
-        self.v2.reload(store)
+        self.v2.reload(store, loaded.v2_tree)
         self._applier.alarms.restore()
         self.auth.reload()
-        self.lessor.restore(leases)
+        self.lessor.restore(loaded.leases)
         self.watch_hub.restore(store.revision)
         self.key_observers.restored()
         self.reconfigure.reconnect()

@@ -6,9 +6,9 @@ requested. The message therefore carries the index, term and configuration that 
 carries the v2 tree, or only the members in it, for a receiver without the v2 API.
 
 Receiving: the data is written to a file. Another process checks it and converts it to a database
-(``snapshot/import_bbolt.py``). A thread then builds the index. Only then does Raft get the message, so
-installing the database takes only a moment (``mvcc/install.py``). ``snapshot/pending_install.py`` describes
-what a crash leaves behind.
+(``snapshot/import_bbolt.py``). A thread then builds the index, the leases and the v2 tree. Only then does
+Raft get the message, so installing the database takes only a moment (``mvcc/install.py``).
+``snapshot/pending_install.py`` describes what a crash leaves behind.
 
 Source: etcd ``server/etcdserver/snapshot_merge.go``, ``api/snap/db.go``, ``server.go`` (applySnapshot).
 """
@@ -24,7 +24,6 @@ from io import FileIO
 from typing import IO, Final, TypeVar, final
 
 from kvorum import failpoint, limits
-from kvorum.lease.lessor import Lessor
 from kvorum.logging import Logger
 from kvorum.metrics import Metrics, histogram
 from kvorum.mvcc.backend import BackendError, lock_path
@@ -32,12 +31,14 @@ from kvorum.mvcc.install import PreparedStore, prepare, sync_directory
 from kvorum.mvcc.lmdb_files import FileIdentity
 from kvorum.mvcc.store import Store
 from kvorum.raft.types import Message, Snapshot, SnapshotMetadata
+from kvorum.server.snapshots import LoadedState
 from kvorum.server.table_check import check_tables
 from kvorum.snapshot import process
 from kvorum.snapshot.export_bbolt import DATABASE_REPLACED, ExportResult
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX, received_path
 from kvorum.snapshot.room import check_room
 from kvorum.snapshot.snap_file import encode_snap_file
+from kvorum.v2.store.store import LoadedTree
 
 T = TypeVar("T")
 
@@ -312,11 +313,11 @@ class SnapshotSink:
         if prepared is not None:
             asyncio.get_running_loop().run_in_executor(self._thread, self._remove, prepared)
 
-    def install(self, index: int) -> Lessor:
+    def install(self, index: int) -> LoadedState:
         """Replace the store's contents by the database received for the snapshot at ``index``.
 
-        Returns the leases of that database. The caller exchanges them for the old ones in this turn of the
-        event loop. They are removed afterwards.
+        Returns the leases and the v2 tree of that database. The caller exchanges them for the old ones in
+        this turn of the event loop. They are removed afterwards.
 
         Raises:
             BackendError: the disk failed, or there is no such database.
@@ -328,13 +329,13 @@ class SnapshotSink:
         self._store.install(received.database)
         loop = asyncio.get_running_loop()
         loop.run_in_executor(self._thread, received.database.dispose)
-        loop.call_soon(self._remove_leases, received.leases)
+        loop.call_soon(self._clear, received.loaded)
         self._drop_stale()
-        return received.leases
+        return received.loaded
 
-    def _remove_leases(self, leases: Lessor) -> None:
+    def _clear(self, loaded: LoadedState) -> None:
         if not self._closed:
-            asyncio.get_running_loop().run_in_executor(self._thread, leases.clear_gradually)
+            asyncio.get_running_loop().run_in_executor(self._thread, loaded.clear_gradually)
 
     def _schedule_cleanup(self) -> None:
         """Schedule a check for databases that Raft did not need; it may ignore a snapshot."""
@@ -353,7 +354,7 @@ class SnapshotSink:
 
     def _remove(self, received: "_ReceivedStore") -> None:
         received.database.dispose()
-        received.leases.clear_gradually()
+        received.loaded.clear_gradually()
         _remove(received.database.path, lock_path(received.database.path))
 
     def close(self) -> None:
@@ -396,15 +397,15 @@ class SnapshotSink:
         Raises:
             BackendError: the database contradicts itself or has an unreadable record.
         """
-        leases: list[Lessor] = []
+        loaded: list[LoadedState] = []
 
         def open_checked(name: str) -> Store:
             store = self._open_aside(name)
-            leases.append(_load_leases(store, self._minimum_ttl))
+            loaded.append(_load_state(store, self._minimum_ttl))
             return store
 
         database = prepare(open_checked, path)
-        return _ReceivedStore(database, leases[0])
+        return _ReceivedStore(database, loaded[0])
 
     async def _write(self, path: str, pieces: AsyncIterator[bytes]) -> int:
         """Write the pieces to a file, and return the total number of bytes."""
@@ -449,14 +450,14 @@ class SnapshotSink:
 @final
 @dataclass(frozen=True, slots=True)
 class _ReceivedStore:
-    """A database that can be installed, and its leases with their keys."""
+    """A database that can be installed, and what was loaded from it."""
 
     database: PreparedStore
-    leases: Lessor
+    loaded: LoadedState
 
 
-def _load_leases(store: Store, minimum_ttl: int) -> Lessor:
-    """Return the leases of a store after reading all its tables, as the member will do; runs in a thread.
+def _load_state(store: Store, minimum_ttl: int) -> LoadedState:
+    """Return the leases and the v2 tree of a store after reading all its tables; runs in a thread.
 
     Once a snapshot is installed, the log begins after it. An unreadable record would then stop this member at
     every start, so everything is read before Raft gets the snapshot.
@@ -466,11 +467,23 @@ def _load_leases(store: Store, minimum_ttl: int) -> Lessor:
     """
     try:
         leases = check_tables(store, minimum_ttl)
+        tree = _load_tree(store)
     except BackendError:
         store.backend.abandon()
         raise
     leases.reattach(*store.take_leases())
-    return leases
+    return LoadedState(leases, tree)
+
+
+def _load_tree(store: Store) -> LoadedTree:
+    """Return the v2 tree of a store. Raises BackendError."""
+    try:
+        tree = LoadedTree(store)
+    except (AssertionError, ValueError) as error:
+        raise BackendError(f"the database {store.backend.path} has an invalid v2 tree: {error}") from error
+    if store.backend.pending:  # the snapshot had no tree, so an empty one was made
+        store.backend.commit()
+    return tree
 
 
 def _write_all(file: FileIO, data: bytes) -> None:

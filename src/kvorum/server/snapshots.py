@@ -24,10 +24,25 @@ from kvorum.mvcc.store import Store
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ConfState, Snapshot, SnapshotMetadata
+from kvorum.v2.store.store import LoadedTree
 from kvorum.wal.record import WalSnapshot
 
 InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
+
+
+@final
+@dataclass(frozen=True, slots=True)
+class LoadedState:
+    """What a thread has loaded from a received database, besides its index."""
+
+    leases: Lessor
+    v2_tree: LoadedTree
+
+    def clear_gradually(self) -> None:
+        """Free everything, in steps that block no other thread for long."""
+        self.leases.clear_gradually()
+        self.v2_tree.clear_gradually()
 
 
 class Files(Protocol):
@@ -42,10 +57,10 @@ class Files(Protocol):
     def release_to(self, index: int) -> None:
         """Release the segments that a replay from ``index`` does not need."""
 
-    def install(self, index: int) -> Lessor:
+    def install(self, index: int) -> LoadedState:
         """Replace the database by the one that was received with the snapshot at ``index``.
 
-        Returns its leases. The caller exchanges them for the old ones in the same turn of the event loop.
+        Returns its leases and v2 tree. The caller exchanges them for the old ones in the same turn.
         """
 
 
@@ -108,15 +123,15 @@ class Snapshots:
 
         self._in_background(save, done)
 
-    def install(self, snapshot: Snapshot) -> Lessor:
+    def install(self, snapshot: Snapshot) -> LoadedState:
         """Replace the database by the received one; the log now begins after the snapshot.
 
-        Returns the leases, as ``Files.install``.
+        Returns the same as ``Files.install``.
         """
         index = snapshot.metadata.index
         if failpoint.enabled:
             failpoint.hit("raftBeforeApplySnap")
-        leases = self._files.install(index)
+        loaded = self._files.install(index)
         self._log.info("applySnapshot: opened snapshot backend")
         if failpoint.enabled:
             failpoint.hit("raftAfterApplySnap")
@@ -125,7 +140,7 @@ class Snapshots:
         if failpoint.enabled:
             failpoint.hit("raftAfterWALRelease")
         self.is_installing = False
-        return leases
+        return loaded
 
     def after_apply(self, applied_index: int) -> None:
         """Take a snapshot or truncate the log in memory, if one is due after applying ``applied_index``."""

@@ -8,12 +8,12 @@ from collections.abc import Callable, Sequence
 from typing import Final, final
 
 from kvorum.config import Config
-from kvorum.lease.lessor import Lessor
 from kvorum.logging import ERROR, Logger
 from kvorum.mvcc.backend import BackendError
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.server.ready import MessageSender, StateMachine
 from kvorum.server.snapshot_transfer import SnapshotSink
+from kvorum.server.snapshots import LoadedState
 from kvorum.sim.machine import SimulatedMachine
 from kvorum.sim.process import Process
 from kvorum.sim.trace import ViolationError
@@ -87,7 +87,7 @@ class SimulatedFiles:
         segments.purge(str(self._config.wal_path), ".wal", self._config.max_wals, self._machine.disk)
         self._snapshotter.purge(self._config.max_snapshots, newest)
 
-    def install(self, index: int) -> Lessor:
+    def install(self, index: int) -> LoadedState:
         """Replace the member's database by the one received for the snapshot at ``index``."""
         if self._machine.fail_next_install:
             raise OSError(errno.EIO, os.strerror(errno.EIO))

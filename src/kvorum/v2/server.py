@@ -34,7 +34,7 @@ from kvorum.v2.store.hub import V2Watcher
 from kvorum.v2.store.listing import is_long, list_in_steps
 from kvorum.v2.store.node import json_bytes_of
 from kvorum.v2.store.request import V2Request
-from kvorum.v2.store.store import V2Store
+from kvorum.v2.store.store import LoadedTree, V2Store
 
 Outcome: TypeAlias = V2Event | V2Error | EtcdError
 """The result of a request: an event, the store's error, or the cluster's (etcd answers that with 300)."""
@@ -279,14 +279,14 @@ class V2Server:
         """Return the JSON of ``/v2/stats/store``, without the line end."""
         return self.store.stats_json()
 
-    def reload(self, tables: BackendTables) -> None:
-        """Load the store again after a snapshot has replaced the backend's database.
+    def reload(self, tables: BackendTables, loaded: LoadedTree) -> None:
+        """Take the tree of a snapshot that has replaced the backend's database (``V2Store.reload``).
 
         A member of etcd 3.5 may have got its own tree from one of 3.6 or later. Such a tree has only the
         cluster's members, and no keys.
         """
         added_at = self._members.added_at() if self.is_complete else {}
-        self.store.reload(tables)
+        self.store.reload(tables, loaded)
         self._frozen_at = 0
         if self.is_complete and is_rebuilt(added_at, self._members.added_at()):
             self.store.declare_incomplete()

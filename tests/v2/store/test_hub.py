@@ -5,7 +5,7 @@ import pytest
 from kvorum import limits
 from kvorum.v2.store.errors import EVENT_INDEX_CLEARED, V2Error
 from kvorum.v2.store.hub import V2Watcher
-from kvorum.v2.store.store import V2Store
+from kvorum.v2.store.store import LoadedTree, V2Store
 from tests.support.tables import MemoryTables
 from tests.v2.store.clock import Clock
 
@@ -184,7 +184,7 @@ def test_watchers_survive_a_snapshot_that_replaces_the_store() -> None:
     idle, future = follower.watch("/1/idle"), follower.watch("/1/k", since=5)
     leader.set("/1/k", value="1")
     leader.set("/1/k", value="2")
-    follower.reload(ahead)
+    follower.reload(ahead, LoadedTree(ahead))
     follower.check_invariants()
     assert heard(poll) == [("set", "/1/k", 2)]
     assert heard(stream) == [("set", "/1/k", 2), ("set", "/1/k", 3)]
@@ -196,6 +196,6 @@ def test_watchers_survive_a_snapshot_that_replaces_the_store() -> None:
     leader = V2Store(late, Clock())
     for number in range(limits.V2_HISTORY_EVENTS + 6):
         leader.set("/1/k", value=str(number))
-    follower.reload(late)
+    follower.reload(late, LoadedTree(late))
     assert [w.closed for w in (stream, idle, future)] == [True, True, True]
     assert follower.hub.count == 0

@@ -14,7 +14,7 @@ from kvorum.steps import finish
 from kvorum.v2.store import listing
 from kvorum.v2.store.errors import KEY_NOT_FOUND, V2Error
 from kvorum.v2.store.listing import STEP_CHARACTERS, STEP_NODES, is_long, list_in_steps
-from kvorum.v2.store.store import V2Store
+from kvorum.v2.store.store import LoadedTree, V2Store
 from tests.support.tables import MemoryTables
 from tests.v2.store.clock import Clock
 
@@ -69,7 +69,9 @@ def test_a_snapshot_that_replaces_the_store_does_not_change_a_listing() -> None:
     V2Store(other, Clock()).set("/1/other", False, "", 0)
 
     def replace() -> None:
-        store.reload(other)
+        loaded = LoadedTree(other)
+        store.reload(other, loaded)
+        loaded.clear_gradually()
         for number in range(MANY):
             store.set(f"/1/d/new{number}", False, "", 0)
 

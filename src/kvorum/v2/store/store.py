@@ -37,7 +37,7 @@ from kvorum.v2.store.errors import (
 from kvorum.v2.store.event import NodeView, V2Event
 from kvorum.v2.store.hub import EventHistory, V2Watcher, WatcherHub
 from kvorum.v2.store.listing import Listing
-from kvorum.v2.store.node import TreeNode, compare
+from kvorum.v2.store.node import TreeNode, compare, seconds_until
 from kvorum.v2.store.paths import clean, join
 from kvorum.v2.store.stats import Stats
 from kvorum.v2.store.tables import Records
@@ -116,7 +116,7 @@ class V2Store:
         self._next_id = 1
         self._root = TreeNode(0, "/", 0, is_dir=True)
         self._ttl = TtlQueue()
-        self.hub.history = self._load()
+        self.hub.history = self._take(LoadedTree(tables, namespaces))
 
     # --- reads -------------------------------------------------------------------------------------------
 
@@ -515,10 +515,13 @@ class V2Store:
 
     # --- loading -----------------------------------------------------------------------------------------
 
-    def reload(self, tables: BackendTables) -> None:
-        """Load the tables that a snapshot has replaced, and notify the watchers."""
+    def reload(self, tables: BackendTables, loaded: "LoadedTree") -> None:
+        """Take the content of the tables that a snapshot has replaced, and notify the watchers.
+
+        ``loaded`` has that content. Afterwards it has the old nodes.
+        """
         self._records = Records(tables)
-        history = self._load()
+        history = self._take(loaded)
         if self.lacks_after is not None:
             self.hub.close_watchers()
         self.hub.resume(history, self.index)
@@ -566,18 +569,22 @@ class V2Store:
         self.listings.clear()
         self.hub.history = other.hub.history
 
-    def _load(self) -> EventHistory:
-        """Load the tables. Returns the history."""
-        loaded = LoadedTree(self._records, self.stats, self._read_only, self._now())
-        self.index = loaded.index
-        self._root = loaded.root
+    def _take(self, loaded: "LoadedTree") -> EventHistory:
+        """Exchange the nodes for those that were loaded from the tables. Returns the loaded history."""
+        self.index = self._records.load_state(self.stats)
+        self._root, loaded.root = loaded.root, self._root
         self.listings.clear()  # the tree that they show no longer changes
-        self._ttl = loaded.ttl
+        self._ttl, loaded.ttl = loaded.ttl, self._ttl
         self._next_id = loaded.next_id
         self.json_bytes = loaded.json_bytes
         self.lacks_after = self._records.load_lacks_after()
         self.changed_at = self._log_index()
         self.expired_to = 0
+        now = self._now()
+        for event in loaded.history.events:
+            for view in (event.node, event.prev_node):
+                if view is not None and now:
+                    view.ttl = seconds_until(view.expiration, now)
         return loaded.history
 
     def check_invariants(self) -> None:
@@ -610,34 +617,43 @@ def _plain(node: TreeNode) -> tuple[object, ...]:
 
 @final
 class LoadedTree:
-    """The content of the tables. The counts of writes are loaded into ``stats``.
+    """The nodes and the history in the tables. Any thread may load them.
 
     Missing namespaces are created, and events that exceed the history's bounds are deleted.
-    ``now`` is the current time, for the TTLs of past events.
     """
 
-    __slots__ = ("_records", "history", "index", "json_bytes", "next_id", "root", "ttl")
+    __slots__ = ("history", "json_bytes", "next_id", "root", "ttl")
 
-    def __init__(self, records: Records, stats: Stats, namespaces: frozenset[str], now: int) -> None:
-        self._records: Final = records
-        self.index: Final = records.load_state(stats)
-        self.root: Final = TreeNode(0, "/", 0, is_dir=True)
+    def __init__(self, tables: BackendTables, namespaces: Sequence[str] = NAMESPACES) -> None:
+        records = Records(tables)
+        self.root = TreeNode(0, "/", 0, is_dir=True)
         self.json_bytes = self.root.json_bytes
-        self.ttl: Final = TtlQueue()
+        self.ttl = TtlQueue()
         self.history: Final = EventHistory()
         nodes = list(records.nodes())
         self.next_id = max([node.id for node in nodes], default=0) + 1
-        missing = sorted(namespaces - {"/"} - {node.path for node in nodes})
-        self._connect([self._new_directory(path) for path in missing] + nodes)
-        for event in records.events(now):
+        missing = sorted({*namespaces} - {node.path for node in nodes if node.path in namespaces})
+        self._connect([self._new_directory(records, path) for path in missing] + nodes)
+        for event in records.events():
             for dropped in self.history.add(event):
                 records.delete_event(dropped)
-        assert self.history.last_index in (0, self.index), "the newest event of the v2 tree is another one"
+        index = records.load_state(Stats())
+        assert self.history.last_index in (0, index), "the newest event of the v2 tree is another one"
 
-    def _new_directory(self, path: str) -> TreeNode:
+    def clear_gradually(self) -> None:
+        """Free the nodes one by one, so that other threads can run meanwhile.
+
+        The nodes do not change, because a listing may still read them.
+        """
+        self.ttl.clear_gradually()
+        waiting, self.root = [self.root], TreeNode(0, "/", 0, is_dir=True)
+        while waiting:
+            waiting.extend((waiting.pop().children or {}).values())
+
+    def _new_directory(self, records: Records, path: str) -> TreeNode:
         node = TreeNode(self.next_id, path, 0, is_dir=True)
         self.next_id += 1
-        self._records.put_node(node)
+        records.put_node(node)
         return node
 
     def _connect(self, nodes: list[TreeNode]) -> None:

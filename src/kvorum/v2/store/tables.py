@@ -21,7 +21,7 @@ from kvorum import limits
 from kvorum.tables import BackendTables
 from kvorum.v2.store import event as events
 from kvorum.v2.store.event import NodeView, V2Event
-from kvorum.v2.store.node import TreeNode, seconds_until
+from kvorum.v2.store.node import TreeNode
 from kvorum.v2.store.stats import NOTHING_DONE, Stats
 
 STATE_TABLE: Final = b"v2"
@@ -120,9 +120,9 @@ class Records:
         for event in history:
             self.put_event(event)
 
-    def events(self, now: int) -> list[V2Event]:
-        """Return the history, oldest first. TTLs count from ``now`` (nanoseconds; 0 if unknown)."""
-        return sorted_events((record for _, record in self._event.iterate()), now)
+    def events(self) -> list[V2Event]:
+        """Return the history, oldest first, without TTLs."""
+        return sorted_events(record for _, record in self._event.iterate())
 
 
 def pack_log_index(index: int) -> bytes:
@@ -146,9 +146,9 @@ def unpack_node(key: bytes, record: bytes) -> TreeNode:
     return node
 
 
-def sorted_events(records: Iterable[bytes], now: int) -> list[V2Event]:
-    """Parse the table of events. Returns them oldest first. ``now`` is as for ``Records.events``."""
-    found = [_unpack_event(record, now) for record in records]
+def sorted_events(records: Iterable[bytes]) -> list[V2Event]:
+    """Parse the table of events. Returns them oldest first, without TTLs."""
+    found = [_unpack_event(record) for record in records]
     found.sort(key=_index_of)
     return found
 
@@ -170,18 +170,17 @@ def _pack_view(view: NodeView) -> bytes:
     return head + key + raw
 
 
-def _unpack_view(record: bytes, at: int, now: int) -> tuple[NodeView, int]:
+def _unpack_view(record: bytes, at: int) -> tuple[NodeView, int]:
     modified, created, expiration, flags, key_size, value_size = _VIEW.unpack_from(record, at)
     at += _VIEW.size
     middle, end = at + key_size, at + key_size + value_size
     value = record[middle:end].decode("utf-8", "surrogateescape") if flags & _HAS_VALUE else None
-    ttl = seconds_until(expiration, now) if now else 0
     key = record[at:middle].decode("utf-8", "surrogateescape")
-    return NodeView(key, modified, created, value, bool(flags & _DIR), expiration, ttl), end
+    return NodeView(key, modified, created, value, bool(flags & _DIR), expiration), end
 
 
-def _unpack_event(record: bytes, now: int) -> V2Event:
+def _unpack_event(record: bytes) -> V2Event:
     number, flags = _EVENT.unpack_from(record)
-    node, end = _unpack_view(record, _EVENT.size, now)
-    prev = _unpack_view(record, end, now)[0] if flags & _HAS_PREV else None
+    node, end = _unpack_view(record, _EVENT.size)
+    prev = _unpack_view(record, end)[0] if flags & _HAS_PREV else None
     return V2Event(_ACTIONS[number], node, prev, node.modified_index, bool(flags & _REFRESH))

@@ -45,6 +45,13 @@ class TtlQueue:
         """Remove a node, if it is in the queue."""
         self._live.pop(node.id, None)
 
+    def clear_gradually(self) -> None:
+        """Remove all nodes one by one, so that other threads can run meanwhile."""
+        while self._live:
+            self._live.popitem()
+        while self._heap:
+            self._heap.pop()
+
     def cutoff(self, now: int, count: int) -> int:
         """Return a time by which the first ``count`` nodes expire, at most ``now``; or 0 if none has expired.
 
