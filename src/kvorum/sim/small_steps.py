@@ -28,6 +28,7 @@ _SIZES: Final[dict[str, float]] = {
     "COMMIT_PART_BYTES": 1,
     "_STEP_WORK": 1,
     "_STEP_REMOVED": 1,
+    "_STEP_FREED": 1,
     "_STEP_EXPIRED": 1,
     "_CHANGES_WORTH_COUNTING": 3,
 }

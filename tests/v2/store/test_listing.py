@@ -1,8 +1,10 @@
 """Listings in steps show the tree as it was at their beginning, like a listing without steps."""
 
 import json
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from typing import Any, Final, TypeAlias
 from unittest import mock
 
@@ -77,6 +79,21 @@ def test_a_snapshot_that_replaces_the_store_does_not_change_a_listing() -> None:
 
     before = at_once(store)
     assert listed(store, replace) == before
+
+
+@pytest.mark.parametrize("expires", [False, True], ids=["deleted", "expired"])
+def test_a_removed_directory_is_freed_in_steps(expires: bool) -> None:
+    store = V2Store(MemoryTables(), Clock())
+    store.create("/1/d", True, expires=Clock().now)
+    value = "".join(["val", "ue"])
+    for number in range(5000):
+        store.set(f"/1/d/{number % 2}/{number}", value=value)
+    steps = store.expire_in_steps(Clock().now) if expires else store.delete_in_steps("/1/d", True, True)
+    # Each node refers to the value. The history does so as well, and drops only one event.
+    counts = [sys.getrefcount(value), *(sys.getrefcount(value) for _ in steps), sys.getrefcount(value)]
+    assert counts[0] - counts[-1] >= 5000
+    assert max(before - after for before, after in pairwise(counts)) < 2500
+    store.check_invariants()
 
 
 def test_a_directory_that_does_not_exist_is_not_found() -> None:

@@ -49,6 +49,8 @@ _EARLIEST_EXPIRY: Final = 946_684_800 * NANOSECONDS
 """1 January 2000. An earlier expiry is ignored (etcd ``minExpireTime``)."""
 _STEP_REMOVED: Final = 256
 """Nodes removed in one step, which takes a millisecond."""
+_STEP_FREED: Final = 2048
+"""Removed nodes whose memory is freed in one step, which takes as long."""
 _STEP_EXPIRED: Final = 32
 """Events of expired nodes in one step."""
 
@@ -307,7 +309,8 @@ class V2Store:
         if node.children is not None and not recursive and (node.children or not is_dir):
             self._count(counters.DELETE_FAIL)
             raise V2Error(DIR_NOT_EMPTY if is_dir else NOT_FILE, path, self.index)
-        return (yield from self._remove(actions.DELETE, node, counters.DELETE_SUCCESS))
+        del node  # it would keep all nodes below it until the last step
+        return (yield from self._remove(actions.DELETE, path, counters.DELETE_SUCCESS))
 
     def compare_and_delete(self, path: str, prev_value: str = "", prev_index: int = 0) -> V2Event:
         """Delete a value if it equals ``prev_value`` (unless "") and has ``prev_index`` (unless 0).
@@ -321,7 +324,7 @@ class V2Store:
         if error is not None:
             self._count(counters.COMPARE_AND_DELETE_SUCCESS)  # as etcd does
             raise error
-        return finish(self._remove(actions.COMPARE_AND_DELETE, node, counters.COMPARE_AND_DELETE_SUCCESS))
+        return finish(self._remove(actions.COMPARE_AND_DELETE, path, counters.COMPARE_AND_DELETE_SUCCESS))
 
     def delete_expired_keys(self, cutoff: int) -> int:
         """Delete nodes that expire by ``cutoff``, soonest first. Returns their number.
@@ -335,7 +338,9 @@ class V2Store:
         self.expired_to = max(self.expired_to, cutoff)
         expired = 0
         while (node := self._ttl.first()) is not None and node.expires <= cutoff:
-            yield from self._remove(actions.EXPIRE, node, counters.EXPIRE_COUNT)
+            path = node.path
+            del node  # it would keep all nodes below it until the last step
+            yield from self._remove(actions.EXPIRE, path, counters.EXPIRE_COUNT)
             expired += 1
             if not expired % _STEP_EXPIRED:
                 yield
@@ -469,15 +474,16 @@ class V2Store:
         directory, _, name = node.path.rpartition("/")
         return self.find(directory or "/"), name
 
-    def _remove(self, action: str, node: TreeNode, counter: int) -> Steps[V2Event]:
+    def _remove(self, action: str, path: str, counter: int) -> Steps[V2Event]:
         """Remove a node and everything below it, and notify all their watchers."""
+        node = self.find(path)
         self.index += 1
-        path = node.path
         prev = node.view(self._now() if node.expires else 0)
         view = NodeView(path, self.index, node.created_index, None, node.children is not None)
         event = V2Event(action, view, prev, self.index)
         self._put(*self._place_of(node), None)
         removed = [node]
+        del node
         for number, each in enumerate(removed, 1):
             if each.children:
                 removed.extend(each.children.values())
@@ -495,7 +501,10 @@ class V2Store:
                 if not number % _STEP_REMOVED:
                     yield
             self.hub.deletion = None
-        return self._publish(event)
+        self._publish(event)
+        del each
+        yield from _free_in_steps(removed)
+        return event
 
     def _count(self, counter: int) -> None:
         """Increment a counter, and store the counters with the index."""
@@ -551,12 +560,12 @@ class V2Store:
         The rules are those of ``delete_in_steps``. There must be no watchers.
         """
         records = self._records
-        for change, root in ((records.delete_node, self._root), (records.put_node, other._root)):
-            nodes = [root]
+        old = [self._root]
+        for change, nodes in ((records.delete_node, old), (records.put_node, [other._root])):
             for number, node in enumerate(nodes, 1):
                 if node.children:
                     nodes.extend(node.children.values())
-                if node is not root:
+                if number > 1:  # the root has no record
                     change(node)
                 if not number % _STEP_REMOVED:
                     yield
@@ -568,6 +577,7 @@ class V2Store:
         self.json_bytes = other.json_bytes
         self.listings.clear()
         self.hub.history = other.hub.history
+        yield from _free_in_steps(old)
 
     def _take(self, loaded: "LoadedTree") -> EventHistory:
         """Exchange the nodes for those that were loaded from the tables. Returns the loaded history."""
@@ -601,6 +611,14 @@ class V2Store:
         assert not self.hub.history.events or self.hub.history.last_index == self.index
         assert self._records.load_state(Stats()) == self.index
         assert sorted(map(_plain, self._records.nodes())) == sorted(map(_plain, nodes))
+
+
+def _free_in_steps(nodes: list[TreeNode]) -> Steps[None]:
+    """Empty a list that has each directory before its content. To free a million nodes takes 0.3 s."""
+    nodes.reverse()
+    while len(nodes) > _STEP_FREED:
+        del nodes[-_STEP_FREED:]
+        yield
 
 
 def _plain(node: TreeNode) -> tuple[object, ...]:
