@@ -159,7 +159,9 @@ class V2Server:
         growth = _growth_of(request)
 
         def applied(result: Result) -> None:
+            nonlocal growth
             self._proposed_bytes -= growth
+            growth = 0  # this is called again if ``done`` raises
             if result.error is not None:
                 done(result.error)
                 return
