@@ -347,6 +347,20 @@ def test_a_watch_continues_with_a_new_login(tmp_path: Path) -> None:
         member.close()
 
 
+def test_a_signed_token_is_replaced_after_a_change_of_roles(tmp_path: Path) -> None:
+    """etcd 3.5.1 refuses the old token with a text of its own."""
+    (tmp_path / "key").write_text("secret" * 6)
+    flags = ["--bcrypt-cost=4", f"--auth-token=jwt,priv-key={tmp_path}/key,sign-method=HS256"]
+    with Member(process.etcd(), tmp_path / "jwt.etcd", flags=flags) as member:
+        with Client(member.endpoint) as client:
+            client.users.add("root", "secret")
+            client.users.grant("root", "root")
+            client.users.enable_auth()
+        with Client(member.endpoint, user="root", password="secret") as client:
+            client.roles.add("unrelated")
+            assert client.get("a") is None
+
+
 def test_a_backup_begins_with_a_new_login(tmp_path: Path) -> None:
     with (
         Member(process.kvorum(), tmp_path / "token.etcd", flags=["--bcrypt-cost=4"]) as member,

@@ -1,6 +1,7 @@
 """What all calls of a client share: the channel, the user's token and the timeout."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Sequence
 from time import monotonic
 from typing import Final, NamedTuple, TypeVar, final
@@ -28,10 +29,15 @@ from kvorum.rpc.frames import encode_fields
 
 R = TypeVar("R", bound=Message)
 
+_OLD_REVISION: Final = (ERR_AUTH_OLD_REVISION.message, "auth: revision in header is old")
 _STALE_TOKEN: Final = frozenset(
-    (ERR_INVALID_AUTH_TOKEN.message, ERR_AUTH_OLD_REVISION.message, ERR_USER_EMPTY.message)
+    (
+        *_OLD_REVISION,
+        *(ERR_INVALID_AUTH_TOKEN.message, "auth: invalid auth token"),
+        *(ERR_USER_EMPTY.message, "auth: user name is empty"),
+    )
 )
-"""Refusals after which a new login helps. The member has not executed the call."""
+"""Refusals after which a new login helps, also with the texts of etcd 3.5.1. The call was not executed."""
 
 
 @final
@@ -64,7 +70,8 @@ class ClientSession:
             self._token = encode_fields([("token", settings.token)])
         elif not settings.user:
             self._token = b""
-        self._login_lock: Final = asyncio.Lock()
+        self._login_locks: Final[defaultdict[MemberPool, asyncio.Lock]] = defaultdict(asyncio.Lock)
+        """Each pool logs in by itself, so that a slow connection of one does not delay the other."""
         self.renewals: Final = Renewals(self)
 
     @property
@@ -143,7 +150,7 @@ class ClientSession:
         for _ in range(limits.LOGINS):
             token = self._token
             if token is None:
-                token = await self.login(_remaining(timeout_seconds, started))
+                token = await self.login(channel, _remaining(timeout_seconds, started))
             try:
                 return await channel.unary(
                     path,
@@ -180,41 +187,43 @@ class ClientSession:
         Raises:
             EtcdError: No member answers in time, or the login was refused.
         """
+        channel = channel or self.channel
         metadata = self._token
         if metadata is None:
-            metadata = await self.login(timeout_seconds)
+            metadata = await self.login(channel, timeout_seconds)
         if require_leader:
             metadata += _REQUIRE_LEADER
-        return await (channel or self.channel).stream(
+        return await channel.stream(
             path_of(method), metadata=metadata, timeout_seconds=timeout_seconds, endpoint=endpoint
         )
 
-    async def login(self, timeout_seconds: float | None) -> bytes:
+    async def login(self, channel: MemberPool, timeout_seconds: float | None) -> bytes:
         """Return the header field with the user's token. Concurrent calls share one login.
 
         Raises:
             EtcdError: The name or password is wrong, or no member has answered in time.
         """
-        now = asyncio.get_running_loop().time
+        lock, now = self._login_locks[channel], asyncio.get_running_loop().time
         deadline = None if timeout_seconds is None else now() + timeout_seconds
         try:
             async with asyncio.timeout_at(deadline):
-                await self._login_lock.acquire()
+                await lock.acquire()
         except TimeoutError:
-            raise self.channel.no_answer() from None
+            raise channel.no_answer() from None
         if self._token is not None:
-            self._login_lock.release()
+            lock.release()
             return self._token
-        asking = asyncio.ensure_future(self._authenticate(None if deadline is None else deadline - now()))
-        asking.add_done_callback(lambda _: self._login_lock.release())
+        asking = asyncio.ensure_future(
+            self._authenticate(channel, None if deadline is None else deadline - now())
+        )
+        asking.add_done_callback(lambda _: lock.release())
         asking.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may have no caller
         return await asyncio.shield(asking)  # each caller may give up sooner than a login takes
 
-    async def _authenticate(self, timeout_seconds: float | None) -> bytes:
+    async def _authenticate(self, channel: MemberPool, timeout_seconds: float | None) -> bytes:
         request = pb.AuthenticateRequest(name=self._settings.user, password=self._settings.password)
         try:
-            # Renewals may wait for the login, so it must not wait behind other calls either.
-            answer = await (self._renewal_channel or self.channel).unary(
+            answer = await channel.unary(
                 path_of("Auth/Authenticate"),
                 request.SerializeToString(),
                 timeout_seconds=timeout_seconds,
@@ -241,7 +250,7 @@ class ClientSession:
         """
         if not self._settings.user:
             # A user without a token is known by a certificate. The member only has to look at the user again.
-            return self._token == b"" and error.message == ERR_AUTH_OLD_REVISION.message
+            return self._token == b"" and error.message in _OLD_REVISION
         if error.message not in _STALE_TOKEN:
             return False
         if token is None or token == self._token:

@@ -196,7 +196,7 @@ class Client:
 
     async def _login(self) -> None:
         try:
-            await self._session.login(self._seconds)
+            await self._session.login(self._session.channel, self._seconds)
         except EtcdError as error:
             refused = _call_error(error)
             refused.code = EXIT_BAD_CONNECTION  # for etcdctl, a login is part of connecting
