@@ -14,7 +14,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -343,9 +343,23 @@ with Member() as etcd, etcd.client() as client:
 """
 
 
-def test_a_child_process_ends_without_the_member() -> None:
+FORK_OF_CLUSTER = """
+import os, sys
+from kvorum.embed import Cluster
+
+with Cluster(1) as etcd, etcd.client() as client:
+    child = os.fork()
+    if not child:
+        sys.exit()
+    os.waitpid(child, 0)
+    client.put("a", "1")
+"""
+
+
+@pytest.mark.parametrize("program", [FORK, FORK_OF_CLUSTER], ids=["member", "cluster"])
+def test_a_child_process_ends_without_the_member(program: str) -> None:
     """It leaves the block, and runs the functions of ``atexit``. The member and its data stay."""
-    subprocess.run([sys.executable, "-c", FORK], timeout=30, check=True)
+    subprocess.run([sys.executable, "-c", program], timeout=30, check=True)
 
 
 INTERRUPTED = """
@@ -411,6 +425,30 @@ def test_a_cancelled_block_stops_the_member_in_the_loop(
 
     asyncio.run(run())
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("turns", [1, 5, 20, None])
+def test_the_member_in_the_loop_can_be_closed_by_two_tasks_at_any_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, turns: int | None
+) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+
+    async def run() -> None:
+        member = LoopMember()
+        starting = asyncio.create_task(member.start())
+        for _ in range(turns or 0):
+            await asyncio.sleep(0)
+        if turns is None:
+            await starting
+        async with asyncio.timeout(30):
+            await asyncio.gather(member.close(), member.close())
+            with pytest.raises(StartError) if turns == 1 else suppress(StartError):
+                await starting
+            assert os.listdir(tmp_path) == []
+            async with member, member.async_client() as client:
+                await client.put("again", "1")
+
+    asyncio.run(run())
 
 
 def interrupt_start(after: float) -> None:

@@ -83,7 +83,8 @@ class Cluster(Started):
         """Stop all members, close the clients, and remove the data."""
         self._close_clients()
         for member in self.members:  # without threads, which cannot begin while the program ends
-            member.begin_stop()
+            if not member._is_inherited:
+                member.begin_stop()
         for member in self.members:
             member.close()
         for port in self._metrics_ports:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Self, final
 from kvorum.embed import log
 from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, kept_directory, merge_flags
+from kvorum.embed.member import StartError
 from kvorum.member.processes import temporary_directory
 
 if TYPE_CHECKING:
@@ -46,9 +47,10 @@ class LoopMember(Served):
         self._in_memory: Final = in_memory
         self._remove_data: Callable[[], object] | None = None
         self._member: ServerMember | None = None
-        self._started = False
-        self._starting: Final = asyncio.Lock()
-        """Makes concurrent calls of ``start`` wait until the member serves clients."""
+        self._needs_stop = False
+        self._starting: asyncio.Task[None] | None = None
+        self._closing: asyncio.Task[None] | None = None
+        """Concurrent calls of ``start`` and ``close`` share these tasks. The end of a close clears both."""
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -68,11 +70,22 @@ class LoopMember(Served):
 
         Raises:
             FlagError, ConfigError: A flag is invalid.
+            StartError: Another task has closed the member meanwhile.
             Exception: The member cannot use its files or ports.
         """
-        async with self._starting:
-            if not self._started:
-                await self._start()
+        while self._closing is not None:
+            await asyncio.wait([self._closing])
+        starting = self._starting = self._starting or asyncio.create_task(self._start())
+        try:
+            if not starting.done():
+                await asyncio.wait([starting])
+            if starting.cancelled():
+                raise StartError(f"{self.name} was closed during its start")
+            starting.result()
+        except BaseException:
+            if self._starting is starting:
+                await self.close()
+            raise
 
     async def _start(self) -> None:
         from kvorum.config_sources import load  # imported here, because only this class needs the server
@@ -91,15 +104,11 @@ class LoopMember(Served):
         if self._kept_dir is None:
             own["unsafe-no-fsync"] = "true"
         arguments = [f"--{name}={text}" for name, text in (own | self._flags).items()]
-        self._started = True
-        try:
-            config = load(complete_flags(arguments), {}, server_log)
-            config.validate()
-            self._member = ServerMember(config, server_log)
-            await self._member.start()
-        except BaseException:
-            await self.close()
-            raise
+        config = load(complete_flags(arguments), {}, server_log)
+        config.validate()
+        self._member = ServerMember(config, server_log)
+        self._needs_stop = True
+        await self._member.start()
 
     async def failure(self) -> BaseException:
         """Wait until the member fails, because the disk or the member itself has a fault. Return the reason.
@@ -112,16 +121,23 @@ class LoopMember(Served):
 
     async def close(self) -> None:
         """Stop the member, close its clients, and remove temporary data."""
-        await asyncio.shield(self._close())  # also if the caller is cancelled meanwhile
+        self._closing = self._closing or asyncio.create_task(self._close())
+        await asyncio.shield(self._closing)  # it continues if the caller is cancelled
 
     async def _close(self) -> None:
-        await asyncio.to_thread(self._close_clients)
-        if self._member is not None:
-            await self._member.stop()
-            gc.unfreeze()  # the member has excluded its keys from collections, and all else with them
-        self._started = False
-        if self._remove_data is not None:
-            self._remove_data()
+        try:
+            await asyncio.to_thread(self._close_clients)
+            if self._starting is not None:
+                self._starting.cancel()
+                await asyncio.gather(self._starting, return_exceptions=True)
+            if self._member is not None and self._needs_stop:
+                self._needs_stop = False
+                await self._member.stop()
+                gc.unfreeze()  # the member has excluded its keys from collections, and all else with them
+            if self._remove_data is not None:
+                self._remove_data()
+        finally:
+            self._starting = self._closing = None
 
 
 def _remove(directory: str, process: int) -> None:

@@ -191,8 +191,8 @@ class Member(Started):
     def close(self) -> None:
         """Stop the member, close its clients, and remove temporary data."""
         self._close_clients()
-        if self._process is not None and not self._process.is_own:
-            return  # this process is a fork of the one that has started the member
+        if self._is_inherited:
+            return
         self.stop()
         self._release()
         for port in (self._client_port, self._peer_port):
@@ -264,6 +264,11 @@ class Member(Started):
             self.set_failpoint(name, "")
 
     # -- within --------------------------------------------------------------------------------------------
+
+    @property
+    def _is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that has started the member."""
+        return self._process is not None and not self._process.is_own
 
     def _spawn(self) -> None:
         parent = starter(in_memory=self._in_memory)
