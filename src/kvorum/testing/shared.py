@@ -14,6 +14,7 @@ S = TypeVar("S", Member, Cluster)
 TEST_FLAGS: Final[Mapping[str, int | bool]] = {"bcrypt-cost": 4, "enable-v2": False}
 """Passwords need no protection in tests. The keys of the v2 API would not be removed."""
 _CLEAN_SECONDS: Final = 5.0
+_DELETE_ALL: Final = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
 
 
 @final
@@ -84,6 +85,16 @@ class Shared(Generic[S]):
         if self._cleaner is None:
             self._cleaner = served.async_client().with_timeout(_CLEAN_SECONDS)
         client = self._cleaner
+        if len(_members(served)) > 1:
+            # A member that had no leader may still have writes of the last test. They precede its own delete.
+            await asyncio.gather(
+                *(
+                    client.call(
+                        "KV/DeleteRange", _DELETE_ALL, pb.DeleteRangeResponse, endpoint=member.endpoint
+                    )
+                    for member in _members(served)
+                )
+            )
         _, leases, users, roles, alarms, members = await asyncio.gather(
             client.delete(EVERYTHING),
             client.call(
