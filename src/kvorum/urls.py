@@ -18,6 +18,7 @@ _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]*"
 _PORT: Final = r"(:[0-9]*)?"
 _HOST: Final = r"[^\x00- #/?@\\^`{|}\x7f]*"  # a range of all other characters takes 10 ms to compile
 _BAD_HOST_ESCAPE: Final = "%(?!25|[89A-Fa-f][0-9A-Fa-f])"
+_IPV6_AND_PORT: Final = r"\[([0-9A-Fa-f:.]+)(?:%25[A-Za-z0-9._~-]+)?\]:[0-9]*"
 _BAD_PATH_ESCAPE: Final = "%(?![0-9A-Fa-f]{2})"
 """These are compiled when they are used, because that takes a tenth of the time in which a tool starts."""
 
@@ -145,7 +146,7 @@ def is_valid_for_etcd(url: Url) -> bool:
     """Return whether etcd and Kvorum can parse the text of a URL again.
 
     In a host, only a percent sign and bytes beyond ASCII may be escaped. Newer releases of etcd require an
-    IPv6 address in brackets.
+    IPv6 address in brackets, whose zone has no escapes.
     """
     try:
         if parse_url(str(url)) != url:  # ``unix:a b`` has a path, but its text has a host
@@ -157,8 +158,8 @@ def is_valid_for_etcd(url: Url) -> bool:
         return False
     if "[" not in authority:
         return True
-    address = authority[1:].partition("]")[0].partition("%25")[0]
-    return ":" in address and is_ip_address(address) and _is_host_and_port(authority)
+    match = re.fullmatch(_IPV6_AND_PORT, authority)
+    return match is not None and ":" in match[1] and is_ip_address(match[1])
 
 
 def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
@@ -168,9 +169,9 @@ def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
 
 def _split(text: str) -> tuple[str, str, str]:
     """Return scheme, authority and path. Raises ValueError with the texts of Go's ``url.Parse``."""
-    if any(char < " " or char == "\x7f" for char in text):
-        raise ValueError(f"parse {quote(text)}: net/url: invalid control character in URL")
     text_part = text.partition("#")[0]
+    if any(char < " " or char == "\x7f" for char in text_part):
+        raise ValueError(f"parse {quote(text)}: net/url: invalid control character in URL")
     scheme, colon, rest = text_part.partition(":")
     if not colon or "/" in scheme or "?" in scheme:
         scheme, rest = "", text_part

@@ -222,7 +222,9 @@ def test_updating_a_learner_does_not_promote_it() -> None:
 # --- leaving ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("url", ["http://10.0.0.9:1?" + 501 * "{", "unix:///" + 498 * "[", "unix:a::1"])
+@pytest.mark.parametrize(
+    "url", ["http://10.0.0.9:1?" + 501 * "{", "unix:///" + 498 * "[", "unix:a::1", "http://a:1#\x01"]
+)
 def test_a_member_applies_and_stores_each_url_that_etcd_accepts(url: str) -> None:
     """Otherwise the members would count different voters, or could not start again."""
     machine = Machine()
@@ -241,6 +243,7 @@ def test_a_change_that_is_ignored_is_answered_with_an_error() -> None:
     ("url", "version"),
     [
         *((url, "3.7.0") for url in ("http://a]:1", "unix:///%zz", "unix:a b", "unix://[::1]]")),
+        *((f"http://[fe80::1{zone}]:1", "3.7.0") for zone in ("%25%C3%A9", "%80", "%25")),
         ("unix:///run/etcd", "3.5.0"),
         ("unix://socket", "3.4.0"),
     ],
@@ -252,8 +255,11 @@ def test_urls_at_which_members_of_etcd_would_panic_are_refused(url: str, version
         assert isinstance(refusal(machine, change), errors.ERR_MEMBER_BAD_URLS)
 
 
-@pytest.mark.parametrize(("url", "version"), [("unix:///run/etcd", "3.6.0"), ("unix://socket:1", "3.4.0")])
-def test_a_member_may_have_a_unix_socket(url: str, version: str) -> None:
+@pytest.mark.parametrize(
+    ("url", "version"),
+    [("unix:///run/etcd", "3.6.0"), ("unix://socket:1", "3.4.0"), ("http://[fe80::1%25eth0]:1", "3.4.0")],
+)
+def test_a_member_may_have_a_unix_socket_or_a_zone(url: str, version: str) -> None:
     async def scenario() -> None:
         machine = Machine().elect()
         machine.cluster.set_version(version)
