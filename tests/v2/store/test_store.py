@@ -1,6 +1,7 @@
 """The store compared with a simple model, also after restarts and conversions to JSON."""
 
 import json
+import sys
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -280,3 +281,16 @@ def test_nodes_expire_in_groups_of_bounded_size(changes: list[tuple[int, int]], 
         for node in expired:
             queue.discard(nodes.pop(node.id))
     assert not [node for node in nodes.values() if 0 < node.expires <= now]
+
+
+def test_the_queue_keeps_nothing_of_removed_nodes() -> None:
+    """Otherwise the next search would drop all of their entries at once."""
+    queue = TtlQueue()
+    nodes = [TreeNode(number, f"/1/{number}", 1, "", START + number) for number in range(20_000)]
+    for node in nodes:
+        queue.put(node)
+    for node in nodes[:-1]:
+        queue.discard(node)
+    blocks = sys.getallocatedblocks()
+    assert queue.first() is nodes[-1]
+    assert blocks - sys.getallocatedblocks() < 10_000

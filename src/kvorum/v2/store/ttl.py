@@ -4,75 +4,74 @@ Nodes with equal times are ordered by path. So members expire them in the same o
 the tree from a snapshot or restarted. In etcd's heap this order depends on earlier operations.
 """
 
-from heapq import heapify, heappop, heappush
+from itertools import islice
 from typing import Final, final
 
+from kvorum.keyset import KeySet
 from kvorum.v2.store.node import TreeNode
 
-_STALE_ALLOWED: Final = 64
+_OFFSET: Final = 1 << 64
+"""Added to a time, so that the bytes of negative times sort first."""
 
 
 @final
 class TtlQueue:
     """Nodes by their expiry. The length is the number of nodes.
 
-    Changing or removing a node leaves its old heap entry, which is skipped later. Invariant: each node of
-    ``_live`` has an entry with its time, and there are at most 2 * len(_live) + 64 entries.
+    The queue is a sorted set. A heap would keep the entries of removed nodes, and dropping a million of them
+    at once would block the event loop.
     """
 
-    __slots__ = ("_heap", "_live")
+    __slots__ = ("_key_of", "_keys", "_nodes")
 
     def __init__(self) -> None:
-        self._heap: list[tuple[int, str, int]] = []
-        self._live: dict[int, TreeNode] = {}
+        self._keys: Final = KeySet()
+        """The time and path of each node."""
+        self._nodes: Final[dict[bytes, TreeNode]] = {}
+        self._key_of: Final[dict[int, bytes]] = {}
+        """By the ID of the node, which stays the same when the node is changed."""
 
     def __len__(self) -> int:
-        return len(self._live)
+        return len(self._keys)
 
     def __contains__(self, node: TreeNode) -> bool:
-        return self._live.get(node.id) is node
+        return self._nodes.get(self._key_of.get(node.id, b"")) is node
 
     def put(self, node: TreeNode) -> None:
         """Add a node, or update its time."""
         assert node.expires
-        self._live[node.id] = node
-        heappush(self._heap, (node.expires, node.path, node.id))
-        if len(self._heap) > 2 * len(self._live) + _STALE_ALLOWED:
-            self._heap = [(live.expires, live.path, live.id) for live in self._live.values()]
-            heapify(self._heap)
+        self.discard(node)
+        key = (node.expires + _OFFSET).to_bytes(9) + node.path.encode("utf-8", "surrogatepass")
+        self._keys.add(key)
+        self._nodes[key] = node
+        self._key_of[node.id] = key
 
     def discard(self, node: TreeNode) -> None:
         """Remove a node, if it is in the queue."""
-        self._live.pop(node.id, None)
+        key = self._key_of.pop(node.id, None)
+        if key is not None:
+            self._keys.remove(key)
+            del self._nodes[key]
 
     def clear_gradually(self) -> None:
         """Remove all nodes one by one, so that other threads can run meanwhile."""
-        while self._live:
-            self._live.popitem()
-        while self._heap:
-            self._heap.pop()
+        self._keys.clear_gradually()
+        while self._nodes:
+            self._nodes.popitem()
+            self._key_of.popitem()
 
     def cutoff(self, now: int, count: int) -> int:
         """Return a time by which the first ``count`` nodes expire, at most ``now``; or 0 if none has expired.
 
         More nodes may expire by that time only if they expire at exactly the same time.
         """
-        taken: list[tuple[int, str, int]] = []
-        while len(taken) < count and (node := self.first()) is not None and node.expires <= now:
-            taken.append(heappop(self._heap))
-        for entry in taken:
-            heappush(self._heap, entry)
-        if len(taken) == count:
-            return taken[-1][0]
-        return now if taken else 0
+        first = self.first()
+        if first is None or first.expires > now:
+            return 0
+        last = next(islice(self._keys, count - 1, None), None)
+        return now if last is None else min(now, self._nodes[last].expires)
 
     def first(self) -> TreeNode | None:
         """Return the node that expires next, or None."""
-        heap = self._heap
-        while heap:
-            expires, _, node_id = heap[0]
-            node = self._live.get(node_id)
-            if node is not None and node.expires == expires:
-                return node
-            heappop(heap)
-        return None
+        key = self._keys.first(b"")
+        return None if key is None else self._nodes[key]
