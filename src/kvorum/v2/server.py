@@ -20,7 +20,7 @@ from typing import Final, Protocol, TypeAlias, final
 from kvorum import limits
 from kvorum.apply.applier import Result
 from kvorum.cluster.membership import Cluster
-from kvorum.errors import UNAVAILABLE, EtcdError
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.logging import hex_id
 from kvorum.server import requests
 from kvorum.server.long_reads import LongReads
@@ -188,8 +188,12 @@ class V2Server:
                 )
             )
             return
-        if growth and self.store.json_bytes + self._proposed_bytes + growth > limits.V2_TREE_JSON_BYTES:
+        room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
+        if growth and self._proposed_bytes > room:
             done(V2Error(RAFT_INTERNAL, FULL))
+            return
+        if growth and self._proposed_bytes * len(self._cluster.members) > room:  # all may propose as much
+            done(ERR_REQUEST_TOO_MANY_REQUESTS())
             return
         self._proposed_bytes += growth
         try:
@@ -356,7 +360,8 @@ class V2Server:
 
 def _growth_of(request: V2Request) -> int:
     """Return how many bytes a request adds to the tree's JSON, at most. It may create all its directories."""
-    if request.method == "DELETE" or (request.refresh and request.prev_exist is not False):
+    is_refresh = request.method == "PUT" and request.refresh and request.prev_exist is not False
+    if request.method == "DELETE" or is_refresh:
         return 0
     directories = request.path.count("/") * json_bytes_of("", request.path * 2)
     return directories + json_bytes_of(request.path + _UNIQUE_NAME, request.val)

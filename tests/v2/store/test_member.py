@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import limits
-from kvorum.errors import ERR_REQUEST_TOO_LARGE, ERR_STOPPED, EtcdError
+from kvorum.errors import ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, EtcdError
 from kvorum.v2.server import Outcome, V2Server
 from kvorum.v2.store.errors import KEY_NOT_FOUND, V2Error
 from kvorum.v2.store.event import V2Event
@@ -74,12 +74,30 @@ def test_a_tree_does_not_outgrow_a_snapshot(inside: Inside, monkeypatch: pytest.
     with pytest.raises(V2Error, match="the v2 store is full"):
         inside.run(v2.do(V2Request("POST", "/1/queue", value)))
     monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 70_000)
+    creation = V2Request("POST", "/1/queue")
+    creation.refresh = True  # a POST ignores it
+    with pytest.raises(V2Error, match="the v2 store is full"):
+        inside.run(v2.do(creation))
     refresh = put("/1/0", ttl_seconds=100)
     refresh.refresh = True
     inside.run(v2.do(refresh))
     for key in ("/1/0", "/1/1"):
         inside.run(v2.do(V2Request("DELETE", key)))
     inside.run(v2.do(put("/1/new", value)))
+
+
+def test_writes_in_flight_leave_room_for_those_of_other_members(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inside.run(inside.node.reconfigure.add_member(["http://127.0.0.1:1"], is_learner=True))
+    monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 100_000)
+    inside.call(lambda: setattr(inside.node.v2, "peer_without_v2", lambda: None))  # it never connects
+
+    async def write_at_once() -> list[V2Event | BaseException]:
+        writes = [inside.node.v2.do(put(f"/1/{number}", "x" * 30_000)) for number in range(3)]
+        return await asyncio.gather(*writes, return_exceptions=True)
+
+    assert inside.run(write_at_once())[2] == ERR_REQUEST_TOO_MANY_REQUESTS()
 
 
 def test_reads_with_a_quorum_need_no_entry(inside: Inside) -> None:
