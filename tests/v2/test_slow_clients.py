@@ -17,7 +17,7 @@ from kvorum.golang import json_string
 from kvorum.rpc.http1_connection import HttpConnection
 from tests.http.serving import read_until
 from tests.support.inside import Inside, running_inside
-from tests.support.turns import watched_turns
+from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
 
 HOST: Final = b" HTTP/1.1\r\nHost: 127.0.0.1\r\n"
@@ -46,6 +46,25 @@ def put(inside: Inside, key: str, value: bytes) -> bytes:
     with urlopen(Request(f"http://{inside.endpoint}/v2/keys/{key}", value, method="PUT"), timeout=30) as done:
         answer: bytes = done.read()
         return answer
+
+
+def test_a_listing_with_a_quorum_runs_in_steps_also_with_wait(inside: Inside) -> None:
+    store = inside.node.v2.store
+    inside.call(lambda: [store.set(f"/1/_wide/{number}", False, "x", 0) for number in range(5000)])
+    with urlopen(f"http://{inside.endpoint}/v2/keys/_wide?quorum=true&wait=true", timeout=30) as answer:
+        assert answer.headers["Transfer-Encoding"] == "chunked"
+        assert len(json.load(answer)["node"]["nodes"]) == 5000
+
+
+@with_large_values
+def test_events_with_long_keys_are_written_in_several_turns(inside: Inside) -> None:
+    store = inside.node.v2.store
+    keys = [f"/1/_long/{number}\b" + "\udcff" * 40_000 for number in range(60)]
+    first = inside.call(lambda: [store.set(key, False, "x", 0) for key in keys])[0].index
+    url = f"http://{inside.endpoint}/v2/keys/_long?wait=true&recursive=true&stream=true&waitIndex={first}"
+    with watched_turns(inside) as turns, urlopen(url, timeout=30) as answer:
+        assert all(answer.readline() for _ in keys)
+    turns.check()
 
 
 def test_unread_listings_have_a_common_limit(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -60,9 +60,10 @@ class KeyOperations:
         if parsed.method != "GET" and parsed.method != "HEAD":
             v2.propose(parsed, lambda outcome: request.respond(responses.outcome(request, outcome, no_value)))
             return None
-        if not parsed.wait and v2.is_long(parsed.path, parsed.recursive):
+        is_quorum = parsed.quorum and parsed.method == "GET"  # it ignores ``wait``, as in etcd
+        if (is_quorum or not parsed.wait) and v2.is_long(parsed.path, parsed.recursive):
             return self._list(request, parsed, is_allowed)
-        if parsed.quorum and parsed.method == "GET":
+        if is_quorum:
             v2.quorum_get(
                 parsed.path,
                 parsed.recursive,

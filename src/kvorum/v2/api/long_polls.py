@@ -30,7 +30,7 @@ from kvorum.v2.store.hub import V2Watcher
 from kvorum.v2.store.request import V2Request
 
 _CHARACTERS_PER_EVENT: Final = 256
-"""Characters of a value whose JSON may take as long as an event without one."""
+"""Characters of a key or value whose JSON may take as long as the rest of an event."""
 
 
 class CallSoon(Protocol):
@@ -103,7 +103,7 @@ class LongPolls:
         """Return an event's line, to write it now. The last one is cached for the next client."""
         self._written += 1
         if event is not self._last:
-            self._written += event.value_size // _CHARACTERS_PER_EVENT
+            self._written += (event.value_size + 2 * len(event.node.key)) // _CHARACTERS_PER_EVENT
             self._last, self._last_json = event, event.to_json(KEYS) + b"\n"
         return self._last_json
 
