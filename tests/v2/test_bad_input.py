@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import psutil
 import pytest
@@ -52,6 +53,22 @@ def test_values_above_the_limit_are_refused(client: Connection, member: Member) 
     escaped = put(client, "escaped", b"value=" + b"%41" * MIB)
     assert escaped.status == 201
     assert json.loads(escaped.body)["node"]["value"] == "A" * MIB
+
+
+def test_a_deep_key_that_is_not_ascii_is_refused(client: Connection) -> None:
+    assert b"too many parts" in put(client, "%FF/" * 1000, b"value=x").body
+
+
+def test_a_new_password_does_not_undo_a_revocation(client: Connection, member: Member) -> None:
+    """The member computes the hash of the password while the revocation is applied."""
+    assert put_json(client, "users/bob", {"user": "bob", "password": "old", "roles": ["root"]}).status == 200
+    with closing(Connection(member.client_port)) as other, ThreadPoolExecutor(1) as threads:
+        changed = threads.submit(put_json, other, "users/bob", {"user": "bob", "password": "new"})
+        for _ in range(10):  # much faster than a hash
+            assert put(client, "pause", b"value=x").status in (200, 201)
+        assert put_json(client, "users/bob", {"user": "bob", "revoke": ["root"]}).status == 200
+        assert changed.result().status == 200
+    assert json.loads(client.ask("GET", b"/v2/auth/users/bob", (), b"").body) == {"user": "bob"}
 
 
 def put_json(client: Connection, path: str, fields: dict[str, object]) -> Answer:

@@ -11,7 +11,7 @@ import json
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import lru_cache
-from typing import Any, Final, Protocol, TypeAlias, final
+from typing import Any, Final, Protocol, TypeAlias, TypeVar, final
 
 from kvorum import limits
 from kvorum.api.gate import COMMON_NAME
@@ -22,18 +22,21 @@ from kvorum.server.passwords import PasswordHasher
 from kvorum.v2.api.responses import MessageError
 from kvorum.v2.api.users import GUEST, GUEST_ROLE, ROOT, ROOT_ROLE, Role, User, auth_error
 from kvorum.v2.server import V2Server
-from kvorum.v2.store.errors import KEY_NOT_FOUND, NODE_EXIST, V2Error
+from kvorum.v2.store.errors import KEY_NOT_FOUND, NODE_EXIST, TEST_FAILED, V2Error
 from kvorum.v2.store.request import V2Request
 
 PREFIX: Final = "/2"
 """The directory of users and roles (etcd ``StorePermsPrefix``)."""
 
 
-_ENABLED: Final = PREFIX + "/enabled"
+ENABLED_PATH: Final = PREFIX + "/enabled"
 _READ: Final = frozenset(("GET", "HEAD"))
 _ROLES_PER_TURN: Final = 4
 """Roles that one request parses in a turn of the loop. The largest take 2 ms each."""
+_UPDATE_ATTEMPTS: Final = 100
+"""Each round of concurrent updates of one user or role has one that succeeds."""
 
+T = TypeVar("T")
 UpToDate: TypeAlias = Callable[[], Awaitable[None]]
 """Returns once this member has applied all committed entries. Raises EtcdError."""
 
@@ -81,7 +84,7 @@ class Credentials:
     @property
     def enabled(self) -> bool:
         """Whether authentication is enabled."""
-        return self._v2.peek(_ENABLED) == "true"
+        return self._v2.peek(ENABLED_PATH) == "true"
 
     # --- reading ------------------------------------------------------------------------------------------
 
@@ -161,12 +164,18 @@ class Credentials:
 
     async def _update_user(self, change: User) -> User:
         await self._up_to_date()
-        old = self.user(change.name)
+        self.user(change.name)  # an unknown user is refused before the hash is computed
         hashed = await self.passwords.hashed(change.password, change.name) if change.password else ""
-        new = old.merged(change, hashed)
-        if new == old:
-            raise auth_error(400, "User not updated. Use grant/revoke/password to update the user.")
-        await self._store_user(new, exists=True)
+
+        async def update() -> User:
+            old = self.user(change.name)
+            new = old.merged(change, hashed)
+            if new == old:
+                raise auth_error(400, "User not updated. Use grant/revoke/password to update the user.")
+            await self._store_user(new, exists=True)
+            return new
+
+        new = await _until_no_conflict(update)
         self._log.info("updated a user", user_name=change.name)
         return new
 
@@ -199,11 +208,16 @@ class Credentials:
         """Grant and revoke permissions of a role. Raises MessageError."""
         self._check_not_root(change.name)
         await self._up_to_date()
-        old = self.role(change.name)
-        new = old.merged(change)
-        if new == old:
-            raise auth_error(400, "Role not updated. Use grant/revoke to update the role.")
-        await self._store_role(new, exists=True)
+
+        async def update() -> Role:
+            old = self.role(change.name)
+            new = old.merged(change)
+            if new == old:
+                raise auth_error(400, "Role not updated. Use grant/revoke to update the role.")
+            await self._store_role(new, exists=True)
+            return new
+
+        new = await _until_no_conflict(update)
         self._log.info("updated a new role", role_name=change.name)
         return new
 
@@ -234,14 +248,14 @@ class Credentials:
         if self._v2.peek(_path("roles", GUEST)) is None:
             self._log.info("no guest role access found; creating default", role_name=GUEST)
             await self.create_role(GUEST_ROLE)
-        await self._put(_ENABLED, "true", exists=True)
+        await self._put(ENABLED_PATH, "true", exists=True)
         self._log.info("enabled auth")
 
     async def disable(self) -> None:
         """Disable authentication. Raises MessageError."""
         if not self.enabled:
             raise auth_error(409, "already disabled")
-        await self._put(_ENABLED, "false", exists=True)
+        await self._put(ENABLED_PATH, "false", exists=True)
         self._log.info("disabled auth")
 
     # --- proposals ----------------------------------------------------------------------------------------
@@ -258,17 +272,23 @@ class Credentials:
         await self._store("roles", role.name, role.to_json(), exists=exists)
 
     async def _store(self, kind: str, name: str, text: str, *, exists: bool) -> None:
-        """Store the record of a user or role. Raises MessageError if it is too large, or one too many."""
+        """Store the record of a user or role. An existing one is replaced only if it is unchanged.
+
+        Raises:
+            MessageError: the record is too large, or one too many.
+            V2Error: TEST_FAILED: another request has changed it since this call began.
+        """
         if len(text) > limits.V2_USER_BODY_BYTES:
             raise auth_error(400, f"A user or role may have at most {limits.V2_USER_BODY_BYTES} bytes.")
         if not exists and len(self._v2.store.names_in(_path(kind))) >= limits.V2_MAX_USERS:
             raise auth_error(400, f"There may be at most {limits.V2_MAX_USERS} {kind}.")
-        await self._put(_path(kind, name), text, exists=exists)
+        path = _path(kind, name)
+        await self._put(path, text, exists=exists, old=(self._v2.peek(path) or "") if exists else "")
 
-    async def _put(self, path: str, value: str, *, exists: bool) -> None:
+    async def _put(self, path: str, value: str, *, exists: bool, old: str = "") -> None:
         await self._create_directories()
         request = V2Request("PUT", path, value)
-        request.prev_exist = exists
+        request.prev_exist, request.prev_value = exists, old
         await self._v2.do(request)
 
     async def _delete(self, path: str) -> None:
@@ -283,7 +303,7 @@ class Credentials:
             directory = V2Request("PUT", path)
             directory.dir = True
             await self._create(directory)
-        await self._create(V2Request("PUT", _ENABLED, "false"))
+        await self._create(V2Request("PUT", ENABLED_PATH, "false"))
         self._has_directories = True
 
     async def _create(self, request: V2Request) -> None:
@@ -293,6 +313,17 @@ class Credentials:
         except V2Error as error:
             if error.code != NODE_EXIST:
                 raise
+
+
+async def _until_no_conflict(update: Callable[[], Awaitable[T]]) -> T:
+    """Repeat an update while other requests change its record first. A revocation must not be undone."""
+    for _ in range(_UPDATE_ATTEMPTS):
+        try:
+            return await update()
+        except V2Error as error:
+            if error.code != TEST_FAILED:
+                raise
+    raise auth_error(409, "Too many changes at the same time, try again.")
 
 
 @lru_cache(limits.V2_PARSED_ROLES)
