@@ -8,7 +8,8 @@ from typing import Any, cast
 import grpc
 import pytest
 
-from kvorum import errors
+from kvorum import embed, errors
+from kvorum.client import EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
 from kvorum.proto.rpc_pb2 import StatusRequest
@@ -87,6 +88,20 @@ def test_every_member_accepts_a_new_token_at_once(form: Form, stack: ExitStack) 
     root.auth("UserDelete", name="alice")
     with refused_with(errors.ERR_INVALID_AUTH_TOKEN()):
         users.at(0).log_in("alice").range(b"a")
+
+
+def test_a_follower_that_is_behind_does_not_add_a_member_without_credentials() -> None:
+    with embed.Cluster(3, bcrypt_cost=4, strict_reconfig_check=False) as cluster:
+        leader = cluster.leader()
+        follower = next(member for member in cluster.members if member is not leader)
+        root, stranger = leader.client(), follower.client()
+        root.users.add("root", "secret")
+        root.users.grant("root", "root")
+        stranger.get("applied")
+        follower.set_failpoint("beforeApplyOneEntryNormal", "1*sleep(1000)")
+        root.users.enable_auth()
+        with pytest.raises(EtcdError, match="user name is empty"):
+            stranger.members.add(["http://127.0.0.1:1"], learner=True)
 
 
 def test_leases_expire_while_authentication_is_enabled(form: Form, stack: ExitStack) -> None:

@@ -17,7 +17,7 @@ Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyCo
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, final
@@ -167,6 +167,8 @@ class Reconfigure:
         self._stopped = False
         self.to_leader: LeaderClient | None = None
         """Forwards requests to the leader; None for a member without peers."""
+        self.confirm_access: Callable[[], Awaitable[None]] | None = None
+        """Raises EtcdError if a call was allowed by outdated users (``api/membership_access.py``)."""
         self.promotions_total = 0
         """Learners that this member promoted while it was the leader."""
 
@@ -259,6 +261,12 @@ class Reconfigure:
     async def _configure(self, change: Change) -> list[MemberInfo]:
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
+        if self.confirm_access is not None:
+            started = self._timers.time()
+            try:
+                await self.confirm_access()
+            except errors.ERR_TIMEOUT:
+                raise self._host.timeout_error(started) from None
         applied: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         request_id = self.propose(change, partial(settle, applied))
         try:
