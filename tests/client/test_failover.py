@@ -17,6 +17,7 @@ import grpc
 import pytest
 import uvloop
 
+from kvorum import embed
 from kvorum.client import (
     AsyncClient,
     AuthenticationError,
@@ -359,6 +360,43 @@ def test_a_signed_token_is_replaced_after_a_change_of_roles(tmp_path: Path) -> N
         with Client(member.endpoint, user="root", password="secret") as client:
             client.roles.add("unrelated")
             assert client.get("a") is None
+
+
+def test_a_login_also_asks_the_next_member_if_one_is_silent() -> None:
+    with embed.Cluster(3, bcrypt_cost=4) as cluster:
+        leader = cluster.leader()
+        with leader.client() as client:
+            client.users.add("root", "secret")
+            client.users.grant("root", "root")
+            client.users.enable_auth()
+        silent = next(member for member in cluster.members if member is not leader)
+        endpoints = [leader.endpoint, silent.endpoint]
+        with Client(endpoints, user="root", password="secret", timeout=8) as client:
+            for endpoint in endpoints:
+                client.maintenance.status(endpoint)
+            silent.pause()
+            for _ in endpoints:  # one of these logins begins at the silent member
+                client._portal.call(client._inner._session.forget_login)
+                assert client.maintenance.status(leader.endpoint).is_leader
+
+
+def test_a_lease_is_renewed_after_a_slow_login() -> None:
+    with embed.Member(bcrypt_cost=4) as member, member.client() as first:
+        first.users.add("root", "secret")
+        first.users.grant("root", "root")
+        first.users.enable_auth()
+        with Client(member.endpoint, user="root", password="secret") as client:
+            client.users.add("ann", "secret")
+            client.users.grant("ann", "root")
+            with Client(member.endpoint, user="ann", password="secret") as ann, ann.lease(12) as lease:
+                client.users.change_password("ann", "secret")  # ends her token
+                member.slow_disk(2.1)
+                granted = lease.remaining + time.monotonic()
+                wait_until(
+                    lambda: lease.lost or lease.remaining + time.monotonic() > granted + 1, "a renewal"
+                )
+                assert not lease.lost
+                member.slow_disk(0)
 
 
 def test_a_backup_begins_with_a_new_login(tmp_path: Path) -> None:

@@ -45,6 +45,9 @@ LONGEST_REPEAT_SECONDS: Final = 1.0
 """The longest such pause, about the time of an election."""
 LONGEST_LOGIN_PAUSE_SECONDS: Final = 60.0
 """The longest pause of an instance of a service after refused logins. The user may have a new password."""
+LOGIN_PATIENCE_SECONDS: Final = 2.0
+"""How long a login waits for one member before it also asks the next. For renewals, it is at most a quarter
+of the shortest lease's time."""
 LOGINS: Final = 5
 """How often a call is sent with a new token, when members refuse the old one. Each change of a user or role
 makes all tokens old."""

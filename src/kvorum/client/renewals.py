@@ -2,6 +2,7 @@
 
 import asyncio
 import heapq
+import logging
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,6 +20,8 @@ from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
+
+_LOGGER: Final = logging.getLogger(__name__)
 
 
 def _clock() -> Callable[[], float]:
@@ -71,6 +74,8 @@ class Renewals:
         """When each renewal was sent, and when its answer is late."""
         self._task: asyncio.Task[None] | None = None
         self._changed: Final = asyncio.Event()
+        self._problem = ""
+        """Why the last stream could not be opened."""
 
     @property
     def active(self) -> bool:
@@ -110,9 +115,7 @@ class Renewals:
             sending = None
             pause = limits.FIRST_RETRY_SECONDS
             try:
-                call = await self._session.stream(
-                    "Lease/LeaseKeepAlive", limits.RENEWAL_SECONDS, channel=self._session.renewal_channel
-                )
+                call = await self._open()
                 refused_logins = 0
                 sending = asyncio.create_task(self._send(call))
                 while (message := await call.read()) is not None:
@@ -134,6 +137,22 @@ class Renewals:
                 if call is not None:
                     call.cancel()
             await asyncio.sleep(pause)
+
+    async def _open(self) -> ClientStream:
+        """Log in if necessary, and open a stream. Raises EtcdError, and logs each new reason for it."""
+        session = self._session
+        patience = min([limits.LOGIN_PATIENCE_SECONDS, *(grant.ttl / 4 for grant in self._grants.values())])
+        try:
+            channel = session.renewal_channel
+            await session.login(channel, limits.CALL_SECONDS, patience)
+            call = await session.stream("Lease/LeaseKeepAlive", limits.RENEWAL_SECONDS, channel=channel)
+        except EtcdError as error:
+            if error.message != self._problem:
+                self._problem = error.message
+                _LOGGER.warning("cannot renew leases: %s", error.message)
+            raise
+        self._problem = ""
+        return call
 
     async def _wait_grant(self) -> None:
         """Forget the leases that have expired, and wait until there is one to renew."""

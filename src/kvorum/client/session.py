@@ -188,21 +188,28 @@ class ClientSession:
             EtcdError: No member answers in time, or the login was refused.
         """
         channel = channel or self.channel
-        metadata = self._token
-        if metadata is None:
-            metadata = await self.login(channel, timeout_seconds)
+        metadata = await self.login(channel, timeout_seconds)
         if require_leader:
             metadata += _REQUIRE_LEADER
         return await channel.stream(
             path_of(method), metadata=metadata, timeout_seconds=timeout_seconds, endpoint=endpoint
         )
 
-    async def login(self, channel: MemberPool, timeout_seconds: float | None) -> bytes:
+    async def login(
+        self,
+        channel: MemberPool,
+        timeout_seconds: float | None,
+        patience_seconds: float = limits.LOGIN_PATIENCE_SECONDS,
+    ) -> bytes:
         """Return the header field with the user's token. Concurrent calls share one login.
+
+        If a member has not answered after ``patience_seconds``, the next one is asked as well.
 
         Raises:
             EtcdError: The name or password is wrong, or no member has answered in time.
         """
+        if (token := self._token) is not None:
+            return token
         lock, now = self._login_locks[channel], asyncio.get_running_loop().time
         deadline = None if timeout_seconds is None else now() + timeout_seconds
         try:
@@ -210,15 +217,36 @@ class ClientSession:
                 await lock.acquire()
         except TimeoutError:
             raise channel.no_answer() from None
-        if self._token is not None:
+        if (token := self._token) is not None:
             lock.release()
-            return self._token
-        asking = asyncio.ensure_future(
-            self._authenticate(channel, None if deadline is None else deadline - now())
-        )
+            return token
+        left = None if deadline is None else deadline - now()
+        asking = asyncio.ensure_future(self._ask_members(channel, left, patience_seconds))
         asking.add_done_callback(lambda _: lock.release())
         asking.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may have no caller
         return await asyncio.shield(asking)  # each caller may give up sooner than a login takes
+
+    async def _ask_members(
+        self, channel: MemberPool, timeout_seconds: float | None, patience_seconds: float
+    ) -> bytes:
+        """Return the first token that arrives. A member may be dead, or just slow to check a password."""
+        started = monotonic()
+        attempts: list[asyncio.Task[bytes]] = []
+        try:
+            while self._token is None:
+                if len(attempts) < len(self._settings.addresses):
+                    left = _remaining(timeout_seconds, started)
+                    attempts.append(asyncio.create_task(self._authenticate(channel, left)))
+                done, _ = await asyncio.wait(
+                    attempts, timeout=patience_seconds, return_when=asyncio.FIRST_COMPLETED
+                )
+                if done and self._token is None:
+                    return done.pop().result()
+            return self._token
+        finally:
+            for attempt in attempts:
+                if not attempt.cancel() and not attempt.cancelled():
+                    attempt.exception()  # asyncio would log an error that was not read
 
     async def _authenticate(self, channel: MemberPool, timeout_seconds: float | None) -> bytes:
         request = pb.AuthenticateRequest(name=self._settings.user, password=self._settings.password)
