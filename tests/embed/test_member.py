@@ -451,6 +451,26 @@ def test_the_member_in_the_loop_can_be_closed_by_two_tasks_at_any_time(
     asyncio.run(run())
 
 
+def test_a_cancelled_start_leaves_the_member_to_another_one() -> None:
+    async def run() -> None:
+        member = LoopMember()
+        first, second = (asyncio.create_task(member.start()) for _ in range(2))
+        await asyncio.sleep(0)
+        second.cancel()
+        await first
+        async with member, member.async_client() as client:
+            await client.put("a", "1")
+
+    asyncio.run(run())
+
+
+def test_the_member_in_the_loop_is_closed_when_its_cancelled_block_has_ended(tmp_path: Path) -> None:
+    """The event loop may end right afterwards."""
+    asyncio.run(cancel(LoopMember(data_dir=tmp_path), late=True))
+    with Member(data_dir=tmp_path) as again:
+        assert again.running
+
+
 def interrupt_start(after: float) -> None:
     """Interrupt a block with a member after some seconds."""
     etcd = Member()

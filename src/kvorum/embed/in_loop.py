@@ -51,6 +51,8 @@ class LoopMember(Served):
         self._starting: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
         """Concurrent calls of ``start`` and ``close`` share these tasks. The end of a close clears both."""
+        self._starters = 0
+        """Calls of ``start`` that wait or have succeeded. If the last one fails, it closes the member."""
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -76,6 +78,7 @@ class LoopMember(Served):
         while self._closing is not None:
             await asyncio.wait([self._closing])
         starting = self._starting = self._starting or asyncio.create_task(self._start())
+        self._starters += 1
         try:
             if not starting.done():
                 await asyncio.wait([starting])
@@ -84,7 +87,9 @@ class LoopMember(Served):
             starting.result()
         except BaseException:
             if self._starting is starting:
-                await self.close()
+                self._starters -= 1
+                if not self._starters:
+                    await self.close()
             raise
 
     async def _start(self) -> None:
@@ -120,9 +125,17 @@ class LoopMember(Served):
         return await asyncio.shield(self._member.failed)
 
     async def close(self) -> None:
-        """Stop the member, close its clients, and remove temporary data."""
-        self._closing = self._closing or asyncio.create_task(self._close())
-        await asyncio.shield(self._closing)  # it continues if the caller is cancelled
+        """Stop the member, close its clients, and remove temporary data. A cancellation waits for that."""
+        closing = self._closing = self._closing or asyncio.create_task(self._close())
+        cancellation = None
+        while not closing.done():
+            try:
+                await asyncio.wait([closing])
+            except asyncio.CancelledError as error:  # the event loop may end as soon as this call does
+                cancellation = error
+        if cancellation is not None:
+            raise cancellation
+        closing.result()
 
     async def _close(self) -> None:
         try:
@@ -138,6 +151,7 @@ class LoopMember(Served):
                 self._remove_data()
         finally:
             self._starting = self._closing = None
+            self._starters = 0
 
 
 def _remove(directory: str, process: int) -> None:
