@@ -176,6 +176,7 @@ class MaintenanceService(V3Service):
         parse(SnapshotRequest, await call.read() or b"")
         if snapshots.is_full:
             await self._end_slow_downloads()
+        self.gate.check_root(call)  # the client may have sent its request long after it opened the stream
         try:
             outgoing = await snapshots.open()
         except (OSError, TransferError) as error:
