@@ -54,6 +54,10 @@ class MemberIdentity:
         """The header of every answer to a peer."""
         return ("X-Etcd-Cluster-ID", hex_id(self.cluster_id))
 
+    def is_cluster(self, header: str) -> bool:
+        """Return whether the cluster ID in an answer is this member's. Any web server may answer 403."""
+        return header == hex_id(self.cluster_id)
+
 
 def parse_version(text: str | None) -> tuple[int, int]:
     """Return major and minor version of a header. Raises ValueError if it is invalid.

@@ -100,7 +100,7 @@ def check_post(link: Link, response: ClientResponse, url: str) -> None:
     if status == 204:
         return
     text = response.body.decode("utf-8", "replace").removesuffix("\n")
-    if status == 403:
+    if status == 403 and link.identity.is_cluster(response.header("x-etcd-cluster-id")):
         raise MemberRemovedError
     if status != 412:
         raise PeerConnectionError(f'unexpected http status {status} while posting to "{url}"')

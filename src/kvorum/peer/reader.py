@@ -122,7 +122,7 @@ class StreamReader:
     async def _refused(self, response: Response) -> None:
         """Raise the error for a response that refuses the stream."""
         status = response.status
-        if status == 410:
+        if status == 410 and self._link.identity.is_cluster(response.header("x-etcd-cluster-id")):
             raise MemberRemovedError
         if status == 404:
             raise PeerConnectionError(
