@@ -630,6 +630,8 @@ V2_TREE_JSON_BYTES: Final = PEER_SNAPSHOT_MESSAGE_BYTES // 2
 """The nodes of the tree as JSON, by an estimate that is never too low. Writes beyond it are refused, because
 a snapshot's message must carry the tree. The other half of the message is for the history, and for writes
 that other members accept at the same time (etcd: no bound)."""
+V2_USERS_RESERVE_BYTES: Final = 32 * 1024 * 1024
+"""More room for users and roles, so that root can revoke the permission of a client that has filled it."""
 V2_TREE_BYTES: Final = PEER_SNAPSHOT_MESSAGE_BYTES
 """The records of the tree that one member gets from another. A snapshot's message has them as JSON."""
 V2_TREE_SECONDS: Final = 60.0

@@ -78,6 +78,7 @@ def test_a_tree_does_not_outgrow_a_snapshot(inside: Inside, monkeypatch: pytest.
     creation.refresh = True  # a POST ignores it
     with pytest.raises(V2Error, match="the v2 store is full"):
         inside.run(v2.do(creation))
+    inside.run(v2.do(put("/2/roles/guest", "{}")))
     refresh = put("/1/0", ttl_seconds=100)
     refresh.refresh = True
     inside.run(v2.do(refresh))

@@ -283,6 +283,13 @@ def test_nodes_expire_in_groups_of_bounded_size(changes: list[tuple[int, int]], 
     assert not [node for node in nodes.values() if 0 < node.expires <= now]
 
 
+def test_each_deep_key_expires_in_a_step_of_its_own() -> None:
+    store = V2Store(MemoryTables(), lambda: START)
+    for number in range(10):
+        store.set("/1" + "/a" * 1000 + f"/{number}", False, "", START + 1)
+    assert len([*store.expire_in_steps(START + 1)]) >= 10
+
+
 def test_the_queue_keeps_nothing_of_removed_nodes() -> None:
     """Otherwise the next search would drop all of their entries at once."""
     queue = TtlQueue()

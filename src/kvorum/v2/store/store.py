@@ -53,6 +53,9 @@ _STEP_FREED: Final = 2048
 """Removed nodes whose memory is freed in one step, which takes as long."""
 _STEP_EXPIRED: Final = 32
 """Events of expired nodes in one step."""
+_PARTS_PER_EVENT: Final = 16
+_BYTES_PER_EVENT: Final = 2048
+"""The parts of a key, and the size of the removed nodes, that take as long as another event."""
 
 
 @final
@@ -336,13 +339,15 @@ class V2Store:
     def expire_in_steps(self, cutoff: int) -> Steps[int]:
         """Run ``delete_expired_keys`` in steps, with the rules of ``delete_in_steps``."""
         self.expired_to = max(self.expired_to, cutoff)
-        expired = 0
+        expired = cost = 0
         while (node := self._ttl.first()) is not None and node.expires <= cutoff:
-            path = node.path
+            path, before = node.path, self.json_bytes
             del node  # it would keep all nodes below it until the last step
             yield from self._remove(actions.EXPIRE, path, counters.EXPIRE_COUNT)
             expired += 1
-            if not expired % _STEP_EXPIRED:
+            cost += 1 + path.count("/") // _PARTS_PER_EVENT + (before - self.json_bytes) // _BYTES_PER_EVENT
+            if cost >= _STEP_EXPIRED:
+                cost = 0
                 yield
         return expired
 
