@@ -1,24 +1,28 @@
 """Users in a cluster: every member knows them, and a snapshot transfers them."""
 
+import asyncio
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, cast
 
 import grpc
 import pytest
 
 from kvorum import embed, errors
-from kvorum.client import EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission
 from kvorum.proto.rpc_pb2 import StatusRequest
-from tests.auth.users import AuthClient, Users
+from tests.auth.users import AuthClient, Users, http_call
 from tests.cluster.conftest import Form
 from tests.support import process
 from tests.support.client import op_put, refused_with
 from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
+from tests.support.streams import Bidi
 from tests.support.waiting import wait_until
 
 CHEAP = "--bcrypt-cost=4"
@@ -90,18 +94,89 @@ def test_every_member_accepts_a_new_token_at_once(form: Form, stack: ExitStack) 
         users.at(0).log_in("alice").range(b"a")
 
 
-def test_a_follower_that_is_behind_does_not_add_a_member_without_credentials() -> None:
+def test_a_follower_that_is_behind_changes_no_members_without_credentials() -> None:
+    async def run(leader: embed.Member, follower: embed.Member) -> None:
+        async with leader.async_client() as root, follower.async_client() as stranger:
+            learner = await root.members.add(["http://127.0.0.1:1"], learner=True)
+            await root.users.add("root", "secret")
+            await root.users.grant("root", "root")
+            await stranger.get("applied")
+            follower.set_failpoint("beforeApplyOneEntryNormal", "1*sleep(1000)")
+            await root.users.enable_auth()
+            refusals = await asyncio.gather(
+                stranger.members.add(["http://127.0.0.1:2"]),
+                stranger.members.update(learner.id, ["http://127.0.0.1:3"]),
+                stranger.members.promote(learner.id),
+                stranger.members.remove(learner.id),
+                asyncio.to_thread(
+                    http_call, "DELETE", f"{follower.endpoint}/v2/members/{learner.id:x}", None, {}
+                ),
+                return_exceptions=True,
+            )
+        assert [str(refusal) for refusal in refusals[:4]] == [errors.ERR_USER_EMPTY.message] * 4
+        assert refusals[4] == (401, b'{"message":"Insufficient credentials"}')
+
     with embed.Cluster(3, bcrypt_cost=4, strict_reconfig_check=False) as cluster:
         leader = cluster.leader()
+        asyncio.run(run(leader, next(member for member in cluster.members if member is not leader)))
+
+
+def test_a_follower_that_is_behind_applies_the_newest_users_of_v2() -> None:
+    with embed.Cluster(3, bcrypt_cost=4) as cluster, ThreadPoolExecutor(2) as threads:
+        leader = cluster.leader()
         follower = next(member for member in cluster.members if member is not leader)
-        root, stranger = leader.client(), follower.client()
-        root.users.add("root", "secret")
-        root.users.grant("root", "root")
-        stranger.get("applied")
+
+        def ask(member: embed.Member, method: str, path: str, body: bytes = b"") -> int:
+            return http_call(method, f"{member.endpoint}/v2/{path}", body, {})[0]
+
+        assert ask(leader, "PUT", "auth/users/root", b'{"user":"root","password":"secret"}') == 201
+        assert ask(leader, "PUT", "auth/roles/guest", b'{"role":"guest"}') == 201
+        assert ask(follower, "GET", "keys/?quorum=true") == 200
         follower.set_failpoint("beforeApplyOneEntryNormal", "1*sleep(1000)")
-        root.users.enable_auth()
-        with pytest.raises(EtcdError, match="user name is empty"):
-            stranger.members.add(["http://127.0.0.1:1"], learner=True)
+        assert ask(leader, "PUT", "auth/enable") == 200
+        evil = b'{"user":"evil","password":"p","roles":["root"]}'
+        answers = [
+            threads.submit(ask, follower, "GET", "keys/?quorum=true"),
+            threads.submit(ask, follower, "PUT", "auth/users/evil", evil),
+        ]
+        assert [answer.result() for answer in answers] == [401, 401]
+
+
+@pytest.mark.parametrize("status", [403, 410])
+def test_a_web_server_at_a_peer_url_does_not_stop_the_cluster(form: Form, status: int) -> None:
+    asked = threading.Semaphore(0)
+
+    class Refusing(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_error(status)
+            if (self.command == "POST") == (status == 403):
+                asked.release()
+
+        do_POST = do_GET  # noqa: N815
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Refusing) as server, ThreadPoolExecutor(1) as threads:
+        threads.submit(server.serve_forever, 0.01)
+        try:
+            cluster = form(1)
+            client = cluster.client(cluster.members[0])
+            client.member_add(f"http://127.0.0.1:{server.server_port}", learner=True)
+            assert all(asked.acquire(timeout=20) for _ in range(6))
+        finally:
+            server.shutdown()
+    assert "permanently removed" not in cluster.tails(200)
+    client.put(b"k", b"still serves")
+
+
+def test_a_stream_from_before_authentication_gets_no_snapshot(form: Form, stack: ExitStack) -> None:
+    cluster = form(1, [CHEAP])
+    client = cluster.client(cluster.members[0])
+    held = Bidi(client, "etcdserverpb.Maintenance/Snapshot", pb.SnapshotResponse)
+    client.status()  # on the same connection, so the stream is open now
+    ClusterUsers(cluster, stack)
+    held.send(pb.SnapshotRequest())
+    held.half_close()
+    held.ends_with(errors.ERR_USER_EMPTY())
 
 
 def test_leases_expire_while_authentication_is_enabled(form: Form, stack: ExitStack) -> None:

@@ -6,24 +6,20 @@ the client must be root there. v2's root is never enough while authentication is
 until authentication is enabled for v2, any client may enable it, and so become root there.
 """
 
-from contextlib import suppress
 from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.auth.identity import Identity
 from kvorum.errors import (
     ERR_AUTH_FAILED,
-    ERR_AUTH_OLD_REVISION,
-    ERR_LEADER_CHANGED,
     ERR_PERMISSION_DENIED,
     EtcdError,
 )
 from kvorum.logging import Logger
 from kvorum.rpc.grpc import UnaryCall
 from kvorum.rpc.http1_types import HttpRequest
-from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
-from kvorum.v2.api.credentials import ENABLED_PATH, UpToDate, V2Access, basic_auth
+from kvorum.v2.api.credentials import UpToDate, V2Access, basic_auth
 
 
 @final
@@ -36,7 +32,7 @@ class MembershipAccess:
         self._gate: Final = gate
         self._v2: Final = v2
         self._passwords: Final = passwords
-        self._up_to_date: Final = up_to_date
+        self.catch_up: Final = up_to_date
         self._log: Final = log
 
     async def allows(self, request: HttpRequest) -> bool:
@@ -48,7 +44,7 @@ class MembershipAccess:
         if not self._gate.users.enabled:
             return await self._v2.is_root(request)
         try:
-            await self._up_to_date()
+            await self.catch_up()  # a token may be from an entry that this member has not applied
             user = await self._identify(request)
             refused = self._gate.users.refuses_admin(user)
         except EtcdError as error:
@@ -99,28 +95,6 @@ class MembershipAccess:
             raise ERR_AUTH_FAILED
         self._gate.check_current(user)  # the password may have changed while it was checked
         return user
-
-
-async def confirm_users(node: Node) -> None:
-    """Check that the users by which this member has just allowed a change of members were up to date.
-
-    A follower that is behind may not have applied the entry that enables authentication.
-
-    Raises:
-        EtcdError: ERR_AUTH_OLD_REVISION, after which the client may try again; ERR_TIMEOUT, ERR_STOPPED.
-    """
-
-    def state() -> tuple[int, bool]:
-        users = node.auth.store
-        return users.revision if users.enabled else 0, node.v2.peek(ENABLED_PATH) == "true"
-
-    before = state()
-    while True:
-        with suppress(ERR_LEADER_CHANGED):
-            await node.linearizable_read()
-            break
-    if state() != before:
-        raise ERR_AUTH_OLD_REVISION
 
 
 @final

@@ -50,6 +50,8 @@ from kvorum.timers import Timers
 from kvorum.urls import is_valid_for_etcd, parse_urls
 
 Done = Callable[[EtcdError | None], None]
+Confirm = Callable[[], Awaitable[None]]
+"""Raises if the newest users do not allow a change. It needs a quorum, so the strict check comes before."""
 _NO_CHANGE: Final = ConfChange(CONF_CHANGE_UPDATE_NODE, NONE)
 _VERSIONS_WITHOUT_PATHS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Clusters that may have members of etcd before 3.5.13. These need ``host:port`` also for a Unix socket."""
@@ -167,14 +169,14 @@ class Reconfigure:
         self._stopped = False
         self.to_leader: LeaderClient | None = None
         """Forwards requests to the leader; None for a member without peers."""
-        self.confirm_access: Callable[[], Awaitable[None]] | None = None
-        """Raises EtcdError if a call was allowed by outdated users (``api/membership_access.py``)."""
         self.promotions_total = 0
         """Learners that this member promoted while it was the leader."""
 
     # --- requests -----------------------------------------------------------------------------------------
 
-    async def add_member(self, urls: Sequence[str], is_learner: bool) -> tuple[MemberInfo, list[MemberInfo]]:
+    async def add_member(
+        self, urls: Sequence[str], is_learner: bool, confirm: Confirm | None = None
+    ) -> tuple[MemberInfo, list[MemberInfo]]:
         """Add a member with these peer URLs. Returns the new member, and all members.
 
         Raises:
@@ -184,14 +186,16 @@ class Reconfigure:
         member_id = request_ids.member_id(peer_urls, "", int(self._unix_time()))
         member = MemberInfo(member_id, peer_urls, is_learner=is_learner)
         self._strict.before_add(member)
-        return member, await self._configure(conf_changes.adding(member))
+        return member, await self._configure(conf_changes.adding(member), confirm)
 
-    async def remove_member(self, member_id: int) -> list[MemberInfo]:
+    async def remove_member(self, member_id: int, confirm: Confirm | None = None) -> list[MemberInfo]:
         """Remove a member permanently. Returns the remaining members. Raises EtcdError."""
         self._strict.before_remove(member_id)
-        return await self._configure(conf_changes.removing(member_id))
+        return await self._configure(conf_changes.removing(member_id), confirm)
 
-    async def update_member(self, member_id: int, urls: Sequence[str]) -> list[MemberInfo]:
+    async def update_member(
+        self, member_id: int, urls: Sequence[str], confirm: Confirm | None = None
+    ) -> list[MemberInfo]:
         """Change a member's peer URLs. Returns all members.
 
         Raises:
@@ -203,10 +207,10 @@ class Reconfigure:
         # Members of etcd before 3.5.31 and 3.6.12 list a learner as a voter unless the change says otherwise.
         is_learner = known is not None and known.is_learner
         return await self._configure(
-            conf_changes.updating(MemberInfo(member_id, peer_urls, is_learner=is_learner))
+            conf_changes.updating(MemberInfo(member_id, peer_urls, is_learner=is_learner)), confirm
         )
 
-    async def promote_member(self, member_id: int) -> list[MemberInfo]:
+    async def promote_member(self, member_id: int, confirm: Confirm | None = None) -> list[MemberInfo]:
         """Promote a learner that has caught up to a voter. Returns all members.
 
         Only the leader knows whether the learner has caught up, so other members forward the request.
@@ -215,6 +219,7 @@ class Reconfigure:
             EtcdError: ERR_LEARNER_NOT_READY, ERR_MEMBER_NOT_LEARNER, ERR_MEMBER_NOT_FOUND; or the error of a
                 timeout.
         """
+        await self._confirm(confirm)
         to_leader = self.to_leader
         deadline = self._timers.time() + self._timeout_seconds
         while to_leader is not None and not self._raft.is_leader:
@@ -258,15 +263,18 @@ class Reconfigure:
         if learner is not None and own is not None and learner.match < own.match * limits.LEARNER_READY_SHARE:
             raise errors.ERR_LEARNER_NOT_READY
 
-    async def _configure(self, change: Change) -> list[MemberInfo]:
-        if not change.member_id:  # not an ID: such a change is invalid in the log
-            raise errors.ERR_MEMBER_NOT_FOUND
-        if self.confirm_access is not None:
+    async def _confirm(self, confirm: Confirm | None) -> None:
+        if confirm is not None:
             started = self._timers.time()
             try:
-                await self.confirm_access()
+                await confirm()
             except errors.ERR_TIMEOUT:
                 raise self._host.timeout_error(started) from None
+
+    async def _configure(self, change: Change, confirm: Confirm | None = None) -> list[MemberInfo]:
+        if not change.member_id:  # not an ID: such a change is invalid in the log
+            raise errors.ERR_MEMBER_NOT_FOUND
+        await self._confirm(confirm)
         applied: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         request_id = self.propose(change, partial(settle, applied))
         try:

@@ -9,7 +9,6 @@ import asyncio
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION, limits
@@ -19,7 +18,6 @@ from kvorum.api.http.debug import Profiles, install_vars
 from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
-from kvorum.api.membership_access import confirm_users
 from kvorum.api.v3.call_reports import CallReports
 from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
@@ -307,7 +305,6 @@ class Member:
             peers, call_soon = self._transport.connections.metrics, asyncio.get_running_loop().call_soon
             v2 = V2Api(node, self.log, config.name, call_soon, peers, self._passwords, gate)
             v2.install(http, config.max_request_bytes)
-        node.reconfigure.confirm_access = partial(confirm_users, node)
         self._streams = install_services(
             grpc,
             node,

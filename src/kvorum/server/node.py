@@ -9,6 +9,7 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
@@ -20,6 +21,7 @@ from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfigure import PeerConnections, Reconfigure
 from kvorum.duration import SECOND, Duration
 from kvorum.errors import (
+    ERR_LEADER_CHANGED,
     ERR_STOPPED,
     ERR_TIMEOUT,
     ERR_TIMEOUT_DUE_TO_CONNECTION_LOST,
@@ -284,6 +286,12 @@ class Node:
         error = await confirmed
         if error is not None:
             raise error
+
+    async def catch_up(self) -> None:
+        """Do a ``linearizable_read`` that an election only delays. Raises the other errors of that call."""
+        while True:
+            with suppress(ERR_LEADER_CHANGED):
+                return await self.linearizable_read()
 
     # --- messages from other members ---------------------------------------------------------------------
 

@@ -168,7 +168,8 @@ class AuthService(V3Service):
         self._start(call, self._authenticate(call, request.name, password))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
-        await self._catch_up()
+        # etcd's client logs in before it reopens a watch, and gives up the watch if an election fails that.
+        await self.node.catch_up()
         while True:
             hashed = self._password_of(name)
             revision = self.users.revision
@@ -180,21 +181,6 @@ class AuthService(V3Service):
             if revision == self.users.revision:
                 return answer
             self._log.info("revision when password checked became stale; retrying")
-
-    async def _catch_up(self) -> None:
-        """Return once this member knows all users and passwords. An election only delays it.
-
-        etcd's client logs in before it reopens a watch, and gives up the watch if the login fails.
-
-        Raises:
-            EtcdError: ERR_TIMEOUT, ERR_STOPPED.
-        """
-        while True:
-            try:
-                await self.node.linearizable_read()
-            except errors.ERR_LEADER_CHANGED:
-                continue
-            return
 
     def _password_of(self, name: str) -> bytes:
         """Return the hash of a user's password.

@@ -14,7 +14,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.cluster.membership import MemberInfo
-from kvorum.cluster.reconfigure import Reconfigure
+from kvorum.cluster.reconfigure import Confirm, Reconfigure
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import (
     Member,
@@ -32,7 +32,7 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.rpc.grpc import UnaryCall
 from kvorum.server.node import Node
 
-Change: TypeAlias = Callable[[Reconfigure, Any], Awaitable[Message]]
+Change: TypeAlias = Callable[[Reconfigure, Any, Confirm], Awaitable[Message]]
 CheckChange: TypeAlias = Callable[[UnaryCall], Awaitable[None]]
 """Raises EtcdError if the client may not change members."""
 
@@ -93,27 +93,41 @@ class ClusterService(V3Service):
         answer = self._answer(call, partial(change, reconfigure, parse(kind, body)))
         self._blocking_calls.start(call, answer, result_of=asyncio.Task.result)
 
-    async def _answer(self, call: UnaryCall, change: Callable[[], Awaitable[Message]]) -> bytes:
-        if self._check_change is not None:
-            await self._check_change(call)
-        response = await change()
+    async def _answer(self, call: UnaryCall, change: Callable[[Confirm], Awaitable[Message]]) -> bytes:
+        async def check() -> None:
+            self.gate.check_root(call)
+            if self._check_change is not None:
+                await self._check_change(call)
+
+        async def confirm() -> None:  # a follower that is behind may not have applied AuthEnable
+            await self.node.catch_up()
+            await check()
+
+        await check()
+        response = await change(confirm)
         return self.header.encode(0, self.node.term) + response.SerializeToString()
 
-    async def _add(self, reconfigure: Reconfigure, request: MemberAddRequest) -> MemberAddResponse:
-        member, members = await reconfigure.add_member(request.peerURLs, request.isLearner)
+    async def _add(
+        self, reconfigure: Reconfigure, request: MemberAddRequest, confirm: Confirm
+    ) -> MemberAddResponse:
+        member, members = await reconfigure.add_member(request.peerURLs, request.isLearner, confirm)
         return MemberAddResponse(member=_message(member), members=_messages(members))
 
-    async def _remove(self, reconfigure: Reconfigure, request: MemberRemoveRequest) -> MemberRemoveResponse:
-        return MemberRemoveResponse(members=_messages(await reconfigure.remove_member(request.ID)))
+    async def _remove(
+        self, reconfigure: Reconfigure, request: MemberRemoveRequest, confirm: Confirm
+    ) -> MemberRemoveResponse:
+        return MemberRemoveResponse(members=_messages(await reconfigure.remove_member(request.ID, confirm)))
 
-    async def _update(self, reconfigure: Reconfigure, request: MemberUpdateRequest) -> MemberUpdateResponse:
-        members = await reconfigure.update_member(request.ID, request.peerURLs)
+    async def _update(
+        self, reconfigure: Reconfigure, request: MemberUpdateRequest, confirm: Confirm
+    ) -> MemberUpdateResponse:
+        members = await reconfigure.update_member(request.ID, request.peerURLs, confirm)
         return MemberUpdateResponse(members=_messages(members))
 
     async def _promote(
-        self, reconfigure: Reconfigure, request: MemberPromoteRequest
+        self, reconfigure: Reconfigure, request: MemberPromoteRequest, confirm: Confirm
     ) -> MemberPromoteResponse:
-        return MemberPromoteResponse(members=_messages(await reconfigure.promote_member(request.ID)))
+        return MemberPromoteResponse(members=_messages(await reconfigure.promote_member(request.ID, confirm)))
 
 
 def _message(member: MemberInfo) -> Member:

@@ -94,6 +94,10 @@ class AuthHandlers:
         if not (reading_is_free and request.method == "GET") and not await self._access.is_root(request):
             return NOT_AUTHORISED.response()
         try:
+            if request.method != "GET":  # a follower that is behind may have outdated users
+                await self._credentials.catch_up()
+                if not await self._access.is_root(request):
+                    return NOT_AUTHORISED.response()
             return await operation(request, name)
         except OPERATION_ERRORS as error:
             return self._responses.refusal(error)

@@ -29,7 +29,7 @@ PREFIX: Final = "/2"
 """The directory of users and roles (etcd ``StorePermsPrefix``)."""
 
 
-ENABLED_PATH: Final = PREFIX + "/enabled"
+_ENABLED: Final = PREFIX + "/enabled"
 _READ: Final = frozenset(("GET", "HEAD"))
 _ROLES_PER_TURN: Final = 4
 """Roles that one request parses in a turn of the loop. The largest take 2 ms each."""
@@ -71,12 +71,13 @@ def _bytes_of(password: str) -> bytes:
 class Credentials:
     """Reads users and roles, and changes them through Raft.
 
-    All methods may also raise V2Error and EtcdError, from the store and the cluster.
+    All methods may also raise V2Error and EtcdError, from the store and the cluster. The caller awaits
+    ``catch_up`` before a change.
     """
 
     def __init__(self, v2: V2Server, up_to_date: UpToDate, passwords: V2Passwords, log: Logger) -> None:
         self._v2: Final = v2
-        self._up_to_date: Final = up_to_date
+        self.catch_up: Final = up_to_date
         self._log: Final = log
         self._has_directories = False
         self.passwords: Final = passwords
@@ -84,7 +85,7 @@ class Credentials:
     @property
     def enabled(self) -> bool:
         """Whether authentication is enabled."""
-        return self._v2.peek(ENABLED_PATH) == "true"
+        return self._v2.peek(_ENABLED) == "true"
 
     # --- reading ------------------------------------------------------------------------------------------
 
@@ -140,7 +141,6 @@ class Credentials:
             return await self._update_user(user), False
         if user.roles:
             return await self._create_user(user), False  # answered with 200, as etcd does
-        await self._up_to_date()
         try:
             self.user(user.name)
         except MessageError:
@@ -163,7 +163,6 @@ class Credentials:
         return user
 
     async def _update_user(self, change: User) -> User:
-        await self._up_to_date()
         self.user(change.name)  # an unknown user is refused before the hash is computed
         hashed = await self.passwords.hashed(change.password, change.name) if change.password else ""
 
@@ -207,7 +206,6 @@ class Credentials:
     async def update_role(self, change: Role) -> Role:
         """Grant and revoke permissions of a role. Raises MessageError."""
         self._check_not_root(change.name)
-        await self._up_to_date()
 
         async def update() -> Role:
             old = self.role(change.name)
@@ -242,20 +240,19 @@ class Credentials:
         """Enable authentication. Raises MessageError."""
         if self.enabled:
             raise auth_error(409, "already enabled")
-        await self._up_to_date()
         if self._v2.peek(_path("users", ROOT)) is None:
             raise auth_error(409, "No root user available, please create one")
         if self._v2.peek(_path("roles", GUEST)) is None:
             self._log.info("no guest role access found; creating default", role_name=GUEST)
             await self.create_role(GUEST_ROLE)
-        await self._put(ENABLED_PATH, "true", exists=True)
+        await self._put(_ENABLED, "true", exists=True)
         self._log.info("enabled auth")
 
     async def disable(self) -> None:
         """Disable authentication. Raises MessageError."""
         if not self.enabled:
             raise auth_error(409, "already disabled")
-        await self._put(ENABLED_PATH, "false", exists=True)
+        await self._put(_ENABLED, "false", exists=True)
         self._log.info("disabled auth")
 
     # --- proposals ----------------------------------------------------------------------------------------
@@ -303,7 +300,7 @@ class Credentials:
             directory = V2Request("PUT", path)
             directory.dir = True
             await self._create(directory)
-        await self._create(V2Request("PUT", ENABLED_PATH, "false"))
+        await self._create(V2Request("PUT", _ENABLED, "false"))
         self._has_directories = True
 
     async def _create(self, request: V2Request) -> None:

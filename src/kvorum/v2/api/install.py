@@ -38,12 +38,12 @@ class V2Api:
     ) -> None:
         v2 = node.v2
         responses = V2Responses(node, node.cluster.id)
-        credentials = Credentials(v2, node.linearizable_read, V2Passwords(passwords), log)
+        credentials = Credentials(v2, node.catch_up, V2Passwords(passwords), log)
         access = V2Access(credentials, log)
-        self.membership: Final = MembershipAccess(gate, access, passwords, node.linearizable_read, log)
+        self.membership: Final = MembershipAccess(gate, access, passwords, node.catch_up, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, call_soon, log))
-        self._keys: Final = KeysHandler(keys, responses, access, time.time_ns)
+        self._keys: Final = KeysHandler(keys, responses, access, node.linearizable_read, time.time_ns)
         self._auth: Final = AuthHandlers(responses, credentials, access, node.background_jobs.reads)
         self._members: Final = MembersHandler(
             responses, self.membership, node.cluster, node.reconfigure, lambda: node.leader

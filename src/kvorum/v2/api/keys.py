@@ -1,8 +1,8 @@
 """``/v2/keys``: reads, writes and long polls.
 
-A local read is answered at once. Writes and quorum reads are answered by a callback, without a task or a
-future. Only a request with a password needs a task, because the password is checked in a thread. Source: etcd
-3.4.23 ``v2http/client.go`` (keysHandler), ``v2_server.go``.
+A local read is answered at once. Writes are answered by a callback, without a task or a future. A quorum
+read needs a task. So does a request with a password, because the password is checked in a thread. Source:
+etcd 3.4.23 ``v2http/client.go`` (keysHandler), ``v2_server.go``.
 """
 
 from collections.abc import Callable, Coroutine
@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias, final
 
 from kvorum.errors import EtcdError
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
-from kvorum.v2.api.credentials import V2Access
+from kvorum.v2.api.credentials import UpToDate, V2Access
 from kvorum.v2.api.key_request import PREFIX, parse_key_request
 from kvorum.v2.api.long_polls import LongPolls
 from kvorum.v2.api.responses import KEYS, V2Responses
@@ -85,11 +85,17 @@ class KeysHandler:
     """Handles requests for keys. ``clock`` returns nanoseconds since 1970, for TTLs."""
 
     def __init__(
-        self, keys: KeyOperations, responses: V2Responses, access: V2Access, clock: Callable[[], int]
+        self,
+        keys: KeyOperations,
+        responses: V2Responses,
+        access: V2Access,
+        up_to_date: UpToDate,
+        clock: Callable[[], int],
     ) -> None:
         self._keys: Final = keys
         self._responses: Final = responses
         self._access: Final = access
+        self._up_to_date: Final = up_to_date
         self._clock: Final = clock
 
     def __call__(
@@ -100,9 +106,26 @@ class KeysHandler:
             parsed, no_value = parse_key_request(request, self._clock())
         except V2Error as error:
             return self._responses.outcome(request, error)
+        if parsed.quorum and parsed.method == "GET":
+            return self._after_quorum(request, parsed)
+        return self._run(request, parsed, no_value)
+
+    def _run(
+        self, request: HttpRequest, parsed: V2Request, no_value: bool
+    ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
         if self._access.enabled:
             return self._checked(request, parsed, no_value)
-        return self._keys.run(request, parsed, no_value)
+        return self._keys.run(request, parsed, no_value, lambda: not self._access.enabled)
+
+    async def _after_quorum(self, request: HttpRequest, parsed: V2Request) -> HttpResponse | None:
+        """Catch up, then read locally. Permissions and the size of a directory may change meanwhile."""
+        try:
+            await self._up_to_date()
+        except EtcdError as error:
+            return self._responses.outcome(request, error)
+        parsed.quorum = parsed.wait = False  # etcd ignores ``wait`` here
+        answer = self._run(request, parsed, no_value=False)
+        return await answer if isinstance(answer, Coroutine) else answer
 
     async def _checked(self, request: HttpRequest, parsed: V2Request, no_value: bool) -> HttpResponse | None:
         """Run the request if its user has permission."""

@@ -3,11 +3,13 @@
 Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (membersHandler, machinesHandler), ``httptypes``.
 """
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, Final, Protocol, final
 
 from kvorum import limits
 from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
+from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import ERR_MEMBER_EXIST, ERR_MEMBER_NOT_FOUND, ERR_PEER_URL_EXIST, EtcdError
 from kvorum.golang import MAX_UINT64, json_string
 from kvorum.logging import hex_id
@@ -36,13 +38,15 @@ class MemberList(Protocol):
 class MemberChanges(Protocol):
     """Changes the members (``cluster/reconfigure.py``). All methods raise EtcdError."""
 
-    async def add_member(self, urls: Sequence[str], is_learner: bool) -> tuple[MemberInfo, list[MemberInfo]]:
+    async def add_member(
+        self, urls: Sequence[str], is_learner: bool, confirm: Confirm
+    ) -> tuple[MemberInfo, list[MemberInfo]]:
         """Add a member. Returns it and all members."""
 
-    async def remove_member(self, member_id: int) -> list[MemberInfo]:
+    async def remove_member(self, member_id: int, confirm: Confirm) -> list[MemberInfo]:
         """Remove a member."""
 
-    async def update_member(self, member_id: int, urls: Sequence[str]) -> list[MemberInfo]:
+    async def update_member(self, member_id: int, urls: Sequence[str], confirm: Confirm) -> list[MemberInfo]:
         """Change the peer URLs of a member."""
 
 
@@ -51,6 +55,9 @@ class ChangeAccess(Protocol):
 
     async def allows(self, request: HttpRequest) -> bool:
         """Return whether a request may change members."""
+
+    def catch_up(self) -> Awaitable[None]:
+        """Wait until this member has applied all changes of users. Raises EtcdError."""
 
 
 @final
@@ -119,10 +126,16 @@ class MembersHandler:
         except (MessageError, EtcdError) as error:
             return self._responses.refusal(error)
 
+    async def _confirm(self, request: HttpRequest) -> None:
+        """Check the permission again, because a follower that is behind may have outdated users."""
+        await self._access.catch_up()
+        if not await self._access.allows(request):
+            raise MessageError(NOT_AUTHORISED.status, NOT_AUTHORISED.message)
+
     async def _add(self, request: HttpRequest) -> HttpResponse:
         urls = _urls_of(request)
         try:
-            member, _ = await self._changes.add_member(urls, is_learner=False)
+            member, _ = await self._changes.add_member(urls, False, partial(self._confirm, request))
         except EtcdError as error:
             if error.message == ERR_MEMBER_EXIST.message:
                 raise MessageError(409, "membership: ID exists") from None
@@ -138,9 +151,9 @@ class MembersHandler:
         urls = _urls_of(request) if request.method == "PUT" else []
         try:
             if request.method == "PUT":
-                await self._changes.update_member(member_id, urls)
+                await self._changes.update_member(member_id, urls, partial(self._confirm, request))
             else:
-                await self._changes.remove_member(member_id)
+                await self._changes.remove_member(member_id, partial(self._confirm, request))
         except EtcdError as error:
             if isinstance(error, ERR_ID_REMOVED) and request.method == "DELETE":
                 raise MessageError(410, f"Member permanently removed: {hex_id(member_id)}") from None
