@@ -380,6 +380,24 @@ def test_a_login_also_asks_the_next_member_if_one_is_silent() -> None:
                 assert client.maintenance.status(leader.endpoint).is_leader
 
 
+def test_renewals_connect_again_to_members_that_have_restarted() -> None:
+    """Otherwise the next failover would find only the member that has just failed."""
+    with embed.Cluster(3) as cluster, cluster.client() as client, client.lease(9):
+        endpoints = client._portal.call(lambda: client._inner._session.renewal_channel._endpoints)
+        (used,) = wait_until(
+            lambda: (
+                [at for at, one in enumerate(endpoints) if one.connection and one.connection.engine.calls]
+                or None
+            ),
+            "the stream of renewals",
+        )
+        leader = cluster.leader()
+        cluster.restart(
+            next(one for at, one in enumerate(cluster.members) if at != used and one is not leader)
+        )
+        wait_until(lambda: all(endpoint.usable() for endpoint in endpoints), "a new connection", 20)
+
+
 def test_a_lease_is_renewed_after_a_slow_login() -> None:
     with embed.Member(bcrypt_cost=4) as member, member.client() as first:
         first.users.add("root", "secret")

@@ -217,6 +217,17 @@ class MemberPool:
             if endpoint.connection is connection:
                 endpoint.avoid_until = self._loop.time() + limits.AVOID_SECONDS
 
+    def avoid_last(self) -> None:
+        """Prefer other members to the one that got the last call, because it has not answered yet."""
+        self._endpoints[self._last].avoid_until = self._loop.time() + limits.AVOID_SECONDS
+
+    def connect_all(self) -> None:
+        """Connect again to the members that have no connection, so that a failover need not wait for that."""
+        now = self._loop.time()
+        for endpoint in self._endpoints:
+            if endpoint.usable() is None:
+                self._connect_soon(endpoint, now)
+
     def no_answer(self) -> UnavailableError:
         """Return the error for a call that was not sent, because no member has answered in time."""
         return _no_answer(self._endpoints)

@@ -167,6 +167,7 @@ class Renewals:
         """Send the renewals that are due. End the stream if a renewal gets no answer."""
         while True:
             self._changed.clear()
+            self._session.renewal_channel.connect_all()
             now = clock()
             while self._due and self._due[0][0] <= now:
                 _, lease_id = heapq.heappop(self._due)
