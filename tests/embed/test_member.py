@@ -471,6 +471,21 @@ def test_the_member_in_the_loop_is_closed_when_its_cancelled_block_has_ended(tmp
         assert again.running
 
 
+@pytest.mark.parametrize("make", [Member, LoopMember])
+def test_a_block_ends_while_all_threads_of_the_loop_wait_for_its_client(
+    make: Callable[[], Member | LoopMember],
+) -> None:
+    async def run() -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        async with make() as member:
+            waiting = asyncio.ensure_future(asyncio.to_thread(member.client().queue("empty").get))
+            await asyncio.sleep(0)
+        with pytest.raises(EtcdError, match="closed"):
+            await waiting
+
+    asyncio.run(run())
+
+
 def interrupt_start(after: float) -> None:
     """Interrupt a block with a member after some seconds."""
     etcd = Member()

@@ -5,6 +5,7 @@ import asyncio
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Self
 
@@ -53,7 +54,7 @@ class Started(Served, ABC):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await _in_thread(self.close)
+        await despite_cancellation(in_own_thread(self.close))
 
 
 def uninterrupted(function: Callable[[], None]) -> None:
@@ -83,6 +84,28 @@ def uninterrupted(function: Callable[[], None]) -> None:
         raise
     if error is not None:
         raise error
+
+
+def in_own_thread(function: Callable[[], None]) -> asyncio.Future[None]:
+    """Run a function in a new thread. Those of the event loop may all wait for a client that it closes."""
+    executor = ThreadPoolExecutor(1, "kvorum-close")
+    try:
+        return asyncio.get_running_loop().run_in_executor(executor, function)
+    finally:
+        executor.shutdown(wait=False)
+
+
+async def despite_cancellation(work: asyncio.Future[None]) -> None:
+    """Wait for the end of some work, and raise a cancellation only then. The event loop may end after it."""
+    cancellation = None
+    while not work.done():
+        try:
+            await asyncio.wait([work])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation is not None:
+        raise cancellation
+    work.result()
 
 
 def _in_thread(function: Callable[[], None]) -> Awaitable[None]:

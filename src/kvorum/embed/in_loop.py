@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.embed import log
+from kvorum.embed.contexts import despite_cancellation, in_own_thread
 from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, kept_directory, merge_flags
 from kvorum.embed.member import StartError
@@ -28,6 +29,9 @@ class LoopMember(Served):
 
     Work of the program that blocks the loop blocks the member, too. A blocking ``client()`` must be used in
     another thread. Use ``Member`` if there is no reason against another process.
+
+    Await the end of the block before the event loop ends. Otherwise the member keeps its ports and its data
+    directory until the program ends.
     """
 
     def __init__(
@@ -126,20 +130,12 @@ class LoopMember(Served):
 
     async def close(self) -> None:
         """Stop the member, close its clients, and remove temporary data. A cancellation waits for that."""
-        closing = self._closing = self._closing or asyncio.create_task(self._close())
-        cancellation = None
-        while not closing.done():
-            try:
-                await asyncio.wait([closing])
-            except asyncio.CancelledError as error:  # the event loop may end as soon as this call does
-                cancellation = error
-        if cancellation is not None:
-            raise cancellation
-        closing.result()
+        self._closing = self._closing or asyncio.create_task(self._close())
+        await despite_cancellation(self._closing)
 
     async def _close(self) -> None:
         try:
-            await asyncio.to_thread(self._close_clients)
+            await in_own_thread(self._close_clients)
             if self._starting is not None:
                 self._starting.cancel()
                 await asyncio.gather(self._starting, return_exceptions=True)
