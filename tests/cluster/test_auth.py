@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -108,13 +108,14 @@ def test_a_follower_that_is_behind_changes_no_members_without_credentials() -> N
                 stranger.members.update(learner.id, ["http://127.0.0.1:3"]),
                 stranger.members.promote(learner.id),
                 stranger.members.remove(learner.id),
+                stranger.members.list(),
                 asyncio.to_thread(
                     http_call, "DELETE", f"{follower.endpoint}/v2/members/{learner.id:x}", None, {}
                 ),
                 return_exceptions=True,
             )
-        assert [str(refusal) for refusal in refusals[:4]] == [errors.ERR_USER_EMPTY.message] * 4
-        assert refusals[4] == (401, b'{"message":"Insufficient credentials"}')
+        assert [str(refusal) for refusal in refusals[:5]] == [errors.ERR_USER_EMPTY.message] * 5
+        assert refusals[5] == (401, b'{"message":"Insufficient credentials"}')
 
     with embed.Cluster(3, bcrypt_cost=4, strict_reconfig_check=False) as cluster:
         leader = cluster.leader()
@@ -140,6 +141,20 @@ def test_a_follower_that_is_behind_applies_the_newest_users_of_v2() -> None:
             threads.submit(ask, follower, "PUT", "auth/users/evil", evil),
         ]
         assert [answer.result() for answer in answers] == [401, 401]
+
+
+def test_a_v2_password_that_waits_for_its_hash_is_not_stored_after_authentication_is_enabled() -> None:
+    with embed.Member() as member, ThreadPoolExecutor(20) as threads:
+
+        def put(path: str, body: bytes = b"") -> int:
+            return http_call("PUT", f"{member.endpoint}/v2/auth/{path}", body, {})[0]
+
+        assert put("users/root", b'{"user":"root","password":"secret"}') == 201
+        users = [b'{"user":"u%d","password":"p","roles":["root"]}' % number for number in range(20)]
+        answers = [threads.submit(put, f"users/u{number}", user) for number, user in enumerate(users)]
+        next(as_completed(answers))  # the others wait for their hashes, 60 ms each
+        assert put("enable") == 200
+        assert 401 in [answer.result() for answer in answers]
 
 
 @pytest.mark.parametrize("status", [403, 410])

@@ -189,7 +189,7 @@ class V2Server:
             )
             return
         room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
-        if request.path.startswith("/2/"):
+        if request.path.startswith("/2"):
             room += limits.V2_USERS_RESERVE_BYTES
         if growth and self._proposed_bytes > room:
             done(V2Error(RAFT_INTERNAL, FULL))

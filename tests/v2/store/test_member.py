@@ -78,7 +78,10 @@ def test_a_tree_does_not_outgrow_a_snapshot(inside: Inside, monkeypatch: pytest.
     creation.refresh = True  # a POST ignores it
     with pytest.raises(V2Error, match="the v2 store is full"):
         inside.run(v2.do(creation))
-    inside.run(v2.do(put("/2/roles/guest", "{}")))
+    directory = V2Request("PUT", "/2")
+    directory.dir = True
+    for request in (directory, put("/2/roles/guest", "{}")):
+        inside.run(v2.do(request))
     refresh = put("/1/0", ttl_seconds=100)
     refresh.refresh = True
     inside.run(v2.do(refresh))

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias, final
 
 from google.protobuf.message import Message
 
-from kvorum.api.gate import Gate
+from kvorum.api.gate import USER, Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.cluster.membership import MemberInfo
@@ -73,7 +73,7 @@ class ClusterService(V3Service):
     def member_list(self, call: UnaryCall, body: bytes) -> None:
         """List the members. With ``linearizable``, confirm first that this member's list is current."""
         if parse(MemberListRequest, body).linearizable:
-            self.node.reads.wait(partial(self._list, call))
+            self.node.reads.wait(lambda error: call.run_deferred(partial(self._list, call, error)))
         else:
             self._list(call, None)
 
@@ -81,6 +81,8 @@ class ClusterService(V3Service):
         if error is not None:
             call.fail(error.code, error.message)
             return
+        if self.users.enabled:  # the read may have waited for AuthEnable
+            self.gate.check(USER, call, final=True)
         members = _messages(self.node.cluster.listed())
         self.reply(call, 0, MemberListResponse(members=members).SerializeToString())
 

@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeAlias, TypeVar, final
 
 from kvorum import limits
@@ -94,13 +95,17 @@ class AuthHandlers:
         if not (reading_is_free and request.method == "GET") and not await self._access.is_root(request):
             return NOT_AUTHORISED.response()
         try:
-            if request.method != "GET":  # a follower that is behind may have outdated users
-                await self._credentials.catch_up()
-                if not await self._access.is_root(request):
-                    return NOT_AUTHORISED.response()
+            if request.method != "GET":
+                await self._confirm(request)
             return await operation(request, name)
         except OPERATION_ERRORS as error:
             return self._responses.refusal(error)
+
+    async def _confirm(self, request: HttpRequest) -> None:
+        """Check the permission again. A follower that is behind may have outdated users."""
+        await self._credentials.catch_up()
+        if not await self._access.is_root(request):
+            raise MessageError(NOT_AUTHORISED.status, NOT_AUTHORISED.message)
 
     async def _in_steps(self, request: HttpRequest, begin: Callable[[], Iterator[str]]) -> HttpResponse:
         """Return a response with the pieces of JSON from ``begin``. Other requests run between them."""
@@ -140,7 +145,7 @@ class AuthHandlers:
             raise MessageError(400, _BAD_JSON) from None
         if wanted.name != name:
             raise MessageError(400, "User JSON name does not match the name in the URL")
-        user, is_new = await credentials.put_user(wanted)
+        user, is_new = await credentials.put_user(wanted, partial(self._confirm, request))
         return self._responses.json(replace(user, password="").to_json() + "\n", 201 if is_new else 200)
 
     # --- roles --------------------------------------------------------------------------------------------

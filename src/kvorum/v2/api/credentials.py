@@ -39,6 +39,8 @@ _UPDATE_ATTEMPTS: Final = 100
 T = TypeVar("T")
 UpToDate: TypeAlias = Callable[[], Awaitable[None]]
 """Returns once this member has applied all committed entries. Raises EtcdError."""
+Confirm: TypeAlias = Callable[[], Awaitable[None]]
+"""Raises if the client of a request has lost its permission."""
 
 
 @final
@@ -129,8 +131,10 @@ class Credentials:
 
     # --- changing users -----------------------------------------------------------------------------------
 
-    async def put_user(self, user: User) -> tuple[User, bool]:
+    async def put_user(self, user: User, confirm: Confirm) -> tuple[User, bool]:
         """Create or change a user, depending on the request. Returns the user, and whether it is new.
+
+        ``confirm`` is awaited after the hash of a password, which may have waited for seconds.
 
         Raises:
             MessageError: the request is invalid or conflicts with the existing user.
@@ -138,20 +142,21 @@ class Credentials:
         if user.grant or user.revoke:
             if user.roles:
                 raise MessageError(400, "User JSON contains both roles and grant/revoke")
-            return await self._update_user(user), False
+            return await self._update_user(user, confirm), False
         if user.roles:
-            return await self._create_user(user), False  # answered with 200, as etcd does
+            return await self._create_user(user, confirm), False  # answered with 200, as etcd does
         try:
             self.user(user.name)
         except MessageError:
-            return await self._create_user(user), True
-        return await self._update_user(user), False
+            return await self._create_user(user, confirm), True
+        return await self._update_user(user, confirm), False
 
-    async def _create_user(self, user: User) -> User:
+    async def _create_user(self, user: User, confirm: Confirm) -> User:
         user = user.as_stored()
         if not user.password:
             raise auth_error(400, f"Cannot create user {user.name} with an empty password")
         hashed = await self.passwords.hashed(user.password, user.name)
+        await confirm()
         user = User(user.name, hashed, user.roles, user.grant, user.revoke)
         try:
             await self._store_user(user, exists=False)
@@ -162,9 +167,12 @@ class Credentials:
         self._log.info("created a user", user_name=user.name)
         return user
 
-    async def _update_user(self, change: User) -> User:
+    async def _update_user(self, change: User, confirm: Confirm) -> User:
         self.user(change.name)  # an unknown user is refused before the hash is computed
-        hashed = await self.passwords.hashed(change.password, change.name) if change.password else ""
+        hashed = ""
+        if change.password:
+            hashed = await self.passwords.hashed(change.password, change.name)
+            await confirm()
 
         async def update() -> User:
             old = self.user(change.name)
@@ -422,27 +430,27 @@ class V2Access:
         """Return the user of the request's password or, without a password, of its certificate."""
         header = request.header("authorization")
         if not header:
-            return self._certificate_user(request.extra_info(COMMON_NAME))
+            return self._user_or_none(request.extra_info(COMMON_NAME))
         shown = basic_auth(header)
         if shown is None:
             self._log.warn("malformed basic auth encoding")
             return None
         name, password = shown
-        try:
-            user = self._credentials.user(name)
-        except (MessageError, ValueError):
+        user = self._user_or_none(name)
+        if user is None:
             return None
         passwords = self._credentials.passwords
         try:
             if await passwords.match(password, user.password, name, request.peer):
-                return user
+                current = self._user_or_none(name)  # the check may have waited for seconds
+                return current if current is not None and current.password == user.password else None
         except EtcdError as auth_error:
             self._log.warn("cannot check a password", user_name=name, error=auth_error)
             return None
         self._log.warn("incorrect password", user_name=name)
         return None
 
-    def _certificate_user(self, name: str | None) -> User | None:
+    def _user_or_none(self, name: str | None) -> User | None:
         try:
             return self._credentials.user(name) if name else None
         except (MessageError, ValueError):
