@@ -35,6 +35,8 @@ _TXN: Final = "/etcdserverpb.KV/Txn"
 """Transactions are never cancelled at the member, because etcd 3.5.0 to 3.5.4 panics at that if the
 transaction only reads (etcd issue 14110). A connection that ends has the same effect, so recipes read with
 ranges."""
+_LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
+"""A login is cancelled when another member has answered sooner. So its own member may be dead."""
 _WAITING: Final = frozenset(("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"))
 """Calls that wait for other clients without a limit. They count as streams of their connection."""
 
@@ -173,6 +175,8 @@ class MemberPool:
                 end = await call.future
             except asyncio.CancelledError:
                 connection.cancel(call)
+                if path == _LOGIN:
+                    self.avoid(connection)
                 raise
             finally:
                 if slot is not None:
@@ -216,10 +220,6 @@ class MemberPool:
         for endpoint in self._endpoints:
             if endpoint.connection is connection:
                 endpoint.avoid_until = self._loop.time() + limits.AVOID_SECONDS
-
-    def avoid_last(self) -> None:
-        """Prefer other members to the one that got the last call, because it has not answered yet."""
-        self._endpoints[self._last].avoid_until = self._loop.time() + limits.AVOID_SECONDS
 
     def connect_all(self) -> None:
         """Connect again to the members that have no connection, so that a failover need not wait for that."""

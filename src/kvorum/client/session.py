@@ -242,8 +242,6 @@ class ClientSession:
                 )
                 if done and self._token is None:
                     return done.pop().result()
-                if not done:
-                    channel.avoid_last()
             return self._token
         finally:
             for attempt in attempts:
