@@ -157,6 +157,21 @@ def test_a_v2_password_that_waits_for_its_hash_is_not_stored_after_authenticatio
         assert 401 in [answer.result() for answer in answers]
 
 
+def test_a_v2_update_that_is_repeated_is_checked_again() -> None:
+    with embed.Member() as member, ThreadPoolExecutor(20) as threads:
+
+        def put(path: str, body: bytes = b"") -> int:
+            return http_call("PUT", f"{member.endpoint}/v2/auth/{path}", body, {})[0]
+
+        assert put("users/root", b'{"user":"root","password":"secret"}') == 201
+        member.slow_disk(0.05)
+        grants = [b'{"user":"root","grant":["r%d"]}' % number for number in range(20)]
+        answers = [threads.submit(put, "users/root", grant) for grant in grants]
+        next(as_completed(answers))  # one succeeds in each round, and the others are repeated
+        assert put("enable") == 200
+        assert 401 in [answer.result() for answer in answers]
+
+
 @pytest.mark.parametrize("status", [403, 410])
 def test_a_web_server_at_a_peer_url_does_not_stop_the_cluster(form: Form, status: int) -> None:
     asked = threading.Semaphore(0)

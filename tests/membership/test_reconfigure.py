@@ -271,6 +271,27 @@ def test_a_member_may_have_a_unix_socket_or_a_zone(url: str, version: str) -> No
     run(scenario)
 
 
+def test_a_change_is_confirmed_after_those_that_it_waits_for() -> None:
+    """Its client may lose the permission meanwhile."""
+
+    async def scenario() -> None:
+        machine = Machine().elect()
+
+        async def confirm() -> None:
+            if len(machine.cluster.members) > 1:
+                raise errors.ERR_PERMISSION_DENIED
+
+        first = asyncio.ensure_future(machine.reconfigure.add_member([URL], True, confirm))
+        second = asyncio.ensure_future(machine.reconfigure.remove_member(99, confirm))
+        await settle()
+        machine.drive()
+        await first
+        await settle()
+        assert second.exception() == errors.ERR_PERMISSION_DENIED()
+
+    run(scenario)
+
+
 def test_a_removed_member_stops_after_a_while() -> None:
     machine = Machine()
     assert machine.apply_steps(conf_changes.adding(member(2)), conf_changes.removing(LOCAL)) is None

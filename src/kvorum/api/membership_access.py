@@ -41,8 +41,10 @@ class MembershipAccess:
         While users of v3 are enabled, the request must carry a v3 token, a name and password (Basic auth), or
         a certificate.
         """
-        if not self._gate.users.enabled:
-            return await self._v2.is_root(request)
+        if not self._has_users_of_v3():
+            is_root_of_v2 = await self._v2.is_root(request)
+            if not self._has_users_of_v3():  # they may have been enabled while the password was checked
+                return is_root_of_v2
         try:
             await self.catch_up()  # a token may be from an entry that this member has not applied
             user = await self._identify(request)
@@ -53,6 +55,9 @@ class MembershipAccess:
             return True
         self._log.warn("refused to change members", {"error": refused.message, "remote-addr": request.peer})
         return False
+
+    def _has_users_of_v3(self) -> bool:
+        return self._gate.users.enabled
 
     async def check_call(self, call: UnaryCall) -> None:
         """Refuse a gRPC call that changes members if v2's users decide, and the client is not root there.

@@ -17,7 +17,8 @@ Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyCo
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, final
@@ -166,6 +167,8 @@ class Reconfigure:
         self._timeout_seconds: Final = timeout_seconds
         self._strict: Final = StrictCheck(cluster, transport, timers, log, enabled=strict)
         self._waiting: Final[dict[int, _Waiter]] = {}
+        self._one_at_a_time: Final = asyncio.Lock()
+        self._waiting_for_turn = 0
         self._stopped = False
         self.to_leader: LeaderClient | None = None
         """Forwards requests to the leader; None for a member without peers."""
@@ -274,7 +277,36 @@ class Reconfigure:
     async def _configure(self, change: Change, confirm: Confirm | None = None) -> list[MemberInfo]:
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
-        await self._confirm(confirm)
+        if confirm is None:
+            return await self._propose_and_wait(change)
+        async with self._turn():  # a change that waits for others must be confirmed after them
+            await self._confirm(confirm)
+            return await self._propose_and_wait(change)
+
+    @asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        """Wait until the changes of earlier calls have ended.
+
+        Raises:
+            EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS, or the error of a timeout.
+        """
+        if self._waiting_for_turn >= limits.MAX_WAITING_MEMBER_CHANGES:
+            raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
+        started = self._timers.time()
+        self._waiting_for_turn += 1
+        try:
+            async with asyncio.timeout(self._timeout_seconds):
+                await self._one_at_a_time.acquire()
+        except TimeoutError:
+            raise self._host.timeout_error(started) from None
+        finally:
+            self._waiting_for_turn -= 1
+        try:
+            yield
+        finally:
+            self._one_at_a_time.release()
+
+    async def _propose_and_wait(self, change: Change) -> list[MemberInfo]:
         applied: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         request_id = self.propose(change, partial(settle, applied))
         try:

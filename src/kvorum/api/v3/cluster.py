@@ -97,9 +97,9 @@ class ClusterService(V3Service):
 
     async def _answer(self, call: UnaryCall, change: Callable[[Confirm], Awaitable[Message]]) -> bytes:
         async def check() -> None:
-            self.gate.check_root(call)
             if self._check_change is not None:
                 await self._check_change(call)
+            self.gate.check_root(call)  # last, because the other check may wait for a password
 
         async def confirm() -> None:  # a follower that is behind may not have applied AuthEnable
             await self.node.catch_up()

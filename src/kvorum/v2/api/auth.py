@@ -178,7 +178,8 @@ class AuthHandlers:
             return self._responses.json(wanted.to_json() + "\n", 201)
         if not wanted.permissions.is_empty:
             raise MessageError(400, "Role JSON contains both permissions and grant/revoke")
-        return self._responses.json((await credentials.update_role(wanted)).to_json() + "\n")
+        changed = await credentials.update_role(wanted, partial(self._confirm, request))
+        return self._responses.json(changed.to_json() + "\n")
 
     # --- authentication on and off ------------------------------------------------------------------------
 

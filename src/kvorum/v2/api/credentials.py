@@ -134,7 +134,7 @@ class Credentials:
     async def put_user(self, user: User, confirm: Confirm) -> tuple[User, bool]:
         """Create or change a user, depending on the request. Returns the user, and whether it is new.
 
-        ``confirm`` is awaited after the hash of a password, which may have waited for seconds.
+        ``confirm`` is awaited after each wait: for the hash of a password, and after a conflict.
 
         Raises:
             MessageError: the request is invalid or conflicts with the existing user.
@@ -182,7 +182,7 @@ class Credentials:
             await self._store_user(new, exists=True)
             return new
 
-        new = await _until_no_conflict(update)
+        new = await _until_no_conflict(update, confirm)
         self._log.info("updated a user", user_name=change.name)
         return new
 
@@ -211,7 +211,7 @@ class Credentials:
             raise
         self._log.info("created a new role", role_name=role.name)
 
-    async def update_role(self, change: Role) -> Role:
+    async def update_role(self, change: Role, confirm: Confirm) -> Role:
         """Grant and revoke permissions of a role. Raises MessageError."""
         self._check_not_root(change.name)
 
@@ -223,7 +223,7 @@ class Credentials:
             await self._store_role(new, exists=True)
             return new
 
-        new = await _until_no_conflict(update)
+        new = await _until_no_conflict(update, confirm)
         self._log.info("updated a new role", role_name=change.name)
         return new
 
@@ -320,7 +320,7 @@ class Credentials:
                 raise
 
 
-async def _until_no_conflict(update: Callable[[], Awaitable[T]]) -> T:
+async def _until_no_conflict(update: Callable[[], Awaitable[T]], confirm: Confirm) -> T:
     """Repeat an update while other requests change its record first. A revocation must not be undone."""
     for _ in range(_UPDATE_ATTEMPTS):
         try:
@@ -328,6 +328,7 @@ async def _until_no_conflict(update: Callable[[], Awaitable[T]]) -> T:
         except V2Error as error:
             if error.code != TEST_FAILED:
                 raise
+        await confirm()
     raise auth_error(409, "Too many changes at the same time, try again.")
 
 
