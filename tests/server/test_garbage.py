@@ -11,6 +11,7 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import limits
+from kvorum.member import garbage
 from kvorum.member.garbage import keep_collections_short
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse
@@ -20,7 +21,7 @@ from tests.support.turns import fixed_work
 
 
 @pytest.fixture
-def longest_collection() -> Iterator[Callable[[], float]]:
+def longest_collection(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], float]]:
     """Return the processor time of the longest collection so far, in seconds."""
     longest = began = 0.0
 
@@ -34,6 +35,7 @@ def longest_collection() -> Iterator[Callable[[], float]]:
     callbacks, thresholds = [*gc.callbacks], gc.get_threshold()
     gc.collect()
     gc.freeze()
+    monkeypatch.setattr(garbage, "_scans_all", True)  # forget how much memory an earlier test has used
     gc.callbacks.append(measure)
     yield lambda: longest
     gc.callbacks[:] = callbacks
