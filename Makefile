@@ -53,7 +53,7 @@ LONG := $(addprefix tests/, bench differential docs/test_embedding.py docs/test_
 	testing cluster/test_corruption.py cluster/test_mixed.py cluster/test_releases.py v2/store/test_cluster.py \
 	v2/test_recovery.py)
 
-test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; under six minutes on two cores
+test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; five to eight minutes on two cores
 	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)
 
 test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; three minutes

@@ -10,11 +10,7 @@ from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.auth.identity import Identity
-from kvorum.errors import (
-    ERR_AUTH_FAILED,
-    ERR_PERMISSION_DENIED,
-    EtcdError,
-)
+from kvorum.errors import ERR_AUTH_FAILED, ERR_PERMISSION_DENIED, EtcdError
 from kvorum.logging import Logger
 from kvorum.rpc.grpc import UnaryCall
 from kvorum.rpc.http1_types import HttpRequest

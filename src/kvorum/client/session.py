@@ -33,8 +33,10 @@ _OLD_REVISION: Final = (ERR_AUTH_OLD_REVISION.message, "auth: revision in header
 _STALE_TOKEN: Final = frozenset(
     (
         *_OLD_REVISION,
-        *(ERR_INVALID_AUTH_TOKEN.message, "auth: invalid auth token"),
-        *(ERR_USER_EMPTY.message, "auth: user name is empty"),
+        ERR_INVALID_AUTH_TOKEN.message,
+        "auth: invalid auth token",
+        ERR_USER_EMPTY.message,
+        "auth: user name is empty",
     )
 )
 """Refusals after which a new login helps, also with the texts of etcd 3.5.1. The call was not executed."""

@@ -168,6 +168,7 @@ class Reconfigure:
         self._strict: Final = StrictCheck(cluster, transport, timers, log, enabled=strict)
         self._waiting: Final[dict[int, _Waiter]] = {}
         self._one_at_a_time: Final = asyncio.Lock()
+        """A client's change holds it from its confirmation until it is applied or refused."""
         self._waiting_for_turn = 0
         self._stopped = False
         self.to_leader: LeaderClient | None = None

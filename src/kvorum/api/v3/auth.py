@@ -168,7 +168,7 @@ class AuthService(V3Service):
         self._start(call, self._authenticate(call, request.name, password))
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
-        # etcd's client logs in before it reopens a watch, and gives up the watch if an election fails that.
+        # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
         await self.node.catch_up()
         while True:
             hashed = self._password_of(name)
