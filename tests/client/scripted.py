@@ -84,6 +84,10 @@ async def serving(
         port = server.sockets[0].getsockname()[1]
         yield f"127.0.0.1:{port}", connections
     finally:
+        # asyncio needs three turns for an accepted connection, and leaks it if the server closes sooner.
+        asyncio.get_running_loop().remove_reader(server.sockets[0])
+        for _ in range(3):
+            await asyncio.sleep(0)
         server.close()
         for connection in connections:
             connection.transport.abort()
