@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar, final
 
 from kvorum import limits
 from kvorum.api.gate import COMMON_NAME
+from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import EtcdError
 from kvorum.logging import Logger
 from kvorum.rpc.http1_types import HttpRequest
@@ -39,8 +40,6 @@ _UPDATE_ATTEMPTS: Final = 100
 T = TypeVar("T")
 UpToDate: TypeAlias = Callable[[], Awaitable[None]]
 """Returns once this member has applied all committed entries. Raises EtcdError."""
-Confirm: TypeAlias = Callable[[], Awaitable[None]]
-"""Raises if the client of a request has lost its permission."""
 
 
 @final
