@@ -12,6 +12,7 @@ import grpc
 import pytest
 
 from kvorum import errors, limits
+from kvorum.proto import rpc_pb2 as pb
 from tests.cluster.conftest import Form, programs
 from tests.support.client import Client, refused_with
 from tests.support.cluster import Cluster
@@ -187,7 +188,16 @@ def test_no_member_is_added_while_others_are_not_connected(form: Form) -> None:
         return True
 
     wait_until(added, "a majority is connected", 15.0)
-    assert added(), "three of five members run"
+    followers = cluster.followers()
+    for follower in followers:
+        follower.pause()
+    add = client.channel.unary_unary("/etcdserverpb.Cluster/MemberAdd")
+    requests = [pb.MemberAddRequest(peerURLs=[f"http://127.0.0.1:{free_port()}"]) for _ in range(2)]
+    calls = [add.future(request.SerializeToString()) for request in requests]
+    client.status()  # follows both calls on their connection
+    for follower in followers:
+        follower.resume()
+    assert sum(call.exception() is None for call in calls) == 1, "three of six members would be no quorum"
     with refused_with(errors.ERR_MEMBER_NOT_ENOUGH_STARTED()):
         client.member_add(f"http://127.0.0.1:{free_port()}")
 

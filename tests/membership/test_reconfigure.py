@@ -423,6 +423,23 @@ def test_members_that_never_started() -> None:
     assert refusal(machine, reconfigure.remove_member(LOCAL)) == errors.ERR_MEMBER_NOT_ENOUGH_STARTED()
 
 
+def test_the_strict_check_is_repeated_for_a_change_that_has_waited() -> None:
+    async def scenario() -> None:
+        machine = strict_machine(m2=LONG, m3=LONG)  # without a leader, so that the changes wait
+        adding = asyncio.ensure_future(machine.reconfigure.add_member([URL], False))
+        removing = asyncio.ensure_future(machine.reconfigure.remove_member(3))
+        await settle()
+        for number in (4, 5):
+            machine.apply_steps(conf_changes.adding(member(number, name="")))
+        machine.reconfigure.tick(machine.clock.time())
+        await settle()
+        for call in (adding, removing):
+            assert call.done()
+            assert call.exception() == errors.ERR_MEMBER_NOT_ENOUGH_STARTED()
+
+    run(scenario)
+
+
 def test_longest_connected() -> None:
     machine = Machine([2, 3])
     members = machine.cluster.listed()

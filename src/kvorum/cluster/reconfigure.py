@@ -5,9 +5,10 @@ quorum (``reconfig_check.py``). The call then waits until the entry is applied h
 members' names and addresses, and the connections all change together when the entry is applied. A change that
 is no longer valid by then is ignored by every member, and the call gets the reason.
 
-Raft accepts one change at a time. The leader keeps the next change until Raft can accept it. A follower
-doesn't know whether another change is in progress. If it forwards a change too early, the leader appends an
-empty entry instead, and the call times out. (In etcd that also happens on the leader.)
+Raft accepts one change at a time. The leader keeps the next change until Raft can accept it. Then it repeats
+the strict check, because two changes that are each safe may together end the quorum. A follower doesn't know
+whether another member's change is in progress. If it forwards a change too early, the leader appends an empty
+entry instead, and the call times out. (In etcd that also happens on the leader.)
 
     proposed -- no leader, or another change in progress --> kept --> proposed again on the next tick
         \\-- applied --> checked --> raft, cluster, connections --> answered
@@ -53,6 +54,8 @@ from kvorum.urls import is_valid_for_etcd, parse_urls
 Done = Callable[[EtcdError | None], None]
 Confirm = Callable[[], Awaitable[None]]
 """Raises if the newest users do not allow a change. It needs a quorum, so the strict check comes before."""
+Check = Callable[[], None]
+"""Raises EtcdError if a change endangers the quorum of the current members."""
 _NO_CHANGE: Final = ConfChange(CONF_CHANGE_UPDATE_NODE, NONE)
 _VERSIONS_WITHOUT_PATHS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Clusters that may have members of etcd before 3.5.13. These need ``host:port`` also for a Unix socket."""
@@ -116,15 +119,15 @@ class ReconfigureHost(Protocol):
 
 @final
 class _Waiter:
-    __slots__ = ("change", "deadline", "done", "encoded", "proposed", "started")
+    __slots__ = ("change", "check", "done", "encoded", "proposed", "started")
 
     def __init__(
-        self, change: Change, encoded: ConfChange, started: float, deadline: float, done: Done
+        self, change: Change, encoded: ConfChange, check: Check | None, started: float, done: Done
     ) -> None:
         self.change = change
         self.encoded = encoded
+        self.check = check
         self.started = started
-        self.deadline = deadline
         self.done = done
         self.proposed = False
 
@@ -189,13 +192,13 @@ class Reconfigure:
         peer_urls = _parse_peer_urls(urls, self._cluster.version)
         member_id = request_ids.member_id(peer_urls, "", int(self._unix_time()))
         member = MemberInfo(member_id, peer_urls, is_learner=is_learner)
-        self._strict.before_add(member)
-        return member, await self._configure(conf_changes.adding(member), confirm)
+        check = partial(self._strict.before_add, member)
+        return member, await self._configure(conf_changes.adding(member), check, confirm)
 
     async def remove_member(self, member_id: int, confirm: Confirm | None = None) -> list[MemberInfo]:
         """Remove a member permanently. Returns the remaining members. Raises EtcdError."""
-        self._strict.before_remove(member_id)
-        return await self._configure(conf_changes.removing(member_id), confirm)
+        check = partial(self._strict.before_remove, member_id)
+        return await self._configure(conf_changes.removing(member_id), check, confirm)
 
     async def update_member(
         self, member_id: int, urls: Sequence[str], confirm: Confirm | None = None
@@ -211,7 +214,7 @@ class Reconfigure:
         # Members of etcd before 3.5.31 and 3.6.12 list a learner as a voter unless the change says otherwise.
         is_learner = known is not None and known.is_learner
         return await self._configure(
-            conf_changes.updating(MemberInfo(member_id, peer_urls, is_learner=is_learner)), confirm
+            conf_changes.updating(MemberInfo(member_id, peer_urls, is_learner=is_learner)), confirm=confirm
         )
 
     async def promote_member(self, member_id: int, confirm: Confirm | None = None) -> list[MemberInfo]:
@@ -255,8 +258,8 @@ class Reconfigure:
         if not self._raft.is_leader:
             raise errors.ERR_NOT_LEADER
         self._check_caught_up(member_id)
-        self._strict.before_promote(member_id)
-        members = await self._configure(conf_changes.promoting(member_id))
+        check = partial(self._strict.before_promote, member_id)
+        members = await self._configure(conf_changes.promoting(member_id), check)
         self.promotions_total += 1
         return members
 
@@ -275,14 +278,18 @@ class Reconfigure:
             except errors.ERR_TIMEOUT:
                 raise self._host.timeout_error(started) from None
 
-    async def _configure(self, change: Change, confirm: Confirm | None = None) -> list[MemberInfo]:
+    async def _configure(
+        self, change: Change, check: Check | None = None, confirm: Confirm | None = None
+    ) -> list[MemberInfo]:
+        if check is not None:
+            check()
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
         if confirm is None:
-            return await self._propose_and_wait(change)
+            return await self._propose_and_wait(change, check)
         async with self._turn():  # a change that waits for others must be confirmed after them
             await self._confirm(confirm)
-            return await self._propose_and_wait(change)
+            return await self._propose_and_wait(change, check)
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
@@ -307,9 +314,9 @@ class Reconfigure:
         finally:
             self._one_at_a_time.release()
 
-    async def _propose_and_wait(self, change: Change) -> list[MemberInfo]:
+    async def _propose_and_wait(self, change: Change, check: Check | None) -> list[MemberInfo]:
         applied: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
-        request_id = self.propose(change, partial(settle, applied))
+        request_id = self.propose(change, partial(settle, applied), check)
         try:
             error = await applied
         finally:
@@ -320,10 +327,10 @@ class Reconfigure:
 
     # --- proposing and applying ---------------------------------------------------------------------------
 
-    def propose(self, change: Change, done: Done) -> int:
+    def propose(self, change: Change, done: Done, check: Check | None = None) -> int:
         """Propose a change. Returns the ID of the waiting call.
 
-        ``done`` is called once, with the error or None.
+        ``done`` is called once, with the error or None. ``check`` runs just before Raft gets the change.
 
         Raises:
             EtcdError: ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
@@ -334,8 +341,7 @@ class Reconfigure:
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         request_id = self._next_id()
         encoded = change.encoded(request_id)  # raises here, and not on every tick, if it can't be encoded
-        now = self._timers.time()
-        self._waiting[request_id] = _Waiter(change, encoded, now, now + self._timeout_seconds, done)
+        self._waiting[request_id] = _Waiter(change, encoded, check, self._timers.time(), done)
         self._try_to_propose(request_id)
         return request_id
 
@@ -344,7 +350,12 @@ class Reconfigure:
         if self._raft.conf_change_under_way:
             return
         try:
+            if waiter.check is not None:
+                waiter.check()
             self._raft.propose_conf_change(waiter.encoded)
+        except EtcdError as refused:
+            self._answer(request_id, refused.with_traceback(None))
+            return
         except ProposalDropped:
             return  # no leader: retried on the next tick
         waiter.proposed = True
@@ -360,7 +371,7 @@ class Reconfigure:
     def tick(self, now: float) -> None:
         """Propose the changes that found no leader, and time out the overdue ones; called on every tick."""
         for request_id, waiter in list(self._waiting.items()):
-            if waiter.deadline <= now:
+            if waiter.started + self._timeout_seconds <= now:
                 self._answer(request_id, self._host.timeout_error(waiter.started))
             elif not waiter.proposed:
                 self._try_to_propose(request_id)
