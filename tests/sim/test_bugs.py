@@ -3,6 +3,8 @@
 import pytest
 
 from kvorum.sim.injected_bugs import BUGS, run_with
+from kvorum.sim.profile import Profile
+from kvorum.sim.run import run
 from tests.support.peers import needs_interpreted_modules
 
 FIRST_SEEDS = {
@@ -15,6 +17,8 @@ FIRST_SEEDS = {
     "keep-ignored-snapshots": 4,
     "old-leader-revokes": 8,
     "progress-of-the-future": 2,
+    "queued-member-changes": 2,
+    "read-from-before-auth": 7,
     "read-without-quorum": 2,
     "refuse-long-records": 22,
     "snapshot-before-commit": 10,
@@ -43,6 +47,11 @@ def test_a_bug_is_found(name: str) -> None:
             return
         found.append(verdict.checker or "nothing")
     pytest.fail(f"{name} ({bug.what}): not found by {bug.caught_by} within {bug.within} seeds, but {found}")
+
+
+def test_an_exception_in_a_client_fails_the_run() -> None:
+    verdict = run(1, Profile(users=True, users_seconds="never", seconds=2.0))  # type: ignore[arg-type]
+    assert (verdict.checker, "TypeError" in verdict.what) == ("program", True)
 
 
 def test_the_bugs_cover_many_checkers() -> None:

@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from typing import Any, TypeAlias
 
 from kvorum.apply.applier import Result
@@ -635,3 +636,30 @@ def call_back_unguarded(_original: Function) -> Function:
         return True
 
     return call_back
+
+
+# --- permissions ------------------------------------------------------------------------------------------
+
+
+def skip_catching_up(_original: Function) -> Function:
+    """Do not wait for the entries that the leader has committed."""
+
+    async def catch_up(_node: Any) -> None:
+        pass
+
+    return catch_up
+
+
+def take_no_turn(_original: Function) -> Function:
+    """Confirm a change of members at once, although it may then wait for other changes."""
+    return lambda reconfigure: nullcontext()
+
+
+def allow_calls_from_before_authentication(original: Function) -> Function:
+    """Skip the check after a read has waited, if the call has no token."""
+
+    def check_range(gate: Any, call: Any, key: bytes, range_end: bytes) -> None:
+        if call.request.fields:
+            original(gate, call, key, range_end)
+
+    return check_range

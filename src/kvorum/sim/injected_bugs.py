@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final, final
 
+from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
 from kvorum.apply import alarms, auth, txn
 from kvorum.cluster import reconfigure
@@ -131,6 +132,11 @@ _ADDITIONS: Final = {
     "seconds": 10.0, "clients": 2, "readers": 0,
 }  # fmt: skip
 """Learners that are added and promoted."""
+_REVOCATIONS: Final = {
+    "users": True, "users_seconds": 0.05, "seconds": 15.0, "clients": 0, "readers": 0, "leases": 0,
+    "watchers": 0, "think_seconds": 0.01, "delay_seconds": 0.02,
+}  # fmt: skip
+"""Users that change all the time, on a network that keeps followers behind."""
 _WATCHES: Final = {"seconds": 8.0, "watchers": 3, "leases": 0, "think_seconds": 0.04, "compactions": False}
 _LEASES: Final = {
     "seconds": 25.0, "clients": 1, "readers": 0, "watchers": 0, "leases": 8, "think_seconds": 0.3,
@@ -518,6 +524,21 @@ BUGS: Final[dict[str, Bug]] = {
         "an exception in the callback of a request ends the member",
         tuple((each, "call_back", bug_patches.call_back_unguarded) for each in (propose, reads, reconfigure)),
         ("program",), 5, _UNUSUAL,
+    ),
+    "members-by-old-users": Bug(
+        "a follower that is behind allows a change of members by the users that it has applied",
+        ((Node, "catch_up", bug_patches.skip_catching_up),),
+        ("access",), 10, _REVOCATIONS,
+    ),
+    "queued-member-changes": Bug(
+        "a change of members that waits for others is applied after its user has lost the role root",
+        ((reconfigure.Reconfigure, "_turn", bug_patches.take_no_turn),),
+        ("access",), 10, _REVOCATIONS,
+    ),
+    "read-from-before-auth": Bug(
+        "a read without a user waits while authentication is enabled, and is then answered",
+        ((Gate, "check_range", bug_patches.allow_calls_from_before_authentication),),
+        ("access",), 20, _REVOCATIONS,
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

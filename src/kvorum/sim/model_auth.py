@@ -3,7 +3,7 @@
 Part of the model (``model.py``). It imports nothing from ``auth`` or ``apply``.
 """
 
-from typing import Any, Final, final
+from typing import Any, Final, NamedTuple, final
 
 from kvorum.proto.auth_pb2 import Permission
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
@@ -27,6 +27,13 @@ class RefusedError(Exception):
     """A request fails and changes nothing. The text is the error that the client receives."""
 
 
+class Access(NamedTuple):
+    """Whether authentication is enabled, and the roles of each user, between two changes."""
+
+    enabled: bool
+    roles: dict[str, frozenset[str]]
+
+
 @final
 class Users:
     """Users with their roles, and roles with the key ranges that they may read and write."""
@@ -34,6 +41,8 @@ class Users:
     def __init__(self) -> None:
         self.enabled = False
         self.revision = 1
+        self.history: Final = [Access(False, {})]
+        """The access after each request about users, oldest first."""
         self._users: Final[dict[str, set[str]]] = {}
         self._roles: Final[dict[str, dict[Keys, int]]] = {}
         self._changes: Final = {
@@ -99,6 +108,8 @@ class Users:
                 raise RefusedError(NOT_ENABLED)
         else:
             return False
+        roles = {user: frozenset(granted) for user, granted in self._users.items()}
+        self.history.append(Access(self.enabled, roles))
         return True
 
     def _add_user(self, request: Any) -> bool:

@@ -71,6 +71,8 @@ class Profile:
     v2_clients: int = 0
     users: bool = False
     """Whether authentication is enabled and disabled during the run."""
+    users_seconds: float = 2.0
+    """Average time between two changes of users."""
     quota_bytes: int = 0
     """The quota of the database; 0 means no limit."""
     loses_majority: bool = False
@@ -143,6 +145,7 @@ def draw(seed: int) -> Profile:
         keeps_log=dice.random() < 0.3,
         snapshot_seconds=dice.choice((0.1, 0.3, 2.0)),
         unusual_requests=dice.random() < 0.4,
+        users_seconds=dice.choice((0.2, 2.0)),
     )
 
 

@@ -22,6 +22,7 @@ from typing import Any, Final, final
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
 from kvorum.sim import linearizability, replaying, unusual
 from kvorum.sim import profile as profiles
+from kvorum.sim.access import AccessClient
 from kvorum.sim.client import SimulatedClient
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.leasing import Holder, Inspector
@@ -229,6 +230,7 @@ class Run:
             cluster.spawn(Inspector(cluster).run())
         if profile.users:
             work.append(Administrator(cluster, random.Random(dice.random())).run())
+            work += [AccessClient(cluster, user, random.Random(dice.random())).run() for user in ("", WORKER)]
         if profile.unusual_requests:
             work.append(unusual.send_requests(cluster, random.Random(dice.random())))
         self._tasks = [self._loop.create_task(self._report_errors(each)) for each in work]
@@ -238,7 +240,7 @@ class Run:
     async def _report_errors(self, work: Coroutine[Any, Any, None]) -> None:
         try:
             await work
-        except (ViolationError, AssertionError) as error:
+        except Exception as error:  # a client that ends silently would check nothing
             self._fail(error)
 
     async def _lose_majority(self) -> None:

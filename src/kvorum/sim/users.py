@@ -1,4 +1,4 @@
-"""An administrator who switches authentication on and off, and grants and revokes a role, during a storm."""
+"""An administrator who switches authentication on and off, and grants and revokes roles, during a storm."""
 
 import asyncio
 import random
@@ -40,6 +40,8 @@ FIRST: Final[tuple[tuple[str, Message], ...]] = (
 LATER: Final[tuple[tuple[str, Message], ...]] = (
     ("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=WORKER, role=ROLE)),
     ("UserGrantRole", pb.AuthUserGrantRoleRequest(user=WORKER, role=ROLE)),
+    ("UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=WORKER, role=ROOT)),
+    ("UserGrantRole", pb.AuthUserGrantRoleRequest(user=WORKER, role=ROOT)),
     ("UserChangePassword", pb.AuthUserChangePasswordRequest(name=ROOT, password=ROOT)),
     ("AuthDisable", pb.AuthDisableRequest()),
     ("AuthEnable", pb.AuthEnableRequest()),
@@ -60,7 +62,7 @@ class Administrator:
         for method, request in FIRST:
             await self._do(method, request)
         while not self._cluster.is_closing:
-            await asyncio.sleep(self._dice.expovariate(0.5))
+            await asyncio.sleep(self._dice.expovariate(1.0) * self._cluster.profile.users_seconds)
             await self._do(*self._dice.choice(LATER))
         while self._cluster.oracle.model.users.enabled:
             await self._do("AuthDisable", pb.AuthDisableRequest())
