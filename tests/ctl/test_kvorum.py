@@ -163,9 +163,10 @@ def test_a_downgrade(member: Member, kvorumctl: Run) -> None:
     assert done.stdout == b"Downgrade enable success, cluster version 3.7\n"
     with Client(member.endpoint) as client:
         wait_until(lambda: client.status().storageVersion == "3.6.0", "the downgrade")
-    shown = kvorumctl(*where, "endpoint", "status")
-    assert shown == etcdctl(*where, "endpoint", "status")
-    assert shown.stdout.endswith(b", 3.6.0, true\n")
+    status = (*where, "endpoint", "status")
+    # The size of the database may change until the last entry is committed to it.
+    wait_until(lambda: kvorumctl(*status) == etcdctl(*status), "the same status from both programs")
+    assert kvorumctl(*status).stdout.endswith(b", 3.6.0, true\n")
     assert kvorumctl(*where, "downgrade", "cancel").status == 0
 
 

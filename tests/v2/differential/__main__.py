@@ -48,6 +48,7 @@ class Members:
             members.append(member.start(wait=False))
         for member in members:
             member.wait_ready()
+            member.wait_log("set initial cluster version")  # that write counts in the index of the tree
         first, second = (
             Side(name, member.client_port) for name, member in zip(self._names, members, strict=True)
         )
