@@ -380,6 +380,25 @@ def test_a_login_also_asks_the_next_member_if_one_is_silent() -> None:
                 assert client.maintenance.status(leader.endpoint).is_leader
 
 
+def test_after_a_slow_login_only_the_silent_member_is_avoided() -> None:
+    with embed.Cluster(3, bcrypt_cost=4) as cluster:
+        leader = cluster.leader()
+        with leader.client() as client:
+            client.users.add("root", "secret")
+            client.users.grant("root", "root")
+            client.users.enable_auth()
+        slow, silent = (member for member in cluster.members if member is not leader)
+        with Client([slow.endpoint, silent.endpoint], user="root", password="secret", timeout=8) as client:
+            for member in (silent, slow):
+                client.maintenance.status(member.endpoint)
+            silent.pause()
+            slow.set_failpoint("beforeApplyOneEntryNormal", "1*sleep(2500)")
+            client._portal.call(client._inner._session.forget_login)
+            client.maintenance.status(slow.endpoint)
+            to_slow, to_silent = client._portal.call(lambda: client._inner._session.channel._endpoints)
+            assert to_slow.avoid_until == 0 < to_silent.avoid_until
+
+
 def test_renewals_connect_again_to_members_that_have_restarted() -> None:
     """Otherwise the next failover would find only the member that has just failed."""
     with embed.Cluster(3) as cluster, cluster.client() as client, client.lease(9):
