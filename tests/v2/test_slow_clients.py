@@ -15,6 +15,7 @@ import pytest
 from kvorum import limits
 from kvorum.golang import json_string
 from kvorum.rpc.http1_connection import HttpConnection
+from kvorum.v2.api.go_json import first_value
 from tests.http.serving import read_until
 from tests.support.inside import Inside, running_inside
 from tests.support.turns import watched_turns, with_large_values
@@ -258,3 +259,41 @@ def test_a_long_poll_does_not_keep_its_query(inside: Inside) -> None:
             assert tracemalloc.get_traced_memory()[0] < 1_000_000
     finally:
         tracemalloc.stop()
+
+
+def burst(inside: Inside, request: bytes, count: int) -> set[bytes]:
+    """Send a request on many connections, so that all end in the same turn. Returns the statuses."""
+    host, _, port = inside.endpoint.partition(":")
+    with ExitStack() as stack:
+        clients = [stack.enter_context(socket.create_connection((host, int(port)), 60)) for _ in range(count)]
+        for client in clients:
+            client.sendall(request[:-1])
+        with watched_turns(inside) as turns:
+            inside.call(lambda: [client.send(request[-1:]) for client in clients])
+            statuses = {client.recv(12)[-3:] for client in clients}
+    turns.check()
+    return statuses
+
+
+def with_json(line: bytes, body: bytes) -> bytes:
+    return line + HOST + b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+
+
+@with_large_values
+def test_requests_that_waited_for_the_leader_continue_in_several_turns(inside: Inside) -> None:
+    store = inside.node.v2.store
+    inside.call(lambda: [store.set(f"/1/_some/{number}", False, "x", 0) for number in range(490)])
+    assert burst(inside, b"GET /v2/keys/_some?quorum=true" + HOST + b"\r\n", 300) == {b"200"}
+
+
+@with_large_values
+def test_many_changes_of_members_are_parsed_in_several_turns(inside: Inside) -> None:
+    request = with_json(b"POST /v2/members", b'{"x":[' + b"1," * 1000 + b"1]}")
+    assert burst(inside, request, 200) == {b"400"}
+
+
+def test_a_body_with_very_many_names_is_not_parsed() -> None:
+    """Checking 87,000 names, which fit into a request, would take 50 ms."""
+    assert len(first_value(b"[" + b'"",' * 6_000 + b'""]')) == 6_001
+    with pytest.raises(ValueError, match="too large"):
+        first_value(b"[" + b'"",' * 87_000 + b'""]')

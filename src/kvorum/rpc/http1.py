@@ -33,10 +33,13 @@ from kvorum.rpc.http1_router import Handler, Router
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.rpc.receive_queue import ReceiveQueue
 from kvorum.rpc.sockets import wait_or_abort
+from kvorum.rpc.turn_steps import TurnSteps
 
 Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
 
 _SWEEP_SECONDS: Final = 1.0
+_HANDLER_STEPS_PER_TURN: Final = 128
+"""Handlers with a task that begin or continue in one turn of the loop. So many short ones fill its time."""
 
 
 class ServedConnection(Protocol):
@@ -95,6 +98,7 @@ class HttpServer:
         self.connections: Final[dict[ServedConnection, None]] = {}
         self.unfinished: Final[dict[ServedConnection, None]] = {}
         self.turns: Final = ReceiveQueue()
+        self.handler_steps: Final = TurnSteps(_HANDLER_STEPS_PER_TURN)
         self.buffered_bytes = 0
         self.closing = False
         self.now = 0.0

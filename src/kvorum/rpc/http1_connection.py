@@ -439,7 +439,7 @@ class HttpConnection(asyncio.Protocol):
 
     async def _run(self, request: HttpRequest, handling: Coroutine[Any, Any, HttpResponse | None]) -> None:
         try:
-            response = await handling
+            response = await self._server.handler_steps.run(handling, self)
         except ConnectionError:
             self.abort()
             return

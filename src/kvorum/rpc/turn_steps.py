@@ -2,10 +2,15 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Coroutine, Generator
+from functools import partial
 from heapq import heappop, heappush
-from typing import Final, final
+from types import coroutine
+from typing import Any, Final, TypeVar, cast, final
 
 from kvorum.limits import READ_SECONDS_PER_TURN
+
+T = TypeVar("T")
 
 
 @final
@@ -57,6 +62,31 @@ class TurnSteps:
         if self._woken_until is None:
             self._woken_until = loop.time() + READ_SECONDS_PER_TURN
 
+    async def run(self, work: Coroutine[Any, Any, T], owner: object = None) -> T:
+        """Run a coroutine whose start is a step, as is its continuation after each wait.
+
+        A thousand tasks may wait for the same event, such as the leader's confirmation of their reads.
+        Without this, all would continue in the same turn. A cancellation or an error is passed on at once.
+        """
+        waiting = self.next(owner)
+        while True:
+            try:
+                await waiting
+            except BaseException as error:
+                resume = partial(work.throw, error)
+            else:
+                resume = partial(work.send, None)
+            try:
+                waiting = self._next_after(resume(), owner)
+            except StopIteration as end:
+                return cast("T", end.value)
+            finally:
+                del resume  # an error in it would refer to this frame, and keep the request in a cycle
+
+    async def _next_after(self, awaited: object, owner: object) -> None:
+        await _suspend(awaited)
+        await self.next(owner)
+
     def _begin_turn(self) -> None:
         loop = asyncio.get_running_loop()
         self._free = self._per_turn
@@ -69,3 +99,9 @@ class TurnSteps:
                 self._free -= 1
         if self._free < self._per_turn:
             loop.call_soon(self._begin_turn)
+
+
+@coroutine
+def _suspend(awaited: object) -> Generator[object, None, None]:
+    """Pass to the task what a coroutine has yielded: a future, or None for one turn of the loop."""
+    yield awaited

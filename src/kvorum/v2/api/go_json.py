@@ -11,13 +11,15 @@ from collections.abc import Mapping
 from typing import Any, Final, NoReturn
 
 from kvorum.golang import quote
-from kvorum.limits import V2_USER_BODY_BYTES
+from kvorum.limits import V2_MAX_PATTERNS_OF_ROLE, V2_USER_BODY_BYTES
 
 _SPACE: Final = " \t\r\n"
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _MAX_DEPTH: Final = 10_000
 """Go ``scanner.go``: maxNestingDepth."""
+_MAX_ITEMS: Final = 8 * V2_MAX_PATTERNS_OF_ROLE
+"""Each item of a list takes about a microsecond to check. The longest valid request has six full lists."""
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
 
 
@@ -30,7 +32,7 @@ _DECODER: Final = json.JSONDecoder(parse_constant=_no_constant)
 
 def first_value(data: bytes) -> Any:
     """Parse the first JSON value, and ignore what follows (Go: ``Decoder.Decode``). Raises ValueError."""
-    if len(data) > V2_USER_BODY_BYTES:
+    if len(data) > V2_USER_BODY_BYTES or data.count(b",") > _MAX_ITEMS:
         raise ValueError("http: request body too large")
     text = data.decode("utf-8", "replace").lstrip(_SPACE)
     try:
