@@ -157,6 +157,18 @@ def test_a_v2_password_that_waits_for_its_hash_is_not_stored_after_authenticatio
         assert 401 in [answer.result() for answer in answers]
 
 
+def test_a_change_of_v2_users_is_one_entry_also_after_a_restart() -> None:
+    """With other entries before it, the permission would be outdated when the change is proposed."""
+    with embed.Member(bcrypt_cost=4) as member:
+        url = f"{member.endpoint}/v2/auth/roles"
+        assert http_call("PUT", f"{url}/a", b'{"role":"a"}', {})[0] == 201
+        client = member.restart().client()
+        client.put("applied", "1")
+        before = client.maintenance.status(member.endpoint).raft_index
+        assert http_call("PUT", f"{url}/b", b'{"role":"b"}', {})[0] == 201
+        assert client.maintenance.status(member.endpoint).raft_index == before + 1
+
+
 def test_a_v2_update_that_is_repeated_is_checked_again() -> None:
     with embed.Member() as member, ThreadPoolExecutor(20) as threads:
 

@@ -9,6 +9,7 @@ import grpc
 from kvorum.layout import DATABASE_FILE
 from kvorum.mvcc.store import Store
 from kvorum.v2.store.store import V2Store
+from tests.auth.users import http_call
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member, etcd, etcd37, kvorum
 from tests.support.waiting import wait_until
@@ -65,6 +66,8 @@ def refusal(member: Member) -> bytes:
         assert keys.ask("GET", "/", recursive="true") == (500, 0, body)
         assert keys.ask("GET", "/before", wait="true") == (500, 0, body)
         assert keys.ask("PUT", "/before", value="y") == (500, 0, body)
+    for path in ("enable", "users", "roles/guest"):  # users are keys of the tree
+        assert http_call("GET", f"{member.url}/v2/auth/{path}", None, {}) == (500, body)
     return body
 
 

@@ -136,7 +136,8 @@ class V2Server:
         """Whether the tree has all writes up to the applied index. If not, requests for keys are refused."""
         return self.store.lacks_after is None
 
-    def _check_complete(self) -> None:
+    def check_complete(self) -> None:
+        """Raise V2Error, RAFT_INTERNAL, unless the tree is complete."""
         if not self.is_complete:
             raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
 
@@ -229,7 +230,7 @@ class V2Server:
         Raises:
             V2Error: KEY_NOT_FOUND, NOT_DIR; RAFT_INTERNAL: the tree is not complete.
         """
-        self._check_complete()
+        self.check_complete()
         return self.store.get(path, recursive, ordered)
 
     def is_long(self, path: str, recursive: bool) -> bool:
@@ -247,7 +248,7 @@ class V2Server:
             await self._member.linearizable_read()
 
         def begin() -> Steps[tuple[deque[bytes], int]]:
-            self._check_complete()
+            self.check_complete()
             return list_in_steps(self.store, request.path, request.recursive, request.sorted, trim)
 
         return await self._member.background_jobs.reads.finish(client, begin)
@@ -280,7 +281,7 @@ class V2Server:
         Raises:
             V2Error: EVENT_INDEX_CLEARED; RAFT_INTERNAL: the tree is not complete.
         """
-        self._check_complete()
+        self.check_complete()
         return self.store.watch(path, recursive, stream, since)
 
     def stats_json(self) -> bytes:

@@ -92,9 +92,10 @@ class AuthHandlers:
         """Run an operation if the user is root. Errors become the response."""
         if request.method not in methods:
             return method_not_allowed(methods)
-        if not (reading_is_free and request.method == "GET") and not await self._access.is_root(request):
-            return NOT_AUTHORISED.response()
         try:
+            self._credentials.check_complete()
+            if not (reading_is_free and request.method == "GET") and not await self._access.is_root(request):
+                return NOT_AUTHORISED.response()
             if request.method != "GET":
                 await self._confirm(request)
             return await operation(request, name)

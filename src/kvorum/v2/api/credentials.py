@@ -79,8 +79,8 @@ class Credentials:
     def __init__(self, v2: V2Server, up_to_date: UpToDate, passwords: V2Passwords, log: Logger) -> None:
         self._v2: Final = v2
         self.catch_up: Final = up_to_date
+        self.check_complete: Final = v2.check_complete
         self._log: Final = log
-        self._has_directories = False
         self.passwords: Final = passwords
 
     @property
@@ -300,15 +300,14 @@ class Credentials:
         await self._v2.do(V2Request("DELETE", path))
 
     async def _create_directories(self) -> None:
-        """Create the directories for users and roles, once."""
-        if self._has_directories:
+        """Create the directories for users and roles, unless the key that comes after them exists."""
+        if self._v2.peek(_ENABLED) is not None:
             return
         for path in (PREFIX, _path("users"), _path("roles")):
             directory = V2Request("PUT", path)
             directory.dir = True
             await self._create(directory)
         await self._create(V2Request("PUT", _ENABLED, "false"))
-        self._has_directories = True
 
     async def _create(self, request: V2Request) -> None:
         request.prev_exist = False
