@@ -170,7 +170,7 @@ def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
 def _split(text: str) -> tuple[str, str, str]:
     """Return scheme, authority and path. Raises ValueError with the texts of Go's ``url.Parse``."""
     text_part = text.partition("#")[0]
-    if any(char < " " or char == "\x7f" for char in text_part):
+    if re.search(r"[\x00-\x1f\x7f]", text_part):
         raise ValueError(f"parse {quote(text)}: net/url: invalid control character in URL")
     scheme, colon, rest = text_part.partition(":")
     if not colon or "/" in scheme or "?" in scheme:

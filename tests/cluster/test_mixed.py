@@ -4,10 +4,13 @@
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from typing import Final
 
 import pytest
 
+from kvorum.proto import rpc_pb2 as pb
+from tests.auth.users import Users
 from tests.cluster.conftest import Form, programs
 from tests.support import process
 from tests.support.cluster import Cluster
@@ -110,3 +113,19 @@ def test_kvorum_and_two_etcd_versions_form_a_cluster(
         everything(cluster, seed=41, rounds=5)
     same_everywhere(cluster)
     assert len({status.header.cluster_id for status in cluster.statuses().values()}) == 1
+
+
+def test_a_follower_forwards_the_token_with_a_promotion(form: Form) -> None:
+    """A leader of etcd 3.7 checks that root has asked for it."""
+    cluster = form([process.etcd37(), process.kvorum()], ["--bcrypt-cost=4"])
+    leader, follower = cluster.members
+    request = pb.MemberPromoteRequest(ID=cluster.id_of(cluster.join(process.kvorum(), learner=True)))
+    cluster.lead(leader)
+    cluster.wait_level()
+    with closing(Users(follower.endpoint)) as users:
+        users.add("root", "root")
+        users.enable()
+        promoted = users.log_in("root").call(
+            "etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse
+        )
+    assert not any(member.isLearner for member in promoted.members)

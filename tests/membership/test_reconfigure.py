@@ -205,6 +205,24 @@ def test_the_number_of_waiting_calls_is_limited() -> None:
     assert refused.value == errors.ERR_REQUEST_TOO_MANY_REQUESTS()
 
 
+def test_an_update_that_has_waited_names_the_role_that_the_member_has_now() -> None:
+    """Members of etcd 3.4 and 3.5.1 take over that role. Then they refuse changes that others apply."""
+
+    async def scenario() -> None:
+        machine = Machine()
+        updating = asyncio.ensure_future(machine.reconfigure.update_member(2, [URL]))
+        await settle()
+        machine.apply_steps(conf_changes.adding(member(2, learner=True)))
+        machine.elect()
+        machine.reconfigure.tick(machine.clock.time())
+        machine.drive()
+        await updating
+        assert URL.encode() in machine.entries[-1].data
+        assert b'"isLearner":true' in machine.entries[-1].data
+
+    run(scenario)
+
+
 def test_updating_a_learner_does_not_promote_it() -> None:
     async def scenario() -> None:
         machine = Machine()

@@ -232,7 +232,7 @@ class Gate:
         """Return the user of a request, from its token or certificate. Raises as ``user_of``."""
         if not self.users.enabled:
             return ANONYMOUS
-        shown = _token_of(fields)
+        shown = token_of(fields)
         if shown is None:
             return self._certificate_user(fields, connection) if self._by_certificate else ANONYMOUS
         token = shown.removeprefix("Bearer ")
@@ -378,7 +378,7 @@ def _raise_if_refused(refused: EtcdError | None) -> None:
         raise refused
 
 
-def _token_of(fields: list[tuple[str, str]]) -> str | None:
+def token_of(fields: list[tuple[str, str]]) -> str | None:
     """Return the token in a call's metadata (``rpctypes.TokenFieldNameGRPC``, ``TokenFieldNameSwagger``)."""
     authorization = None
     for name, value in fields:

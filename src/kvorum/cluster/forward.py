@@ -128,8 +128,10 @@ class LeaderClient:
             raise errors.ERR_TIMEOUT if self._member.leader else errors.ERR_NO_LEADER
         await pause(self._timers, limits.LEASE_PRIMARY_RETRY_SECONDS)
 
-    async def promote(self, member_id: int) -> list[MemberInfo] | None:
+    async def promote(self, member_id: int, token: str) -> list[MemberInfo] | None:
         """Ask the leader to promote a learner. Returns the members, or None if nothing was sent: try again.
+
+        ``token`` is the client's, or empty. A leader of etcd 3.6 or later requires one of root.
 
         Raises:
             UnknownOutcomeError: the leader may have promoted the learner, or may still do so.
@@ -137,9 +139,12 @@ class LeaderClient:
         """
         leader = self.leader()
         path = f"{PROMOTE_PATH}{member_id}"
+        headers = (("Authorization", token),) if token and token.isascii() and token.isprintable() else ()
         for url in leader.peer_urls if leader is not None else ():
             try:
-                answer = await self._client.post(url, path, timeout_seconds=self.timeout_seconds)
+                answer = await self._client.post(
+                    url, path, headers=headers, timeout_seconds=self.timeout_seconds
+                )
             except (NotSentError, ValueError):
                 continue  # nothing was sent: try the next URL
             except OSError as error:

@@ -210,28 +210,29 @@ class Reconfigure:
                 or the error of the change, or a timeout.
         """
         peer_urls = _parse_peer_urls(urls, self._cluster.version)
-        known = self._cluster.member(member_id)
-        # Members of etcd before 3.5.31 and 3.6.12 list a learner as a voter unless the change says otherwise.
-        is_learner = known is not None and known.is_learner
-        return await self._configure(
-            conf_changes.updating(MemberInfo(member_id, peer_urls, is_learner=is_learner)), confirm=confirm
-        )
+        return await self._configure(conf_changes.updating(MemberInfo(member_id, peer_urls)), confirm=confirm)
 
-    async def promote_member(self, member_id: int, confirm: Confirm | None = None) -> list[MemberInfo]:
+    async def promote_member(
+        self, member_id: int, confirm: Confirm | None = None, token: str = ""
+    ) -> list[MemberInfo]:
         """Promote a learner that has caught up to a voter. Returns all members.
 
-        Only the leader knows whether the learner has caught up, so other members forward the request.
+        Only the leader knows whether the learner has caught up, so other members forward the request, with
+        the client's ``token``.
 
         Raises:
             EtcdError: ERR_LEARNER_NOT_READY, ERR_MEMBER_NOT_LEARNER, ERR_MEMBER_NOT_FOUND; or the error of a
                 timeout.
         """
-        await self._confirm(confirm)
+        async with self._confirmed(confirm):
+            return await self._promote(member_id, token)
+
+    async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
         deadline = self._timers.time() + self._timeout_seconds
         while to_leader is not None and not self._raft.is_leader:
             try:
-                members = await to_leader.promote(member_id)
+                members = await to_leader.promote(member_id, token)
             except UnknownOutcomeError:
                 return await self._wait_until_promoted(member_id, to_leader, deadline)
             if members is not None:
@@ -270,14 +271,6 @@ class Reconfigure:
         if learner is not None and own is not None and learner.match < own.match * limits.LEARNER_READY_SHARE:
             raise errors.ERR_LEARNER_NOT_READY
 
-    async def _confirm(self, confirm: Confirm | None) -> None:
-        if confirm is not None:
-            started = self._timers.time()
-            try:
-                await confirm()
-            except errors.ERR_TIMEOUT:
-                raise self._host.timeout_error(started) from None
-
     async def _configure(
         self, change: Change, check: Check | None = None, confirm: Confirm | None = None
     ) -> list[MemberInfo]:
@@ -285,11 +278,22 @@ class Reconfigure:
             check()
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
+        async with self._confirmed(confirm):
+            return await self._propose_and_wait(change, check)
+
+    @asynccontextmanager
+    async def _confirmed(self, confirm: Confirm | None) -> AsyncIterator[None]:
+        """Confirm a client's change in its turn, because its access may end while it waits for others."""
         if confirm is None:
-            return await self._propose_and_wait(change, check)
-        async with self._turn():  # a change that waits for others must be confirmed after them
-            await self._confirm(confirm)
-            return await self._propose_and_wait(change, check)
+            yield
+            return
+        async with self._turn():
+            started = self._timers.time()
+            try:
+                await confirm()
+            except errors.ERR_TIMEOUT:
+                raise self._host.timeout_error(started) from None
+            yield
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
@@ -352,6 +356,7 @@ class Reconfigure:
         try:
             if waiter.check is not None:
                 waiter.check()
+            waiter.encoded = self._with_current_role(waiter.change).encoded(request_id)
             self._raft.propose_conf_change(waiter.encoded)
         except EtcdError as refused:
             self._answer(request_id, refused.with_traceback(None))
@@ -360,6 +365,16 @@ class Reconfigure:
             return  # no leader: retried on the next tick
         waiter.proposed = True
         self._host.schedule_round()
+
+    def _with_current_role(self, change: Change) -> Change:
+        """Return an update with the role that its member has now, and other changes as they are.
+
+        Members of etcd before 3.5.31 and 3.6.12 list the member with the role in the update.
+        """
+        known = self._cluster.member(change.member_id)
+        if change.kind != CONF_CHANGE_UPDATE_NODE or change.member is None or known is None:
+            return change
+        return conf_changes.updating(replace(change.member, is_learner=known.is_learner))
 
     def repeat(self, entries: Sequence[Entry]) -> None:
         """Propose the waiting changes among these entries again on the next tick. They were not forwarded."""

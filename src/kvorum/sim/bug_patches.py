@@ -599,9 +599,9 @@ def answer_before_compaction(_original: Function) -> Function:
 def retry_promotion(original: Function) -> Function:
     """Treat a promotion without a response as one that was not sent."""
 
-    async def promote(client: Any, member_id: int) -> Any:
+    async def promote(client: Any, member_id: int, token: str) -> Any:
         try:
-            return await original(client, member_id)
+            return await original(client, member_id, token)
         except UnknownOutcomeError:
             return None
 

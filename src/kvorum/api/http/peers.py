@@ -98,8 +98,9 @@ class PeerApi:
         if not (text.isascii() and text.isdigit()) or int(digits) > MAX_UINT64:
             return error_response(404, f"member {text} not found in cluster", (self._cluster_header,))
         member_id = int(digits)
+        token = request.header("authorization") or ""
         try:
-            return self._members(await self._reconfigure.promote_member(member_id))
+            return self._members(await self._reconfigure.promote_member(member_id, token=token))
         except EtcdError as error:
             self._log.warn("failed to promote a member", member_id=hex_id(member_id), error=error.message)
             refusal = promotion_refusal(error)

@@ -6,11 +6,11 @@ Source: etcd ``server/etcdserver/api/v3rpc/member.go``.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from google.protobuf.message import Message
 
-from kvorum.api.gate import USER, Gate
+from kvorum.api.gate import USER, Gate, token_of
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.cluster.membership import MemberInfo
@@ -30,11 +30,19 @@ from kvorum.proto.rpc_pb2 import (
     MemberUpdateResponse,
 )
 from kvorum.rpc.grpc import UnaryCall
+from kvorum.rpc.turn_steps import TurnSteps
 from kvorum.server.node import Node
 
-Change: TypeAlias = Callable[[Reconfigure, Any, Confirm], Awaitable[Message]]
+Change: TypeAlias = Callable[[Reconfigure, Any, "_Caller"], Awaitable[Message]]
 CheckChange: TypeAlias = Callable[[UnaryCall], Awaitable[None]]
 """Raises EtcdError if the client may not change members."""
+
+
+class _Caller(NamedTuple):
+    """The check of a client's permission, and its token if users are enabled."""
+
+    confirm: Confirm
+    token: str
 
 
 @final
@@ -54,6 +62,7 @@ class ClusterService(V3Service):
         self._check_change: Final = check_change
         self._reconfigure: Final = reconfigure
         self._blocking_calls: Final = blocking_calls
+        self._steps: Final = TurnSteps(1)
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -93,9 +102,9 @@ class ClusterService(V3Service):
     ) -> None:
         """Start a change. The call is answered when the change is applied or refused."""
         answer = self._answer(call, partial(change, reconfigure, parse(kind, body)))
-        self._blocking_calls.start(call, answer, result_of=asyncio.Task.result)
+        self._blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=len(body))
 
-    async def _answer(self, call: UnaryCall, change: Callable[[Confirm], Awaitable[Message]]) -> bytes:
+    async def _answer(self, call: UnaryCall, change: Callable[[_Caller], Awaitable[Message]]) -> bytes:
         async def check() -> None:
             if self._check_change is not None:
                 await self._check_change(call)
@@ -105,31 +114,35 @@ class ClusterService(V3Service):
             await self.node.catch_up()
             await check()
 
+        await self._steps.next(call.connection)  # a hundred URLs take a millisecond to check
         await check()
-        response = await change(confirm)
+        token = token_of(call.request.fields) if self.users.enabled else None
+        response = await change(_Caller(confirm, token or ""))
         return self.header.encode(0, self.node.term) + response.SerializeToString()
 
     async def _add(
-        self, reconfigure: Reconfigure, request: MemberAddRequest, confirm: Confirm
+        self, reconfigure: Reconfigure, request: MemberAddRequest, caller: _Caller
     ) -> MemberAddResponse:
-        member, members = await reconfigure.add_member(request.peerURLs, request.isLearner, confirm)
+        member, members = await reconfigure.add_member(request.peerURLs, request.isLearner, caller.confirm)
         return MemberAddResponse(member=_message(member), members=_messages(members))
 
     async def _remove(
-        self, reconfigure: Reconfigure, request: MemberRemoveRequest, confirm: Confirm
+        self, reconfigure: Reconfigure, request: MemberRemoveRequest, caller: _Caller
     ) -> MemberRemoveResponse:
-        return MemberRemoveResponse(members=_messages(await reconfigure.remove_member(request.ID, confirm)))
+        members = await reconfigure.remove_member(request.ID, caller.confirm)
+        return MemberRemoveResponse(members=_messages(members))
 
     async def _update(
-        self, reconfigure: Reconfigure, request: MemberUpdateRequest, confirm: Confirm
+        self, reconfigure: Reconfigure, request: MemberUpdateRequest, caller: _Caller
     ) -> MemberUpdateResponse:
-        members = await reconfigure.update_member(request.ID, request.peerURLs, confirm)
+        members = await reconfigure.update_member(request.ID, request.peerURLs, caller.confirm)
         return MemberUpdateResponse(members=_messages(members))
 
     async def _promote(
-        self, reconfigure: Reconfigure, request: MemberPromoteRequest, confirm: Confirm
+        self, reconfigure: Reconfigure, request: MemberPromoteRequest, caller: _Caller
     ) -> MemberPromoteResponse:
-        return MemberPromoteResponse(members=_messages(await reconfigure.promote_member(request.ID, confirm)))
+        members = await reconfigure.promote_member(request.ID, caller.confirm, caller.token)
+        return MemberPromoteResponse(members=_messages(members))
 
 
 def _message(member: MemberInfo) -> Member:
