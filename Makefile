@@ -47,11 +47,15 @@ run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
 # each worker imports all tests and starts members of its own.
 PYTEST := $(BIN)/python -m pytest -n 6 --dist worksteal
 
-# A quarter of the processor time goes into tests that a change seldom breaks: the simulator, clusters of several
+# Half of the processor time goes into tests that a change seldom breaks. First: the simulator, clusters of several
 # releases, proxies, and programs of other people.
 LONG := $(addprefix tests/, bench differential docs/test_embedding.py docs/test_pages.py ecosystem proxy sim soak \
 	testing cluster/test_corruption.py cluster/test_mixed.py cluster/test_releases.py v2/store/test_cluster.py \
 	v2/test_recovery.py)
+# Second: full disks, series of kills, floods, requests over very many keys, and whole sessions of etcdctl.
+LONG += $(addprefix tests/, api/test_many_waiters.py crash ctl/test_like_etcdctl_cluster.py \
+	e2e/test_auth_etcdctl.py e2e/test_disk.py e2e/test_etcdctl.py e2e/test_hostile.py \
+	server/test_long_reads.py server/test_long_requests.py server/test_long_writes.py v2/test_slow_clients.py)
 
 test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; five to eight minutes on two cores
 	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)

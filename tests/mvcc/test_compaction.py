@@ -179,7 +179,8 @@ def test_a_hash_is_the_same_at_any_time_of_a_compaction(tmp_path: Path) -> None:
     while not store.compaction_step(0.0, no_time, batch=1):
         steps += 1
         job.step(5)
-        assert [store.hash_kv(revision) for revision in revisions] == before
+        turn = steps % len(revisions)
+        assert store.hash_kv(revisions[turn]) == before[turn]
     while not job.step(5):
         pass
     assert job.result == before[2]

@@ -5,6 +5,7 @@ Above the bound, the connections with the largest buffers are cut.
 
 import asyncio
 from contextlib import ExitStack
+from functools import partial
 from typing import Final
 
 import pytest
@@ -46,6 +47,8 @@ def test_unfinished_requests_are_bounded_together(path: str, body: bytes, header
         begun = honest.request("/test.Svc/Echo", prefixed(b"y" * 1000)[:500], ended=False)
         for _ in range(CLIENTS):
             client = clients.enter_context(RawClient(server.port))
+            encoder = client.h2.encoder  # its Huffman code takes time in the square of the length
+            encoder.encode = partial(encoder.encode, huffman=False)  # type: ignore[method-assign]
             for _ in range(3):
                 client.request(path, body, {"x-long": header} if header else {}, ended=False)
             assert total(server) <= BOUND

@@ -20,6 +20,7 @@ from kvorum.v2.store.dump import pack_records, recover_json, save_json, unpack_r
 from kvorum.v2.store.errors import EVENT_INDEX_CLEARED, V2Error
 from kvorum.v2.store.event import V2Event
 from kvorum.v2.store.store import V2Store
+from tests.support.examples import examples
 from tests.support.process import Member, Program, etcd, etcd34
 from tests.support.tables import MemoryTables
 from tests.v2.store.clock import Clock
@@ -297,7 +298,7 @@ def test_damaged_records_are_refused_or_harmless() -> None:
         with pytest.raises((ValueError, struct.error)):
             unpack_records(whole[:size])
     damaged = []
-    for _ in range(1000):
+    for _ in range(examples(1000)):
         at = dice.randrange(len(whole))
         damaged.append(whole[:at] + bytes([dice.randrange(256)]) + whole[at + 1 :])
     loaded = 0
