@@ -1,7 +1,10 @@
 """The pytest plugin, in runs of pytest as its users have them."""
 
+from functools import partial
+
 import pytest
 
+from kvorum.client import EtcdError
 from kvorum.embed import Cluster, Member
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.testing.shared import Shared
@@ -184,6 +187,19 @@ def etcd_flags():
     return {"election-timeout": 600}
 """
 
+OTHER_FLAGS = """
+import pytest
+from kvorum.client import RequestTooLargeError
+
+@pytest.fixture
+def etcd_flags():
+    return {"max-request-bytes": 1000}
+
+def test_own_flags(etcd_client):
+    with pytest.raises(RequestTooLargeError):
+        etcd_client.put("a", bytes(2000))
+"""
+
 UNUSED = """
 import sys
 
@@ -237,6 +253,12 @@ def test_a_shared_cluster_with_xdist(project: pytest.Pytester) -> None:
     project.runpytest_subprocess("-n", "2", "--dist", "loadfile").assert_outcomes(passed=4)
 
 
+def test_tests_with_other_flags_get_another_member(project: pytest.Pytester) -> None:
+    usual = "def test_usual(etcd_client): etcd_client.put('a', bytes(2000))"
+    project.makepyfile(test_a=usual, test_b=OTHER_FLAGS, test_c=usual)
+    project.runpytest_subprocess().assert_outcomes(passed=3)
+
+
 def test_the_next_run_loads_the_server_sooner(project: pytest.Pytester) -> None:
     project.makeini("[pytest]\naddopts = -p no:asyncio -W error")
     project.makepyfile(test_used="def test_one(etcd): pass", test_other=UNUSED)
@@ -250,7 +272,7 @@ def test_the_plugin_costs_nothing_without_its_fixtures(project: pytest.Pytester)
 
 
 def test_a_lease_that_a_follower_has_not_applied_is_removed() -> None:
-    with Shared(Cluster) as shared:
+    with Shared(partial(Cluster, 3)) as shared:
         for _ in range(3):  # the calls that remove the data go to each member in turn
             cluster = shared.fresh()
             leader = cluster.leader()
@@ -262,6 +284,20 @@ def test_a_lease_that_a_follower_has_not_applied_is_removed() -> None:
                 if member is not leader:
                     member.set_failpoint("beforeApplyOneEntryNormal", "1*sleep(500)")
             client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=600), pb.LeaseGrantResponse)
+
+
+def test_a_lease_whose_grant_has_timed_out_is_removed() -> None:
+    with Shared(Member) as shared:
+        for _ in range(4):
+            member = shared.fresh()
+            client = shared.client
+            client.put("after", "the grant")
+            assert not client.call(
+                "Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse
+            ).leases
+            member.pause()
+            with pytest.raises(EtcdError):
+                client.with_timeout(0.05).lease(600).grant()
 
 
 def test_the_clients_of_a_test_end_before_the_next_one() -> None:

@@ -59,35 +59,35 @@ def etcd_flags() -> Mapping[str, FlagValue]:
 
 
 @pytest.fixture(scope="session")
-def kvorum_shared_member(etcd_flags: Mapping[str, FlagValue]) -> Iterator[Shared[Member]]:
+def kvorum_shared_member() -> Iterator[Shared[Member]]:
     """Return the member behind ``etcd``."""
     from kvorum.embed import Member
-    from kvorum.testing.shared import TEST_FLAGS, Shared
+    from kvorum.testing.shared import Shared
 
-    with Shared(lambda: Member({**TEST_FLAGS, **etcd_flags})) as shared:
+    with Shared(Member) as shared:
         yield shared
 
 
 @pytest.fixture(scope="session")
-def kvorum_shared_cluster(etcd_flags: Mapping[str, FlagValue]) -> Iterator[Shared[Cluster]]:
+def kvorum_shared_cluster() -> Iterator[Shared[Cluster]]:
     """Return the cluster behind ``etcd_cluster``."""
     from kvorum.embed import Cluster
-    from kvorum.testing.shared import TEST_FLAGS, Shared
+    from kvorum.testing.shared import Shared
 
-    with Shared(lambda: Cluster(3, {**TEST_FLAGS, **etcd_flags})) as shared:
+    with Shared(lambda flags: Cluster(3, flags)) as shared:
         yield shared
 
 
 @pytest.fixture
-def etcd(kvorum_shared_member: Shared[Member]) -> Member:
+def etcd(kvorum_shared_member: Shared[Member], etcd_flags: Mapping[str, FlagValue]) -> Member:
     """Return an etcd member without data. The tests of a session share it, one after the other."""
-    return kvorum_shared_member.fresh()
+    return kvorum_shared_member.fresh(etcd_flags)
 
 
 @pytest.fixture
-def etcd_cluster(kvorum_shared_cluster: Shared[Cluster]) -> Cluster:
+def etcd_cluster(kvorum_shared_cluster: Shared[Cluster], etcd_flags: Mapping[str, FlagValue]) -> Cluster:
     """Return an etcd cluster of three members without data and faults, shared in the same way."""
-    return kvorum_shared_cluster.fresh()
+    return kvorum_shared_cluster.fresh(etcd_flags)
 
 
 @pytest.fixture

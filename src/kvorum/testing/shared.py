@@ -2,16 +2,18 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Generic, Self, TypeVar, final
+from typing import Final, Generic, Self, TypeAlias, TypeVar, final
 
-from kvorum.client import EVERYTHING, AsyncClient, Client, EtcdError
+from kvorum.client import AsyncClient, Client, EtcdError
 from kvorum.client.portal import Portal
 from kvorum.embed import Cluster, Member, StartError
+from kvorum.embed.flags import FlagValue
 from kvorum.proto import rpc_pb2 as pb
 
 S = TypeVar("S", Member, Cluster)
+Flags: TypeAlias = Mapping[str, FlagValue]
 
-TEST_FLAGS: Final[Mapping[str, int | bool]] = {"bcrypt-cost": 4, "enable-v2": False}
+_TEST_FLAGS: Final[Flags] = {"bcrypt-cost": 4, "enable-v2": False}
 """Passwords need no protection in tests. The keys of the v2 API would not be removed."""
 _CLEAN_SECONDS: Final = 5.0
 _DELETE_ALL: Final = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
@@ -21,8 +23,9 @@ _DELETE_ALL: Final = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
 class Shared(Generic[S]):
     """Starts a member or a cluster when a test needs it, and another one if the last cannot be emptied."""
 
-    def __init__(self, make: Callable[[], S]) -> None:
-        self._make: Callable[[], S] = make
+    def __init__(self, make: Callable[[Flags], S]) -> None:
+        self._make: Callable[[Flags], S] = make
+        self._flags: Flags = {}
         self._served: S | None = None
         self._client: Client | None = None
         self._processes: Sequence[int] = ()
@@ -37,15 +40,16 @@ class Shared(Generic[S]):
         self._close()
         self._portal.close()
 
-    def fresh(self) -> S:
-        """Return the member or cluster, without data and without faults."""
+    def fresh(self, flags: Flags | None = None) -> S:
+        """Return the member or cluster, without data and without faults. Other flags need a new one."""
+        flags = {**_TEST_FLAGS, **(flags or {})}
         for client in _clients(self._served):
             # The shared client stays, unless a thread of the last test still uses it, as for a lock.
             if not client.closed and (client is not self._client or client._portal.busy):
                 client.close()
-        if self._served is None or not self._is_emptied(self._served):
+        if self._served is None or flags != self._flags or not self._is_emptied(self._served):
             self._close()
-            self._served = self._make()
+            self._served, self._flags = self._make(flags), flags
             self._served.start()
         return self._served
 
@@ -85,18 +89,15 @@ class Shared(Generic[S]):
         if self._cleaner is None:
             self._cleaner = served.async_client().with_timeout(_CLEAN_SECONDS)
         client = self._cleaner
-        if len(_members(served)) > 1:
-            # A member that had no leader may still have writes of the last test. They precede its own delete.
-            await asyncio.gather(
-                *(
-                    client.call(
-                        "KV/DeleteRange", _DELETE_ALL, pb.DeleteRangeResponse, endpoint=member.endpoint
-                    )
-                    for member in _members(served)
-                )
+        # A member that was paused or had no leader may still have writes of the last test. They precede its
+        # own delete.
+        await asyncio.gather(
+            *(
+                client.call("KV/DeleteRange", _DELETE_ALL, pb.DeleteRangeResponse, endpoint=member.endpoint)
+                for member in _members(served)
             )
-        _, leases, users, roles, alarms, members = await asyncio.gather(
-            client.delete(EVERYTHING),
+        )
+        leases, users, roles, alarms, members = await asyncio.gather(
             client.call(
                 "Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, endpoint=leader
             ),
