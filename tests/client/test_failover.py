@@ -461,3 +461,30 @@ def test_a_member_that_asks_for_https_or_a_certificate_is_reported_at_once(tmp_p
             with Client(member.endpoint, tls=tls, timeout=30) as client, pytest.raises(EtcdError, match=text):
                 client.get("a")
             assert time.monotonic() - started < 20
+
+
+def test_a_watch_from_now_on_has_no_earlier_write_of_its_client() -> None:
+    with embed.Cluster(3) as cluster:
+        leader = cluster.leader()
+        behind = next(member for member in cluster.members if member is not leader)
+        with Client([leader.endpoint, behind.endpoint]) as client:
+            for member in (leader, behind):
+                client.maintenance.status(member.endpoint)
+            for _ in range(2):  # calls go to each member in turn, so one watch follows a put at the leader
+                behind.slow_disk(0.3)
+                client.put("k", "before")
+                with client.watch("k") as events:
+                    behind.slow_disk(0)
+                    client.put("k", "after")
+                    assert next(events).value == b"after"
+
+
+def test_the_leader_is_moved_through_the_endpoints_of_the_client() -> None:
+    """Behind a tunnel or a container's port mapping, the client cannot reach the advertised URLs."""
+    with embed.Cluster(3, advertise_client_urls="http://127.0.0.1:1") as cluster:
+        addresses = [f"127.0.0.1:{member._client_port.number}" for member in cluster.members]
+        with Client(addresses, timeout=5) as client:
+            found = [client.maintenance.status(address) for address in addresses]
+            follower = next(status.member_id for status in found if not status.is_leader)
+            client.maintenance.move_leader(follower)
+            wait_until(lambda: client.maintenance.status().leader_id == follower, "the new leader")

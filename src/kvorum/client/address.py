@@ -25,6 +25,14 @@ class Address(NamedTuple):
             return "localhost"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
+    @property
+    def endpoint(self) -> str:
+        """The text from which ``parse_address`` returns this address."""
+        if self.secured is None:
+            return self.authority
+        scheme = ("unix" if self.path else "http") + "s" * self.secured
+        return f"{scheme}://{self.path or self.authority}"
+
     def __str__(self) -> str:
         return f"unix://{self.path}" if self.path else self.authority
 

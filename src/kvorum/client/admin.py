@@ -225,7 +225,13 @@ class AsyncMaintenance(_Service):
         return [Alarm(one.memberID, pb.AlarmType.Name(one.alarm)) for one in response.alarms]
 
     async def _leader(self) -> str | None:
-        """Return the client URL of the leader, if it has one."""
+        """Return the endpoint of the client at which the leader answers, or else its client URL, if any."""
+        endpoints = [address.endpoint for address in self._session.channel.addresses]
+        quick = AsyncMaintenance(self._session, limits.CONNECT_SECONDS)
+        found = await asyncio.gather(*map(quick.status, endpoints), return_exceptions=True)
+        for endpoint, status in zip(endpoints, found, strict=True):
+            if isinstance(status, Status) and status.is_leader:
+                return endpoint
         leader_id = (await self.status()).leader_id
         for member in await AsyncMembers(self._session, self._timeout).list():
             if member.id == leader_id and member.client_urls:

@@ -220,7 +220,9 @@ class AsyncClient:
             previous: Return the key-value that is replaced.
         """
         request = Put(key, encode(value), lease, previous).message()
-        return put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
+        result = put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
+        self._session.saw_revision(result.revision)
+        return result
 
     async def get_json(self, key: Text, default: Any = None) -> Any:
         """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
@@ -240,6 +242,7 @@ class AsyncClient:
         """
         request = Delete(keys, previous).message()
         response = await self._session.call("KV/DeleteRange", request, pb.DeleteRangeResponse, self._timeout)
+        self._session.saw_revision(response.header.revision)
         return delete_result(response)
 
     async def txn(
@@ -262,9 +265,11 @@ class AsyncClient:
         """
         request = Txn(when, then, otherwise).message()
         repeatable = only_reads(request)
-        return txn_result(
+        result = txn_result(
             await self._session.call("KV/Txn", request, pb.TxnResponse, self._timeout, repeatable=repeatable)
         )
+        self._session.saw_revision(result.revision)
+        return result
 
     async def compact(self, revision: int, *, physical: bool = False) -> None:
         """Remove the history before a revision.
@@ -293,9 +298,8 @@ class AsyncClient:
 
         Args:
             keys: A key, or a range.
-            start_revision: The first revision whose changes to return. 0 is now. To miss nothing after a
-                ``range``,
-                use its ``revision + 1``.
+            start_revision: The first revision whose changes to return. 0 is now, after the writes of this
+                client that have returned. To miss nothing after a ``range``, use its ``revision + 1``.
             previous: Return also what each change has replaced.
             puts: Return puts.
             deletes: Return deletions.

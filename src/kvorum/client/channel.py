@@ -101,9 +101,14 @@ class MemberPool:
         self._closed = False
 
     async def close(self) -> None:
-        """Close all connections. Their calls end with an error."""
+        """Close all connections, and wait until they have ended. Their calls end with an error."""
+        for connection in self.begin_close():
+            await connection.wait_closed()
+
+    def begin_close(self) -> list[MemberConnection]:
+        """Close all connections without waiting, and return them."""
         self._closed = True
-        connections = self._retired
+        connections = [*self._retired]
         for endpoint in (*self._endpoints, *self._others.values()):
             if endpoint.connecting is not None:
                 endpoint.connecting.cancel()
@@ -111,13 +116,17 @@ class MemberPool:
                 connections.append(endpoint.connection)
         for connection in connections:
             connection.close("the client was closed")
-        for connection in connections:
-            await connection.wait_closed()
+        return connections
 
     @property
     def last_address(self) -> Address:
         """The endpoint that got the last call."""
         return self._endpoints[self._last].address
+
+    @property
+    def addresses(self) -> Sequence[Address]:
+        """The endpoints."""
+        return [endpoint.address for endpoint in self._endpoints]
 
     def replace(self, addresses: Sequence[Address]) -> None:
         """Use these endpoints for new calls, at least one. Open calls to other members continue."""
@@ -228,6 +237,12 @@ class MemberPool:
             if endpoint.usable() is None:
                 self._connect_soon(endpoint, now)
 
+    def replace_connections(self) -> None:
+        """Connect again to all members. Each connection stays in use until its replacement is ready."""
+        now = self._loop.time()
+        for endpoint in self._endpoints:
+            self._connect_soon(endpoint, now)
+
     def no_answer(self) -> UnavailableError:
         """Return the error for a call that was not sent, because no member has answered in time."""
         return _no_answer(self._endpoints)
@@ -322,7 +337,7 @@ class MemberPool:
         try:
             former = endpoint.connection
             endpoint.connection = await MemberConnection.open(endpoint.address, self._options)
-            if former is not None:  # it is full, or the member stops. Its watches continue.
+            if former is not None:  # it is full or silent, or the member stops. Its watches continue.
                 former.retire()
                 self._keep(former)
             endpoint.failures = 0

@@ -180,6 +180,8 @@ class Renewals:
             late_at = min((late_at for _, late_at in self._sent.values()), default=inf)
             if now >= late_at:
                 self._session.renewal_channel.avoid(call.connection)
+                # A firewall may have dropped this connection, and the idle ones to the other members.
+                self._session.renewal_channel.replace_connections()
                 call.cancel()
                 return
             next_at = min(late_at, self._due[0][0] if self._due else inf)

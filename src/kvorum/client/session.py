@@ -66,6 +66,8 @@ class ClientSession:
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
         """Whether ``close`` was called."""
+        self.revision = 0
+        """The newest revision that a write of this client has returned."""
         self._token: bytes | None = None
         """The header field with the user's token; empty if calls need none, None before the login."""
         if settings.token:
@@ -103,7 +105,14 @@ class ClientSession:
         """Stop renewing leases, and close the connections."""
         self.closed = True
         self.renewals.close()
-        await asyncio.gather(*(pool.close() for pool in (self._channel, self._renewal_channel) if pool))
+        # All are closed before the first wait, because anyio cancels each wait in a cancelled scope.
+        pools = [pool for pool in (self._channel, self._renewal_channel) if pool]
+        for connection in [connection for pool in pools for connection in pool.begin_close()]:
+            await connection.wait_closed()
+
+    def saw_revision(self, revision: int) -> None:
+        """Record the revision of a write."""
+        self.revision = max(self.revision, revision)
 
     async def call(
         self,

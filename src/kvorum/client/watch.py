@@ -122,13 +122,19 @@ class AsyncWatch:
         return self._next - 1
 
     async def __aenter__(self) -> "AsyncWatch":
+        written = 0 if self._next else self._session.revision
         try:
             async with asyncio.timeout(self._timeout_seconds):
                 while not self._created and not self._closed:
                     self._events.extend(await self._receive())
+                if 0 < self._next <= written and not self._closed:
+                    await self._unless_closed(self._skip_until(written))
         except TimeoutError:
             self.close()
             raise error_of(*self._failure) if self._failure else self._session.channel.no_answer() from None
+        except EtcdError:
+            self.close()
+            raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -211,6 +217,18 @@ class AsyncWatch:
         self._create.start_revision = self._next
         self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
 
+    async def _skip_until(self, written: int) -> None:
+        """Skip the events up to a revision that this client has written, which the member did not have yet.
+
+        A read confirms that the cluster has this revision. It may have been restored from an older backup.
+        """
+        request = pb.RangeRequest(key=self._create.key, count_only=True)
+        now = await self._session.call(
+            "KV/Range", request, pb.RangeResponse, self._timeout_seconds, repeatable=True
+        )
+        if now.header.revision >= written:
+            self._next = written + 1
+
     async def _unless_closed(self, work: Coroutine[Any, Any, None]) -> None:
         """Do something that ``close`` ends."""
         task = self._work = asyncio.create_task(work)
@@ -247,7 +265,8 @@ class AsyncWatch:
         If further parts of the response follow, the last revision waits for them. The others do not, because
         all parts together can be larger than what a bad connection ever carries.
         """
-        events = [*self._fragments, *map(_event, response.events)]
+        new = (event for event in response.events if event.kv.mod_revision >= self._next)
+        events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()
         if response.fragment and events:
             last = events[-1].revision
@@ -261,7 +280,8 @@ class AsyncWatch:
                 self._next = response.header.revision + 1
         elif events:
             self._next = events[-1].revision + 1
-        elif not response.fragment:  # a sign of progress: the member has sent all events up to this revision
+        elif not response.fragment and not response.events:
+            # A sign of progress: the member has sent all events up to this revision.
             self._next = max(self._next, response.header.revision + 1)
         return events
 

@@ -245,9 +245,8 @@ class Client(Blocking[AsyncClient]):
 
         Args:
             keys: A key, or a range.
-            start_revision: The first revision whose changes to return. 0 is now. To miss nothing after a
-                ``range``,
-                use its ``revision + 1``.
+            start_revision: The first revision whose changes to return. 0 is now, after the writes of this
+                client that have returned. To miss nothing after a ``range``, use its ``revision + 1``.
             previous: Return also what each change has replaced.
             puts: Return puts.
             deletes: Return deletions.
