@@ -16,7 +16,7 @@ from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb
 from tests.e2e.turns import Party
 from tests.rpc.grpc_kit import prefixed
-from tests.support.client import Client
+from tests.support.client import Client, op_put
 from tests.support.inside import Inside, running_inside
 from tests.support.turns import fixed_work, watched_turns
 from tests.support.waiting import wait_until
@@ -73,6 +73,15 @@ def test_observers_of_an_election(inside: Inside) -> None:
             client.delete(b"election/1")
             client.put(b"election/2", b"third")
         assert turns.longest < turns.allowed
+
+
+def test_observers_are_not_told_of_other_candidates(inside: Inside) -> None:
+    begin(inside, "/v3electionpb.Election/Observe", epb.LeaderRequest(name=b"election").SerializeToString())
+    wait_until(lambda: inside.node.key_observers.size == CALLS, "the calls")
+    with Client(inside.endpoint) as client, watched_turns(inside) as turns:
+        client.txn(success=[op_put(b"election/%d" % number, b"") for number in range(128)])
+        assert client.delete(b"election/", b"election0").deleted == 128
+    assert turns.longest < turns.allowed
 
 
 def test_observers_share_a_long_value(inside: Inside) -> None:

@@ -27,9 +27,13 @@ An empty key means that any key may have changed, because a snapshot replaced th
 class KeyObserver:
     """A callback for changes of one key, or of all keys with a prefix."""
 
-    __slots__ = ("is_prefix", "key", "on_change")
+    __slots__ = ("group", "is_prefix", "key", "on_change")
 
-    def __init__(self, key: bytes, is_prefix: bool, on_change: OnChange) -> None:
+    def __init__(
+        self, key: bytes, is_prefix: bool, on_change: OnChange, group: "dict[KeyObserver, None]"
+    ) -> None:
+        self.group: dict[KeyObserver, None] | None = group
+        """All observers of the same key or prefix. None after the removal."""
         self.key: Final = key
         self.is_prefix: Final = is_prefix
         self.on_change: Final = on_change
@@ -53,36 +57,35 @@ class KeyObservers:
 
     def observe_key(self, key: bytes, on_change: OnChange) -> KeyObserver:
         """Call ``on_change`` for every change of ``key`` that is applied from now on."""
-        observer = KeyObserver(key, False, on_change)
-        self._keys.setdefault(key, {})[observer] = None
+        group = self._keys.setdefault(key, {})
+        observer = KeyObserver(key, False, on_change, group)
+        group[observer] = None
         self.size += 1
         return observer
 
     def observe_prefix(self, prefix: bytes, on_change: OnChange) -> KeyObserver:
         """Call ``on_change`` for every change of a key with ``prefix``, in their order."""
-        observer = KeyObserver(prefix, True, on_change)
         end = prefix_end(prefix)
         group = self._prefixes.get(prefix, end)
         if group is None:
             group = {}
             self._prefixes.add(prefix, end, group)
+        observer = KeyObserver(prefix, True, on_change, group)
         group[observer] = None
         self.size += 1
         return observer
 
     def remove(self, observer: KeyObserver) -> None:
         """Remove an observer; does nothing if it was removed already."""
-        key = observer.key
-        end = prefix_end(key)
-        group = self._prefixes.get(key, end) if observer.is_prefix else self._keys.get(key)
-        if group is None or observer not in group:
+        key, group, observer.group = observer.key, observer.group, None
+        if group is None:
             return
         del group[observer]
         self.size -= 1
         if group:
             return
         if observer.is_prefix:
-            self._prefixes.remove(key, end)
+            self._prefixes.remove(key, prefix_end(key))
         else:
             del self._keys[key]
 

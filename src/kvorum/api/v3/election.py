@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 from kvorum import errors, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership
+from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership, Subscription
 from kvorum.api.v3.local_client import LocalClient, QueueEntry, created_at, get, put, queue_key
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
@@ -237,38 +237,48 @@ class ElectionService(V3Service):
                 self._client.shared_key,
                 self._kept,
             )
-            observer = self.node.key_observers.observe_prefix(prefix, leadership.key_changed)
+            subscription = Subscription(self.node.key_observers, prefix, leadership)
             try:
-                await self._send_leaders(call, prefix, leadership, woken)
+                await self._send_leaders(call, prefix, leadership, subscription, woken)
             except EtcdError:
                 pass  # the stream ends without an error, as in etcd; the client then observes again
             finally:
-                self.node.key_observers.remove(observer)
+                subscription.close()
                 leadership.close()
 
     async def _send_leaders(
-        self, call: StreamCall, prefix: bytes, leadership: Leadership, woken: asyncio.Event
+        self,
+        call: StreamCall,
+        prefix: bytes,
+        leadership: Leadership,
+        subscription: Subscription,
+        woken: asyncio.Event,
     ) -> None:
         while True:
             if leadership.queued:
                 await self._send_queued(call, leadership, woken)
             elif leadership.state == UNSURE:
-                shared = await self._read_leader(call, prefix, leadership)
+                shared = await self._read_leader(call, prefix, leadership, subscription)
                 await self._send_queued(call, leadership, woken)
                 del shared
             else:
                 woken.clear()
                 await woken.wait()
 
-    async def _read_leader(self, call: StreamCall, prefix: bytes, leadership: Leadership) -> _Leader | None:
+    async def _read_leader(
+        self, call: StreamCall, prefix: bytes, leadership: Leadership, subscription: Subscription
+    ) -> _Leader | None:
         """Queue the current leader. While the caller keeps the result, other calls get the same copy."""
         await self._client.linearizable_read(call)
+        subscription.observe_election()
         leadership.start_read()
         revision, kv = await self._client.first_created(call, prefix)
         if kv is None:
             leadership.store_read(revision, None)
             return None
-        leader = self._unsent.setdefault((self._client.shared_key(kv), mod_revision_of(kv)), _Leader(kv))
+        key = self._client.shared_key(kv)
+        leader = self._unsent.setdefault((key, mod_revision_of(kv)), _Leader(kv))
+        subscription.observe_leader(key)
         leadership.start_read()  # the answer is current, whatever changed during the read
         leadership.store_read(revision, leader.kv)
         return leader

@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 
 from kvorum import limits
 from kvorum.apply.range import key_of, mod_revision_of
+from kvorum.server.key_observers import KeyObserver, KeyObservers
 
 UNSURE: Final = 0
 VACANT: Final = 1
@@ -185,3 +186,45 @@ class Leadership:
         """Drop all values, because the call has ended."""
         self._queue.clear()
         self._taken = None
+
+
+@final
+class Subscription:
+    """Passes to a ``Leadership`` only the changes that matter in its state.
+
+    It needs all keys of the election during a read and while there is no leader, but only until the first
+    change. Otherwise, the work of a transaction would be its number of keys times the number of observers.
+    """
+
+    __slots__ = ("_leadership", "_observer", "_observers", "_prefix")
+
+    def __init__(self, observers: KeyObservers, prefix: bytes, leadership: Leadership) -> None:
+        self._observers: Final = observers
+        self._prefix: Final = prefix
+        self._leadership: Final = leadership
+        self._observer: KeyObserver | None = None
+
+    def observe_election(self) -> None:
+        """Pass the changes of all keys of the election."""
+        self.close()
+        self._observer = self._observers.observe_prefix(self._prefix, self._changed)
+
+    def observe_leader(self, key: bytes) -> None:
+        """Pass the changes of the leader's key."""
+        self.close()
+        self._observer = self._observers.observe_key(key, self._changed)
+
+    def close(self) -> None:
+        """Pass no further changes."""
+        if self._observer is not None:
+            self._observers.remove(self._observer)
+            self._observer = None
+
+    def _changed(self, key: bytes, kv: bytes | None) -> None:
+        leadership = self._leadership
+        before = leadership.state
+        leadership.key_changed(key, kv)
+        if leadership.state == UNSURE:
+            self.close()
+        elif leadership.state != before:
+            self.observe_leader(key)
