@@ -167,7 +167,10 @@ REPORTED_REQUEST_BYTES: Final = 16 * 1024
 """Longest request that is kept until its call ends, to describe it in the log if the call is slow."""
 MAX_CONCURRENT_STREAMS: Final = 16_384
 """Open streams of one connection, even if ``--max-concurrent-streams`` allows more (its default is no limit).
-An idle stream costs about 1 KiB. A client that needs more streams waits, or opens another connection."""
+A client that needs more streams waits, or opens another connection."""
+TOTAL_OPEN_STREAMS: Final = 65_536
+"""Streaming calls of all connections, 4.5 KiB each with their tasks. Beyond it, the connections that have
+most are closed (etcd: no bound)."""
 MAX_HEADER_LIST_BYTES: Final = 64 * 1024
 """SETTINGS_MAX_HEADER_LIST_SIZE: name + value + 32 over all fields. Beyond it the stream is reset."""
 MAX_HEADER_FIELDS: Final = 128
@@ -435,6 +438,8 @@ WATCH_RESPONSE_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
 """Largest response of a watch with ``fragment`` (etcd ``v3rpc/watch.go``: ``maxRequestBytes``)."""
 WATCH_WRITES_PER_TURN: Final = 4000
 """Watch responses handed to connections in one turn of the loop, some 10 ms, before other work continues."""
+WATCH_BYTES_PER_TURN: Final = 4 * 1024 * 1024
+"""The same in bytes. The connections need 2 ms for each MiB."""
 WATCH_ENDS_PER_TURN: Final = 200
 """Watches of closed streams that are ended in one turn of the loop, 20 µs each at most."""
 WATCH_PROGRESS_INTERVAL_SECONDS: Final = 600.0

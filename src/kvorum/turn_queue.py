@@ -66,3 +66,26 @@ class TurnQueue:
         while self._waiting and self._left:
             self._left -= 1
             self._take()()
+
+
+@final
+class TurnTime:
+    """The time that one kind of work may take in each turn of the loop, counted from its first part."""
+
+    __slots__ = ("_seconds", "_until")
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds: Final = seconds
+        self._until: float | None = None
+
+    def is_left(self) -> bool:
+        """Return whether another part of the work may begin in this turn."""
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        if self._until is None:
+            self._until = now + self._seconds
+            loop.call_soon(self._renew)
+        return now < self._until
+
+    def _renew(self) -> None:
+        self._until = None

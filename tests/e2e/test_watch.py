@@ -6,6 +6,7 @@ The events for a given history are tested in ``tests/watch``. These tests cover 
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,13 @@ from kvorum import limits
 from kvorum.errors import CANCELLED, INTERNAL
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event
+from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support import process
 from tests.support.client import Client, op_put
 from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.streams import Bidi, WatchCall, metric
+from tests.support.waiting import wait_until
 
 LEADER = (("hasleader", "true"),)
 
@@ -230,6 +233,30 @@ def test_four_thousand_watchers_share_the_cost_of_an_event(tmp_path: Path) -> No
         after = inside.call(lambda: (hub.events_built, hub.events))
         assert after[0] - before[0] == 3
         assert after[1] - before[1] == 3 * streams * each
+
+
+@pytest.mark.parametrize(("connections", "size"), [(100, 200_000), (600, 1)])
+def test_an_event_reaches_many_connections_in_several_turns(
+    tmp_path: Path, connections: int, size: int
+) -> None:
+    request = prefixed(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString())
+    sent: list[int] = []
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
+        for _ in range(connections):
+            raw = stack.enter_context(RawClient(int(inside.endpoint.rpartition(":")[2])))
+            raw.request("/etcdserverpb.Watch/Watch", request, ended=False)
+        counters = inside.member._ports.grpc.call_counters.methods["/etcdserverpb.Watch/Watch"]
+        wait_until(lambda: counters.sent == connections, "the watches")
+
+        def look() -> None:
+            sent.append(counters.sent)
+            if sent[-1] < 2 * connections:
+                inside.loop.call_soon(look)
+
+        inside.call(look)
+        client.put(b"k", bytes(size))
+        wait_until(lambda: sent[-1] == 2 * connections, "the events")
+    assert max(later - earlier for earlier, later in pairwise(sent)) < 0.7 * connections
 
 
 def test_a_slow_client_costs_only_its_queue_and_delays_nobody_else(member: Member, client: Client) -> None:

@@ -68,6 +68,12 @@ def test_an_invalid_message_is_refused(channel: grpc.Channel) -> None:
         assert error.value.code() == grpc.StatusCode.INTERNAL
 
 
+def test_a_request_with_a_million_fields_is_not_parsed(channel: grpc.Channel) -> None:
+    with pytest.raises(grpc.RpcError) as refused:
+        channel.unary_unary("/grpc.health.v1.Health/Check")(b"\x10\x00" * 1_000_000, timeout=10)
+    assert refused.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+
+
 def test_all_are_listed(server: Serving, channel: grpc.Channel, health: HealthService) -> None:
     server.thread.call(lambda: health.set_status("a", UNKNOWN))
     reply = pb.HealthListResponse.FromString(channel.unary_unary(LIST)(b"", timeout=20, wait_for_ready=True))

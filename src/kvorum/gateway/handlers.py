@@ -266,7 +266,7 @@ class JsonGateway:
         except StatusError as error:
             return error_response(error.code, error.message)
         connection = LoopbackConnection(self._grpc, request.extra_info, GATEWAY_STREAM_BYTES)
-        stream = JsonStream(method, connection, path, metadata, self._max_request_bytes, self._steps)
+        stream = self._new_stream(method, connection, path, metadata)
         request.on_cancel = stream.close
         is_answering = False
         try:
@@ -297,11 +297,16 @@ class JsonGateway:
 
         async def conversation(socket: WebSocket) -> None:
             connection = LoopbackConnection(self._grpc, socket.extra_info, GATEWAY_STREAM_BYTES)
-            limit = self._max_request_bytes
-            await converse(socket, JsonStream(method, connection, path, metadata, limit, self._steps))
+            await converse(socket, self._new_stream(method, connection, path, metadata))
 
         WebSocket(http, conversation, self._max_request_bytes).accept(request, subprotocol)
         return None
+
+    def _new_stream(
+        self, method: MethodDescriptor, connection: LoopbackConnection, path: str, metadata: Metadata
+    ) -> JsonStream:
+        limit = self._max_request_bytes
+        return JsonStream(method, connection, path, metadata, limit, self._steps, self._large_requests)
 
 
 def _small_answer(method: MethodDescriptor, message: bytes) -> HttpResponse:

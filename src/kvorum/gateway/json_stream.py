@@ -40,7 +40,8 @@ class Body(Protocol):
 class JsonStream:
     """One call of a streaming method. It owns ``connection``.
 
-    ``max_request_bytes`` is the size of the largest JSON object in the request.
+    ``max_request_bytes`` is the size of the largest JSON object in the request. Large objects are parsed as
+    ``large_requests`` allows, so that they do not delay the short ``steps`` of other streams.
     """
 
     def __init__(
@@ -51,12 +52,14 @@ class JsonStream:
         metadata: Metadata,
         max_request_bytes: int,
         steps: TurnSteps,
+        large_requests: TurnSteps,
     ) -> None:
         self._method: Final = method
         self._is_wrapped: Final = method.client_streaming or method.server_streaming
         self._connection: Final = connection
         self._max_request_bytes: Final = max_request_bytes
         self._steps: Final = steps
+        self._large_requests: Final = large_requests
         self._messages: Final[deque[Received]] = deque()
         self._status: tuple[int, str] | None = None
         self._changed: Final = asyncio.Event()
@@ -146,8 +149,8 @@ class JsonStream:
         splitter = ObjectSplitter()
         while piece := await body.read():
             for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
-                await self._steps.next()
                 kept = len(splitter)
+                await self._turn_for(kept)
                 texts = splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES])
                 body.hold(len(splitter) - kept)
                 for text in texts:
@@ -162,7 +165,11 @@ class JsonStream:
 
     async def _send(self, text: bytes) -> None:
         """Send one object, and wait until the server has room for the next one."""
-        await self._steps.next()
+        await self._turn_for(len(text))
         message = parse(message_class(self._method.input_type), first_value(text))
         self._connection.send(self._call, message.SerializeToString())
         await self._connection.sent(self._call)
+
+    async def _turn_for(self, size: int) -> None:
+        """Return when the next step of an object of this size may run."""
+        await (self._large_requests if size > GATEWAY_SPLIT_BYTES else self._steps).next()

@@ -21,12 +21,15 @@ from kvorum.rpc.sockets import wait_or_abort
 from kvorum.rpc.stream_call import StreamCall
 from kvorum.rpc.turn_steps import TurnSteps
 from kvorum.rpc.unary_call import UnaryCall
-from kvorum.turn_queue import TurnQueue
+from kvorum.turn_queue import TurnQueue, TurnTime
 
 __all__ = [
     "GrpcOptions", "GrpcProtocol", "GrpcServer", "MethodCounters", "RpcCounters", "StatusError",
     "StreamCall", "UnaryCall", "unreadable_message",
 ]  # fmt: skip
+
+_WAKING_CONNECTIONS_PER_TURN: Final = 32
+"""Connections that resume some writers in one turn of the loop. Each takes up to half a millisecond."""
 
 AllowsOrigin: TypeAlias = Callable[[str, str, CallConnection], bool]
 """Returns whether a call with this ``origin`` and ``:authority`` on a connection may be answered."""
@@ -49,6 +52,7 @@ class GrpcServer:
         allows_origin: AllowsOrigin | None = None,
         unfinished_bytes: int = limits.TOTAL_UNFINISHED_BYTES,
         unsent_bytes: int = limits.TOTAL_UNSENT_BYTES,
+        open_streams: int = limits.TOTAL_OPEN_STREAMS,
     ) -> None:
         """Create a server.
 
@@ -59,6 +63,7 @@ class GrpcServer:
             allows_origin: decides on calls with the field ``origin``, which browsers send.
             unfinished_bytes: bound on buffered unfinished requests, over all connections of both servers.
             unsent_bytes: the same for answers.
+            open_streams: the same for the number of streaming calls.
         """
         self.allows_origin: Final = allows_origin
         self.options: Final = options if options is not None else GrpcOptions()
@@ -72,12 +77,21 @@ class GrpcServer:
             BufferLimit(unfinished_bytes) if alike is None else alike.unfinished
         )
         self.unsent: Final[BufferLimit] = BufferLimit(unsent_bytes) if alike is None else alike.unsent
+        self.open_streams: Final[BufferLimit] = (
+            BufferLimit(open_streams) if alike is None else alike.open_streams
+        )
         self.receive_queue: Final[ReceiveQueue] = ReceiveQueue() if alike is None else alike.receive_queue
         self.stream_reads: Final[TurnSteps] = (
             TurnSteps(limits.STREAM_READS_PER_TURN) if alike is None else alike.stream_reads
         )
         self.lost_calls: Final[TurnQueue] = (
             TurnQueue(limits.ENDED_CALLS_PER_TURN) if alike is None else alike.lost_calls
+        )
+        self.woken_writers: Final[TurnQueue] = (
+            TurnQueue(_WAKING_CONNECTIONS_PER_TURN) if alike is None else alike.woken_writers
+        )
+        self.time_for_late_calls: Final[TurnTime] = (
+            TurnTime(limits.READ_SECONDS_PER_TURN) if alike is None else alike.time_for_late_calls
         )
         self._stopping = False
         self._all_closed: asyncio.Event | None = None

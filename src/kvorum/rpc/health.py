@@ -8,12 +8,11 @@ never the latest one. Source of behaviour: grpc-go ``health/server.go``, etcd ``
 import asyncio
 from typing import Final, final
 
-from google.protobuf.message import DecodeError
-
 from kvorum import limits
 from kvorum.errors import INTERNAL, NOT_FOUND, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.proto import grpc_health_v1_pb2 as pb
-from kvorum.rpc.grpc import GrpcServer, StreamCall, UnaryCall, unreadable_message
+from kvorum.rpc.grpc import GrpcServer, StreamCall, UnaryCall
+from kvorum.rpc.small_requests import parse_small
 
 UNKNOWN: Final = 0
 SERVING: Final = 1
@@ -112,8 +111,4 @@ class HealthService:
 
 def _service_of(body: bytes) -> str:
     """Return the service that a request asks about. Raises EtcdError if the request cannot be parsed."""
-    try:
-        return pb.HealthCheckRequest.FromString(body).service
-    except DecodeError:
-        flaw = unreadable_message()
-        raise EtcdError(flaw.code, flaw.message) from None
+    return parse_small(pb.HealthCheckRequest, body).service

@@ -15,6 +15,7 @@ import asyncio
 import socket
 from collections.abc import Coroutine
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum import limits
@@ -48,6 +49,8 @@ _FOREIGN_ORIGIN_BLOCK: Final = status_block(
 _TEMPLATE: Final = ResponseTemplate(RESPONSE_HEADER_BLOCK, OK_TRAILER_BLOCK, _OVERFLOW_BLOCK)
 _TIMER_GRAIN_SECONDS: Final = 0.002
 """Deadlines closer together than this are checked together."""
+_WRITERS_AT_ONCE: Final = 16
+"""Writers that a connection resumes together. More follow in the next turn, if these have left room."""
 _CLOSE_SECONDS: Final = 1.0
 """How long a client may take to read a GOAWAY before its connection is cut (as in grpc-go)."""
 
@@ -69,6 +72,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         "_next_deadline",
         "_noted",
         "_noted_unsent",
+        "_open_streams",
         "_ping_at",
         "_reading",
         "_scheduled",
@@ -82,6 +86,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         "_unhandled",
         "_unhandled_at",
         "_until",
+        "_waking",
     )
 
     def __init__(self, server: "GrpcServer") -> None:
@@ -96,7 +101,9 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """When the engine has to stop handling the bytes that it has now."""
         self._scheduled = False
         """Whether the connection is in the server's ``receive_queue``."""
-        self._noted = self._noted_unsent = 0
+        self._waking = False
+        """Whether the connection is in the server's ``woken_writers``."""
+        self._noted = self._noted_unsent = self._open_streams = 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = NO_DEADLINE
         self._next_deadline = NO_DEADLINE
@@ -229,6 +236,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._unhandled = b""
         self._server.unfinished.forget(self)
         self._server.unsent.forget(self)
+        self._server.open_streams.forget(self)
         self.engine.lost()
         self.engine.out.clear()
         self.waiting.clear()
@@ -283,7 +291,18 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         """Run a stream's handler as a task."""
-        return self._loop.create_task(coroutine)
+        task = self._loop.create_task(coroutine)
+        task.add_done_callback(self._stream_ended)
+        self._count_streams(1)
+        return task
+
+    def _stream_ended(self, _task: "asyncio.Task[None]") -> None:
+        self._count_streams(-1)
+
+    def _count_streams(self, more: int) -> None:
+        self._open_streams += more
+        if self._transport is not None and not self._transport.is_closing():
+            self._server.open_streams.note(self, self._open_streams)
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
         """Log an unexpected exception of a handler."""
@@ -320,12 +339,24 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""
-        engine = self.engine
-        for call in list(self.writers):
-            if engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES:
-                call.writable()
+        if self.writers and not self._waking:
+            self._waking = True
+            self._server.woken_writers.add(self._wake_writers, self)
         if self._can_resume():
             self._take_turn()
+
+    def _wake_writers(self) -> None:
+        """Resume the writers that have waited longest. A small window would wake thousands in vain."""
+        self._waking = False
+        engine = self.engine
+        if self._transport is None or engine.send_budget <= 0:
+            return
+        able = (call for call in self.writers if engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES)
+        first = list(islice(able, _WRITERS_AT_ONCE))
+        for call in first:
+            call.writable()
+        if len(first) == _WRITERS_AT_ONCE:
+            self.flush_soon()
 
     def _pause_or_resume_reading(self, transport: asyncio.Transport) -> None:
         """Stop reading while bytes are unhandled, or the client doesn't read its answers."""
@@ -388,9 +419,10 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if now >= self._goaway_at:
             self._goaway_at = NO_DEADLINE
             self.engine.goaway_final()
-        if now >= self._next_deadline:
+        has_time = self._server.time_for_late_calls.is_left  # hundreds of connections may have some
+        if now >= self._next_deadline and has_time():
             self._expire(now)
-        if now >= self._sweep_at:
+        if now >= self._sweep_at and has_time():
             self._sweep(now)
         when = min(self._close_at, self._goaway_at, self._next_deadline, self._sweep_at, self._alive_at())
         self._arm(max(when, now + _TIMER_GRAIN_SECONDS))

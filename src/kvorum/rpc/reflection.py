@@ -11,14 +11,14 @@ from collections.abc import Iterator
 from typing import Final, final
 
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
-from google.protobuf.message import DecodeError
 
 from kvorum.errors import INVALID_ARGUMENT, NOT_FOUND, EtcdError
 from kvorum.proto import grpc_health_v1_pb2 as _health
 from kvorum.proto import grpc_reflection_v1_pb2 as pb
 from kvorum.proto import grpc_reflection_v1alpha_pb2 as _alpha
 from kvorum.proto.pool import POOL
-from kvorum.rpc.grpc import GrpcServer, StreamCall, unreadable_message
+from kvorum.rpc.grpc import GrpcServer, StreamCall
+from kvorum.rpc.small_requests import parse_small
 
 _MISSING: Final = "proto: not found"
 _SERVED_FILES: Final = (_health.DESCRIPTOR, pb.DESCRIPTOR, _alpha.DESCRIPTOR)
@@ -120,11 +120,7 @@ class ReflectionService:
     async def _info(self, call: StreamCall) -> None:
         sent: set[str] = set()
         while (body := await call.read()) is not None:
-            try:
-                question = pb.ServerReflectionRequest.FromString(body)
-            except DecodeError:
-                flaw = unreadable_message()
-                raise EtcdError(flaw.code, flaw.message) from None
+            question = parse_small(pb.ServerReflectionRequest, body)
             await call.write(self.answer(question, sent).SerializeToString())
 
     def answer(self, question: pb.ServerReflectionRequest, sent: set[str]) -> pb.ServerReflectionResponse:

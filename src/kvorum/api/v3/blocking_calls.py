@@ -15,12 +15,15 @@ from kvorum.api.v3.local_client import QueueEntry
 from kvorum.errors import EtcdError
 from kvorum.rpc.connection import CallConnection
 from kvorum.rpc.grpc import StreamCall, UnaryCall
+from kvorum.rpc.turn_steps import TurnSteps
 
 _End = Callable[[EtcdError], None]
 """Ends a call with an error."""
 
 _SHORT_NAME_BYTES: Final = 4096
 """The number of calls bounds the memory for names up to this length."""
+_STEPS_PER_TURN: Final = 128
+"""Calls that begin or continue in one turn of the loop, fewer if they take long."""
 
 
 @final
@@ -45,6 +48,7 @@ class BlockingCalls:
         self._by_connection: Final[dict[CallConnection, dict[UnaryCall | StreamCall, tuple[_End, int]]]] = {}
         """By call: how to end it, and the size of its name if that is long."""
         self._tasks: Final[dict[UnaryCall, _End]] = {}
+        self._steps: Final = TurnSteps(_STEPS_PER_TURN)
         self._stopped = False
         self._long_names = 0
         """The size of the long names of locks and elections for which calls wait."""
@@ -133,7 +137,7 @@ class BlockingCalls:
         except EtcdError:
             answer.close()
             raise
-        task = asyncio.get_running_loop().create_task(answer)
+        task = asyncio.get_running_loop().create_task(self._steps.run(answer, call.connection))
         result = result_of or result_without_code
 
         def reply() -> None:
@@ -144,6 +148,7 @@ class BlockingCalls:
         def done(task: asyncio.Task[bytes]) -> None:
             self._leave(call)
             del self._tasks[call]
+            answer.close()  # it has not begun if the task was cancelled at once
             call.on_cancel = None  # a cycle: ``cancel`` refers to the call
             if not task.cancelled():
                 # Reading it marks it as retrieved: if the call is gone, run_deferred does nothing.

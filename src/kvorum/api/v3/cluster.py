@@ -30,7 +30,6 @@ from kvorum.proto.rpc_pb2 import (
     MemberUpdateResponse,
 )
 from kvorum.rpc.grpc import UnaryCall
-from kvorum.rpc.turn_steps import TurnSteps
 from kvorum.server.node import Node
 
 Change: TypeAlias = Callable[[Reconfigure, Any, "_Caller"], Awaitable[Message]]
@@ -62,7 +61,6 @@ class ClusterService(V3Service):
         self._check_change: Final = check_change
         self._reconfigure: Final = reconfigure
         self._blocking_calls: Final = blocking_calls
-        self._steps: Final = TurnSteps(1)
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -114,7 +112,6 @@ class ClusterService(V3Service):
             await self.node.catch_up()
             await check()
 
-        await self._steps.next(call.connection)  # a hundred URLs take a millisecond to check
         await check()
         token = token_of(call.request.fields) if self.users.enabled else None
         response = await change(_Caller(confirm, token or ""))

@@ -28,6 +28,9 @@ from kvorum.server.node import Node
 from kvorum.watch.response import LongResponse
 from kvorum.watch.stream import WatchStream
 
+_WRITES_OF_A_CONNECTION: Final = 10
+"""Sending the responses of one more connection takes as long as writing so many responses."""
+
 
 @final
 class _Feed:
@@ -148,13 +151,17 @@ class WatchService(V3Service):
         self._scheduled = False
         ready, feeds = self._ready, self._feeds
         ready.extend(self._hub.take_ready())
-        writes = 0
-        while ready and writes < limits.WATCH_WRITES_PER_TURN:
+        writes = size = 0
+        while ready and writes < limits.WATCH_WRITES_PER_TURN and size < limits.WATCH_BYTES_PER_TURN:
             feed = feeds.get(ready.popleft())
             if feed is None or feed.blocked:
                 continue
+            connection = feed.call.connection
+            before = connection.call_counters.sent_bytes
+            writes += 0 if connection.flush_pending else _WRITES_OF_A_CONNECTION
             try:
-                writes += self._drain(feed)
+                writes += self._drain(feed) or 1
+                size += connection.call_counters.sent_bytes - before
             except Exception as error:
                 feed.call.connection.handler_failed(feed.call, error)
                 feed.call.close(INTERNAL, "internal error")

@@ -1,0 +1,114 @@
+"""Very many streams have a common bound, and what wakes or ends them takes several turns of the loop."""
+
+import asyncio
+import socket
+import time
+from collections import Counter
+from contextlib import ExitStack
+from typing import Final
+
+from kvorum.rpc import frames
+from kvorum.rpc.grpc import GrpcServer, StreamCall
+from tests.http.serving import Serving, serving
+from tests.rpc.engine_kit import REQUEST, block
+from tests.rpc.grpc_kit import RawClient, prefixed
+
+PATH: Final = "/test.Svc/Stream"
+
+
+async def wait_forever(call: StreamCall) -> None:
+    await asyncio.Event().wait()
+
+
+def open_streams(server: Serving, count: int, *fields: tuple[str, str]) -> socket.socket:
+    """Return a connection that has begun this many calls, and reads nothing."""
+    head = block([*REQUEST[:2], (":path", PATH), *REQUEST[3:], *fields])
+    calls = (frames.frame(frames.HEADERS, frames.END_HEADERS, 2 * at + 1, head) for at in range(count))
+    connection = socket.create_connection(("127.0.0.1", server.port))
+    connection.sendall(frames.CLIENT_PREFACE + frames.settings_frame({}) + b"".join(calls))
+    return connection
+
+
+def test_the_connections_with_most_streams_are_closed() -> None:
+    grpc = GrpcServer(open_streams=1000)
+    grpc.stream(PATH, wait_forever)
+    grpc.unary("/test.Svc/Echo", lambda call, message: call.reply(message))
+    with serving(grpc=grpc) as server, ExitStack() as clients:
+        honest = clients.enter_context(RawClient(server.port))
+        honest.request(PATH, ended=False)
+        for _ in range(5):
+            clients.enter_context(open_streams(server, 300))
+        server.wait_until(lambda: grpc.call_counters.connections == 6 and len(grpc.connections) <= 4)
+        assert honest.finish(honest.request("/test.Svc/Echo", prefixed(b"")))["grpc-status"] == "0"
+        assert 0 < server.thread.call(lambda: grpc.open_streams.total) <= 1000
+        clients.close()
+        server.wait_until(lambda: not grpc.connections)
+        assert server.thread.call(lambda: grpc.open_streams.total) == 0
+
+
+def test_streams_that_have_ended_do_not_count() -> None:
+    async def end(call: StreamCall) -> None:
+        await call.write(b"")
+
+    grpc = GrpcServer(open_streams=10)
+    grpc.stream(PATH, end)
+    with serving(grpc=grpc) as server, RawClient(server.port) as client:
+        for _ in range(30):
+            assert client.finish(client.request(PATH, prefixed(b"")))["grpc-status"] == "0"
+
+
+def test_a_small_window_wakes_few_writers_and_a_large_one_all() -> None:
+    counts = Counter[str]()
+
+    async def write(call: StreamCall) -> None:
+        while not call.write_nowait(bytes(1000)):
+            counts["waits"] += 1
+            await call.drained()
+        counts["written"] += 1
+
+    grpc = GrpcServer()
+    grpc.stream(PATH, write)
+    with serving(grpc=grpc) as server, open_streams(server, 2000) as connection:
+        server.wait_until(lambda: counts.total() == 2000)
+        before = server.thread.call(counts.copy)
+        assert before["waits"] > 1000
+        connection.sendall(frames.window_update_frame(0, 2000))
+        server.wait_until(lambda: counts["written"] > before["written"])
+        assert server.thread.call(lambda: counts["waits"]) < before["waits"] + 100
+        connection.sendall(frames.window_update_frame(0, 1 << 30))
+        connection.settimeout(30)
+        while counts["written"] < 2000:
+            assert connection.recv(1 << 20)
+
+
+def test_the_deadlines_of_many_connections_pass_in_several_turns() -> None:
+    counts = Counter[str]()
+    ended_in_turn: list[int] = []
+
+    async def wait(call: StreamCall) -> None:
+        def ended() -> None:
+            counts["ended"] += 1
+            time.sleep(0.0001)  # so that the calls of one connection fill a turn
+
+        counts["begun"] += 1
+        call.on_cancel = ended
+        await wait_forever(call)
+
+    def look() -> None:
+        ended_in_turn.append(counts["ended"] - sum(ended_in_turn))
+        if counts["ended"] < 1000:
+            asyncio.get_running_loop().call_later(0.001, look)
+
+    def let_all_be_late() -> None:
+        time.sleep(1.0)
+        look()
+
+    grpc = GrpcServer()
+    grpc.stream(PATH, wait)
+    with serving(grpc=grpc) as server, ExitStack() as clients:
+        for _ in range(10):
+            clients.enter_context(open_streams(server, 100, ("grpc-timeout", "1S")))
+        server.wait_until(lambda: counts["begun"] == 1000)
+        server.thread.call(let_all_be_late)
+        server.wait_until(lambda: sum(ended_in_turn) == 1000)
+    assert max(ended_in_turn) <= 300
