@@ -99,8 +99,9 @@ class ClusterService(V3Service):
         self, kind: type[Message], change: Change, reconfigure: Reconfigure, call: UnaryCall, body: bytes
     ) -> None:
         """Start a change. The call is answered when the change is applied or refused."""
-        answer = self._answer(call, partial(change, reconfigure, parse(kind, body)))
-        self._blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=len(body))
+        request = parse(kind, body)
+        answer = self._answer(call, partial(change, reconfigure, request))
+        self._blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=request.ByteSize())
 
     async def _answer(self, call: UnaryCall, change: Callable[[_Caller], Awaitable[Message]]) -> bytes:
         async def check() -> None:
