@@ -1,6 +1,7 @@
 """Fixtures that form clusters: a shared one that each test leaves intact, and fresh ones to break."""
 
 import os
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -53,7 +54,9 @@ def form(tmp_path: Path) -> Iterator[Form]:
             failpoints: dict[int, str] | None = None,
         ) -> Cluster:
             of = programs(members) if isinstance(members, int) else members
-            return stack.enter_context(forming(tmp_path, of, (*LOOSE, *flags), failpoints=failpoints))
+            cluster = stack.enter_context(forming(tmp_path, of, (*LOOSE, *flags), failpoints=failpoints))
+            stack.callback(lambda: sys.stderr.write(cluster.tails() + "\n"))  # shown if the test has failed
+            return cluster
 
         yield formed
 
