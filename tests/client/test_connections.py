@@ -1,23 +1,37 @@
 """The connections of the client: how they are named, replaced and closed."""
 
 import asyncio
+from pathlib import Path
 
 import anyio
 import pytest
+from cryptography.hazmat.primitives import serialization
 
-from kvorum.client import AsyncClient
+from kvorum.client import AsyncClient, Tls
 from kvorum.client.address import parse_address
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
+from tests.support.certificates import Authority
 
 
-def test_renewals_leave_a_connection_that_has_died_in_silence() -> None:
+@pytest.mark.parametrize("seconds_to_connect", [0, 0.3])
+def test_renewals_leave_a_connection_that_has_died_in_silence(
+    seconds_to_connect: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A firewall has forgotten it. A PING would show that only after the end of the lease."""
     renewals: list[Served] = []
+    greet = Served.connection_made
+
+    def greet_late(served: Served, transport: asyncio.Transport) -> None:
+        transport.pause_reading()
+        asyncio.get_running_loop().call_later(seconds_to_connect, greet, served, transport)
+        asyncio.get_running_loop().call_later(seconds_to_connect, transport.resume_reading)
+
+    monkeypatch.setattr(Served, "connection_made", greet_late)
 
     def answer(served: Served, stream: int, path: str) -> None:
         if path.endswith("LeaseGrant"):
-            served.reply(stream, pb.LeaseGrantResponse(ID=7, TTL=3))
+            served.reply(stream, pb.LeaseGrantResponse(ID=7, TTL=4))
         elif path.endswith("LeaseRevoke"):
             served.reply(stream, pb.LeaseRevokeResponse())
         elif renewals:
@@ -30,10 +44,10 @@ def test_renewals_leave_a_connection_that_has_died_in_silence() -> None:
         async with (
             serving(answer) as (endpoint, _),
             AsyncClient(endpoint) as client,
-            client.lease(3) as lease,
+            client.lease(4) as lease,
         ):
             with pytest.raises(TimeoutError):
-                async with asyncio.timeout(3.3):
+                async with asyncio.timeout(4.3):
                     await lease.wait_lost()
 
     asyncio.run(run())
@@ -60,3 +74,14 @@ def test_a_cancel_scope_of_anyio_closes_the_connections() -> None:
 def test_an_endpoint_is_named_with_its_scheme(text: str) -> None:
     """A call that names a member otherwise would open another connection, and perhaps without TLS."""
     assert parse_address(parse_address(text).endpoint) == parse_address(text)
+
+
+def test_an_encrypted_key_is_named(tmp_path: Path) -> None:
+    own = Authority(tmp_path).issue("ann")
+    key = serialization.load_pem_private_key(own.key.read_bytes(), None)
+    encryption = serialization.BestAvailableEncryption(b"secret")
+    own.key.write_bytes(
+        key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+    )
+    with pytest.raises(OSError, match=f"{own.key.name}: the key is encrypted"):
+        AsyncClient("https://127.0.0.1:1", tls=Tls(cert=str(own.cert), key=str(own.key)))

@@ -31,6 +31,7 @@ from kvorum.client import (
     prefix,
 )
 from kvorum.errors import ERR_NOT_SUPPORTED_FOR_LEARNER
+from kvorum.proto import rpc_pb2 as pb
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.cluster import Cluster
@@ -463,7 +464,8 @@ def test_a_member_that_asks_for_https_or_a_certificate_is_reported_at_once(tmp_p
             assert time.monotonic() - started < 20
 
 
-def test_a_watch_from_now_on_has_no_earlier_write_of_its_client() -> None:
+@pytest.mark.parametrize("by_recipe", [False, True])
+def test_a_watch_from_now_on_has_no_earlier_write_of_its_client(by_recipe: bool) -> None:
     with embed.Cluster(3) as cluster:
         leader = cluster.leader()
         behind = next(member for member in cluster.members if member is not leader)
@@ -472,7 +474,10 @@ def test_a_watch_from_now_on_has_no_earlier_write_of_its_client() -> None:
                 client.maintenance.status(member.endpoint)
             for _ in range(2):  # calls go to each member in turn, so one watch follows a put at the leader
                 behind.slow_disk(0.3)
-                client.put("k", "before")
+                if by_recipe:
+                    client.call("KV/Put", pb.PutRequest(key=b"k", value=b"before"), pb.PutResponse)
+                else:
+                    client.put("k", "before")
                 with client.watch("k") as events:
                     behind.slow_disk(0)
                     client.put("k", "after")
@@ -486,5 +491,12 @@ def test_the_leader_is_moved_through_the_endpoints_of_the_client() -> None:
         with Client(addresses, timeout=5) as client:
             found = [client.maintenance.status(address) for address in addresses]
             follower = next(status.member_id for status in found if not status.is_leader)
+            silent = next(
+                member
+                for member, status in zip(cluster.members, found, strict=True)
+                if not status.is_leader and status.member_id != follower
+            )
+            silent.pause()
             client.maintenance.move_leader(follower)
+            silent.resume()
             wait_until(lambda: client.maintenance.status().leader_id == follower, "the new leader")

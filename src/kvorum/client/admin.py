@@ -2,11 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, final
 
 from kvorum.client import limits
-from kvorum.client.errors import AuthenticationError
+from kvorum.client.errors import AuthenticationError, EtcdError
 from kvorum.client.keys import Keys, key_range
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
@@ -227,11 +229,21 @@ class AsyncMaintenance(_Service):
     async def _leader(self) -> str | None:
         """Return the endpoint of the client at which the leader answers, or else its client URL, if any."""
         endpoints = [address.endpoint for address in self._session.channel.addresses]
-        quick = AsyncMaintenance(self._session, limits.CONNECT_SECONDS)
-        found = await asyncio.gather(*map(quick.status, endpoints), return_exceptions=True)
-        for endpoint, status in zip(endpoints, found, strict=True):
-            if isinstance(status, Status) and status.is_leader:
-                return endpoint
+        quick = AsyncMaintenance(self._session, min(self._timeout or inf, limits.CONNECT_SECONDS))
+
+        async def if_leader(endpoint: str) -> str | None:
+            with suppress(EtcdError):
+                return endpoint if (await quick.status(endpoint)).is_leader else None
+            return None
+
+        asked = [asyncio.create_task(if_leader(endpoint)) for endpoint in endpoints]
+        try:
+            for answer in asyncio.as_completed(asked):
+                if found := await answer:
+                    return found
+        finally:
+            for task in asked:
+                task.cancel()
         leader_id = (await self.status()).leader_id
         for member in await AsyncMembers(self._session, self._timeout).list():
             if member.id == leader_id and member.client_urls:

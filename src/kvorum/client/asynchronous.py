@@ -220,9 +220,7 @@ class AsyncClient:
             previous: Return the key-value that is replaced.
         """
         request = Put(key, encode(value), lease, previous).message()
-        result = put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
-        self._session.saw_revision(result.revision)
-        return result
+        return put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
 
     async def get_json(self, key: Text, default: Any = None) -> Any:
         """Return the value of a key, parsed as JSON, or ``default`` if the key does not exist."""
@@ -242,7 +240,6 @@ class AsyncClient:
         """
         request = Delete(keys, previous).message()
         response = await self._session.call("KV/DeleteRange", request, pb.DeleteRangeResponse, self._timeout)
-        self._session.saw_revision(response.header.revision)
         return delete_result(response)
 
     async def txn(
@@ -265,11 +262,9 @@ class AsyncClient:
         """
         request = Txn(when, then, otherwise).message()
         repeatable = only_reads(request)
-        result = txn_result(
+        return txn_result(
             await self._session.call("KV/Txn", request, pb.TxnResponse, self._timeout, repeatable=repeatable)
         )
-        self._session.saw_revision(result.revision)
-        return result
 
     async def compact(self, revision: int, *, physical: bool = False) -> None:
         """Remove the history before a revision.

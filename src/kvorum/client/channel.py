@@ -11,7 +11,7 @@ before. It changes the member only when that one fails.
 import asyncio
 import os
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, final
 
@@ -237,11 +237,13 @@ class MemberPool:
             if endpoint.usable() is None:
                 self._connect_soon(endpoint, now)
 
-    def replace_connections(self) -> None:
+    def replace_connections(self, attempt_ended: Callable[[], None]) -> None:
         """Connect again to all members. Each connection stays in use until its replacement is ready."""
         now = self._loop.time()
         for endpoint in self._endpoints:
             self._connect_soon(endpoint, now)
+            if endpoint.connecting is not None:
+                endpoint.connecting.add_done_callback(lambda _: attempt_ended())
 
     def no_answer(self) -> UnavailableError:
         """Return the error for a call that was not sent, because no member has answered in time."""

@@ -24,7 +24,8 @@ class AsyncLease:
 
     ``lost`` is careful: it is true as soon as ``ttl`` seconds have passed since the last successful renewal
     was *sent*. But a process that was paused may still act on an older look at it. To exclude that, let the
-    transaction that writes compare a key of the lease.
+    transaction that writes compare a key of the lease. Do that also with members of etcd: a leader that was
+    paused may confirm a renewal that the new leader never gets. ``lost`` is then late by up to ``ttl / 3``.
     """
 
     def __init__(self, session: "ClientSession", ttl: int, timeout_seconds: float | None) -> None:
@@ -50,7 +51,7 @@ class AsyncLease:
 
     @property
     def remaining(self) -> float:
-        """The seconds for which the lease certainly lives."""
+        """The seconds that the members have promised for the lease."""
         return 0.0 if self._grant is None or self._grant.lost else self._grant.expires_at - clock()
 
     def __index__(self) -> int:

@@ -167,6 +167,9 @@ class Renewals:
         """Send the renewals that are due. End the stream if a renewal gets no answer."""
         while True:
             self._changed.clear()
+            if self._sent and not call.connection.usable:  # it is replaced, and may be the silent one
+                call.cancel()
+                return
             self._session.renewal_channel.connect_all()
             now = clock()
             while self._due and self._due[0][0] <= now:
@@ -181,7 +184,7 @@ class Renewals:
             if now >= late_at:
                 self._session.renewal_channel.avoid(call.connection)
                 # A firewall may have dropped this connection, and the idle ones to the other members.
-                self._session.renewal_channel.replace_connections()
+                self._session.renewal_channel.replace_connections(self._changed.set)
                 call.cancel()
                 return
             next_at = min(late_at, self._due[0][0] if self._due else inf)

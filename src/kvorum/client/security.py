@@ -5,7 +5,7 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, final
+from typing import Final, NamedTuple, NoReturn, final
 
 from kvorum.changing_files import FileSource
 from kvorum.client.address import Address
@@ -48,9 +48,14 @@ def context_of(tls: Tls | None, addresses: Sequence[Address]) -> ssl.SSLContext 
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     if tls.cert:
-        context.load_cert_chain(tls.cert, tls.key or None, password="")  # no prompt for a passphrase
+        context.load_cert_chain(tls.cert, tls.key or None, partial(_refuse_passphrase, tls.key or tls.cert))
     context.set_alpn_protocols(["h2"])
     return context
+
+
+def _refuse_passphrase(name: str) -> NoReturn:
+    """Raise an error for an encrypted key. OpenSSL would ask for the passphrase on the terminal."""
+    raise OSError(f"{name}: the key is encrypted; store it without a passphrase (openssl pkey)")
 
 
 def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Awaitable[ssl.SSLContext | None]]:

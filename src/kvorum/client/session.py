@@ -29,6 +29,8 @@ from kvorum.rpc.frames import encode_fields
 
 R = TypeVar("R", bound=Message)
 
+_WRITES: Final = (pb.PutResponse, pb.TxnResponse, pb.DeleteRangeResponse, pb.LeaseRevokeResponse)
+"""The responses of the calls that change keys."""
 _OLD_REVISION: Final = (ERR_AUTH_OLD_REVISION.message, "auth: revision in header is old")
 _STALE_TOKEN: Final = frozenset(
     (
@@ -107,12 +109,8 @@ class ClientSession:
         self.renewals.close()
         # All are closed before the first wait, because anyio cancels each wait in a cancelled scope.
         pools = [pool for pool in (self._channel, self._renewal_channel) if pool]
-        for connection in [connection for pool in pools for connection in pool.begin_close()]:
-            await connection.wait_closed()
-
-    def saw_revision(self, revision: int) -> None:
-        """Record the revision of a write."""
-        self.revision = max(self.revision, revision)
+        connections = [connection for pool in pools for connection in pool.begin_close()]
+        await asyncio.gather(*(connection.wait_closed() for connection in connections))
 
     async def call(
         self,
@@ -140,11 +138,17 @@ class ClientSession:
         path = path_of(method)
         body = request.SerializeToString()
         if self._settings.tracing is None:
-            return decode(response, await self._call(path, body, b"", timeout_seconds, repeatable, endpoint))
-        with self._settings.tracing.call(path) as fields:
-            return decode(
-                response, await self._call(path, body, fields, timeout_seconds, repeatable, endpoint)
+            answer = decode(
+                response, await self._call(path, body, b"", timeout_seconds, repeatable, endpoint)
             )
+        else:
+            with self._settings.tracing.call(path) as fields:
+                answer = decode(
+                    response, await self._call(path, body, fields, timeout_seconds, repeatable, endpoint)
+                )
+        if isinstance(answer, _WRITES):
+            self.revision = max(self.revision, answer.header.revision)
+        return answer
 
     async def _call(
         self,

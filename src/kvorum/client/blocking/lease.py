@@ -18,7 +18,8 @@ class Lease(Blocking[AsyncLease]):
 
     ``lost`` is careful: it is true as soon as ``ttl`` seconds have passed since the last successful renewal
     was *sent*. But a process that was paused may still act on an older look at it. To exclude that, let the
-    transaction that writes compare a key of the lease.
+    transaction that writes compare a key of the lease. Do that also with members of etcd: a leader that was
+    paused may confirm a renewal that the new leader never gets. ``lost`` is then late by up to ``ttl / 3``.
     """
 
     @property
@@ -38,7 +39,7 @@ class Lease(Blocking[AsyncLease]):
 
     @property
     def remaining(self) -> float:
-        """The seconds for which the lease certainly lives."""
+        """The seconds that the members have promised for the lease."""
         return self._inner.remaining
 
     def __index__(self) -> int:

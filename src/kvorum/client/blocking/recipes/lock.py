@@ -19,7 +19,8 @@ class Lock(Blocking[AsyncLock]):
     object wait for each other.
 
     A process that was paused, or cut off from the members, for ``ttl`` seconds has lost the lock, and another
-    client may have it. The process can continue for a moment before it notices. Three things help:
+    client may have it. The process can continue for a moment before it notices. With members of etcd, that
+    can also happen after a pause of their leader. Three things help:
 
     - ``held`` in a transaction makes sure that a write to the store fails if the lock is lost.
     - ``token`` grows from each owner to the next. Other systems can refuse a token smaller than the last one.
