@@ -168,9 +168,12 @@ REPORTED_REQUEST_BYTES: Final = 16 * 1024
 MAX_CONCURRENT_STREAMS: Final = 16_384
 """Open streams of one connection, even if ``--max-concurrent-streams`` allows more (its default is no limit).
 A client that needs more streams waits, or opens another connection."""
-TOTAL_OPEN_STREAMS: Final = 65_536
-"""Streaming calls of all connections, 4.5 KiB each with their tasks. Beyond it, the connections that have
-most are closed (etcd: no bound)."""
+CALL_BYTES: Final = 1536
+"""The memory of an open call, without its messages."""
+STREAM_HANDLER_BYTES: Final = 3072
+"""The further memory of a streaming call, for its task."""
+TOTAL_CALL_BYTES: Final = 65_536 * (CALL_BYTES + STREAM_HANDLER_BYTES)
+"""The open calls of all connections. Beyond it, the connections with most are closed (etcd: no bound)."""
 MAX_HEADER_LIST_BYTES: Final = 64 * 1024
 """SETTINGS_MAX_HEADER_LIST_SIZE: name + value + 32 over all fields. Beyond it the stream is reset."""
 MAX_HEADER_FIELDS: Final = 128

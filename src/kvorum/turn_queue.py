@@ -8,6 +8,7 @@ Clients take turns, so that a client with one call doesn't wait for the thousand
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable
+from itertools import repeat
 from typing import Final, final
 
 
@@ -40,6 +41,14 @@ class TurnQueue:
             callback()
         else:
             self._waiting.setdefault(owner, deque()).append(callback)
+
+    def add_repeated(self, callback: Callable[[], object], count: int) -> None:
+        """Add a callback this many times. That is fast also for thousands."""
+        while count and not self._waiting:
+            count -= 1
+            self.add(callback)
+        if count:
+            self._waiting.setdefault(None, deque()).extend(repeat(callback, count))
 
     def finish(self) -> None:
         """Run all callbacks now, because the server stops."""

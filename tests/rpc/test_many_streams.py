@@ -7,6 +7,7 @@ from collections import Counter
 from contextlib import ExitStack
 from typing import Final
 
+from kvorum import limits
 from kvorum.rpc import frames
 from kvorum.rpc.grpc import GrpcServer, StreamCall
 from tests.http.serving import Serving, serving
@@ -14,23 +15,35 @@ from tests.rpc.engine_kit import REQUEST, block
 from tests.rpc.grpc_kit import RawClient, prefixed
 
 PATH: Final = "/test.Svc/Stream"
+STREAM_BYTES: Final = limits.CALL_BYTES + limits.STREAM_HANDLER_BYTES
+NO_WINDOW: Final = {frames.SETTINGS_INITIAL_WINDOW_SIZE: 0}
 
 
 async def wait_forever(call: StreamCall) -> None:
     await asyncio.Event().wait()
 
 
-def open_streams(server: Serving, count: int, *fields: tuple[str, str]) -> socket.socket:
-    """Return a connection that has begun this many calls, and reads nothing."""
+def open_streams(
+    server: Serving,
+    count: int,
+    *fields: tuple[str, str],
+    settings: dict[int, int] | None = None,
+    body: bytes = b"",
+) -> socket.socket:
+    """Return a connection that has begun this many calls, and reads nothing. A ``body`` ends each request."""
     head = block([*REQUEST[:2], (":path", PATH), *REQUEST[3:], *fields])
-    calls = (frames.frame(frames.HEADERS, frames.END_HEADERS, 2 * at + 1, head) for at in range(count))
+    calls = (
+        frames.frame(frames.HEADERS, frames.END_HEADERS, stream, head)
+        + (body and frames.frame(frames.DATA, frames.END_STREAM, stream, body))
+        for stream in range(1, 2 * count, 2)
+    )
     connection = socket.create_connection(("127.0.0.1", server.port))
-    connection.sendall(frames.CLIENT_PREFACE + frames.settings_frame({}) + b"".join(calls))
+    connection.sendall(frames.CLIENT_PREFACE + frames.settings_frame(settings or {}) + b"".join(calls))
     return connection
 
 
 def test_the_connections_with_most_streams_are_closed() -> None:
-    grpc = GrpcServer(open_streams=1000)
+    grpc = GrpcServer(call_bytes=1000 * STREAM_BYTES)
     grpc.stream(PATH, wait_forever)
     grpc.unary("/test.Svc/Echo", lambda call, message: call.reply(message))
     with serving(grpc=grpc) as server, ExitStack() as clients:
@@ -40,17 +53,17 @@ def test_the_connections_with_most_streams_are_closed() -> None:
             clients.enter_context(open_streams(server, 300))
         server.wait_until(lambda: grpc.call_counters.connections == 6 and len(grpc.connections) <= 4)
         assert honest.finish(honest.request("/test.Svc/Echo", prefixed(b"")))["grpc-status"] == "0"
-        assert 0 < server.thread.call(lambda: grpc.open_streams.total) <= 1000
+        assert 0 < server.thread.call(lambda: grpc.open_calls.total) <= 1000 * STREAM_BYTES
         clients.close()
         server.wait_until(lambda: not grpc.connections)
-        assert server.thread.call(lambda: grpc.open_streams.total) == 0
+        assert server.thread.call(lambda: grpc.open_calls.total) == 0
 
 
 def test_streams_that_have_ended_do_not_count() -> None:
     async def end(call: StreamCall) -> None:
         await call.write(b"")
 
-    grpc = GrpcServer(open_streams=10)
+    grpc = GrpcServer(call_bytes=10 * STREAM_BYTES)
     grpc.stream(PATH, end)
     with serving(grpc=grpc) as server, RawClient(server.port) as client:
         for _ in range(30):
@@ -112,3 +125,29 @@ def test_the_deadlines_of_many_connections_pass_in_several_turns() -> None:
         server.thread.call(let_all_be_late)
         server.wait_until(lambda: sum(ended_in_turn) == 1000)
     assert max(ended_in_turn) <= 300
+
+
+def test_answers_that_wait_for_a_window_count_as_open_calls() -> None:
+    grpc = GrpcServer(call_bytes=1000 * limits.CALL_BYTES)
+    grpc.unary(PATH, lambda call, message: call.reply(message))
+    with serving(grpc=grpc) as server, ExitStack() as clients:
+        for _ in range(5):
+            clients.enter_context(open_streams(server, 300, settings=NO_WINDOW, body=prefixed(b"")))
+        server.wait_until(lambda: grpc.call_counters.connections == 5 and len(grpc.connections) <= 3)
+
+
+def test_a_late_call_whose_data_is_not_read_is_reset() -> None:
+    """Hundreds of them would otherwise be ended again and again, and later deadlines never."""
+
+    async def write(call: StreamCall) -> None:
+        await call.write(b"")
+        await wait_forever(call)
+
+    grpc = GrpcServer()
+    grpc.stream(PATH, write)
+    counters = grpc.call_counters
+    with (
+        serving(grpc=grpc) as server,
+        open_streams(server, 600, ("grpc-timeout", "200m"), settings=NO_WINDOW),
+    ):
+        server.wait_until(lambda: counters.methods[PATH].started == 600 and not counters.active_streams)

@@ -1,4 +1,4 @@
-"""A limit on the buffers of all connections together: unfinished requests, unsent answers, or streams."""
+"""A limit on the buffers of all connections together: unfinished requests, unsent answers, or calls."""
 
 from typing import Final, Protocol, final
 
@@ -18,8 +18,6 @@ class BufferLimit:
 
     Above the bound, the connections with the largest buffers are cut until a quarter of the bound is free.
     Without this reserve, the search for the largest buffers would run again for almost every further request.
-
-    The unit may also be an open stream, which has a fixed size.
     """
 
     def __init__(self, bound: int = limits.TOTAL_UNFINISHED_BYTES) -> None:

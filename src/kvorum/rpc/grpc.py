@@ -52,7 +52,7 @@ class GrpcServer:
         allows_origin: AllowsOrigin | None = None,
         unfinished_bytes: int = limits.TOTAL_UNFINISHED_BYTES,
         unsent_bytes: int = limits.TOTAL_UNSENT_BYTES,
-        open_streams: int = limits.TOTAL_OPEN_STREAMS,
+        call_bytes: int = limits.TOTAL_CALL_BYTES,
     ) -> None:
         """Create a server.
 
@@ -63,7 +63,7 @@ class GrpcServer:
             allows_origin: decides on calls with the field ``origin``, which browsers send.
             unfinished_bytes: bound on buffered unfinished requests, over all connections of both servers.
             unsent_bytes: the same for answers.
-            open_streams: the same for the number of streaming calls.
+            call_bytes: the same for the open calls themselves.
         """
         self.allows_origin: Final = allows_origin
         self.options: Final = options if options is not None else GrpcOptions()
@@ -77,9 +77,7 @@ class GrpcServer:
             BufferLimit(unfinished_bytes) if alike is None else alike.unfinished
         )
         self.unsent: Final[BufferLimit] = BufferLimit(unsent_bytes) if alike is None else alike.unsent
-        self.open_streams: Final[BufferLimit] = (
-            BufferLimit(open_streams) if alike is None else alike.open_streams
-        )
+        self.open_calls: Final[BufferLimit] = BufferLimit(call_bytes) if alike is None else alike.open_calls
         self.receive_queue: Final[ReceiveQueue] = ReceiveQueue() if alike is None else alike.receive_queue
         self.stream_reads: Final[TurnSteps] = (
             TurnSteps(limits.STREAM_READS_PER_TURN) if alike is None else alike.stream_reads

@@ -14,7 +14,6 @@ wait in ``waiting``, and streams that want to write wait in ``writers``. ``flush
 import asyncio
 import socket
 from collections.abc import Coroutine
-from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
@@ -66,13 +65,14 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     __slots__ = (
         "_close_at",
         "_goaway_at",
+        "_handlers",
         "_last_read",
         "_loop",
         "_made_at",
         "_next_deadline",
         "_noted",
+        "_noted_calls",
         "_noted_unsent",
-        "_open_streams",
         "_ping_at",
         "_reading",
         "_scheduled",
@@ -103,7 +103,9 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """Whether the connection is in the server's ``receive_queue``."""
         self._waking = False
         """Whether the connection is in the server's ``woken_writers``."""
-        self._noted = self._noted_unsent = self._open_streams = 0
+        self._noted = self._noted_unsent = self._noted_calls = 0
+        self._handlers = 0
+        """The tasks of streaming calls."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = NO_DEADLINE
         self._next_deadline = NO_DEADLINE
@@ -236,7 +238,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._unhandled = b""
         self._server.unfinished.forget(self)
         self._server.unsent.forget(self)
-        self._server.open_streams.forget(self)
+        self._server.open_calls.forget(self)
         self.engine.lost()
         self.engine.out.clear()
         self.waiting.clear()
@@ -274,8 +276,8 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def lost(self, streams: list[Stream]) -> None:
         """Cancel the calls of this connection, because it is lost: up to 16,384, some in each turn."""
-        for stream in streams:
-            self._server.lost_calls.add(partial(stream.aborted, frames.CANCEL))
+        streams.reverse()
+        self._server.lost_calls.add_repeated(lambda: streams.pop().aborted(frames.CANCEL), len(streams))
 
     # -- CallConnection ------------------------------------------------------------------------------------
 
@@ -292,17 +294,20 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
         """Run a stream's handler as a task."""
         task = self._loop.create_task(coroutine)
-        task.add_done_callback(self._stream_ended)
-        self._count_streams(1)
+        task.add_done_callback(self._handler_ended)
+        self._handlers += 1
         return task
 
-    def _stream_ended(self, _task: "asyncio.Task[None]") -> None:
-        self._count_streams(-1)
+    def _handler_ended(self, _task: "asyncio.Task[None]") -> None:
+        self._handlers -= 1
+        self._note_calls()
 
-    def _count_streams(self, more: int) -> None:
-        self._open_streams += more
-        if self._transport is not None and not self._transport.is_closing():
-            self._server.open_streams.note(self, self._open_streams)
+    def _note_calls(self) -> None:
+        """Report the memory of the open calls to the server, also of those whose answers are not sent."""
+        size = len(self.engine.streams) * limits.CALL_BYTES + self._handlers * limits.STREAM_HANDLER_BYTES
+        if size != self._noted_calls and self._transport is not None and not self._transport.is_closing():
+            self._noted_calls = size
+            self._server.open_calls.note(self, size)
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
         """Log an unexpected exception of a handler."""
@@ -336,6 +341,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if engine.unsent != self._noted_unsent and not transport.is_closing():
             self._noted_unsent = engine.unsent
             self._server.unsent.note(self, engine.unsent)
+        self._note_calls()
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""
@@ -442,6 +448,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
                     following = now
                     break
                 call.expire()
+                self.engine.reset(call, frames.CANCEL)  # if its status waits behind data that is not read
                 left -= 1
             elif deadline < following:
                 following = deadline
