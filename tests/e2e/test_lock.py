@@ -213,6 +213,30 @@ def test_a_repeated_call_that_is_cancelled_keeps_the_lock(both: Both) -> None:
 
 
 @pytest.mark.parametrize("service", ["lock", "campaign"])
+def test_the_last_of_two_calls_with_the_same_lease_deletes_the_key(both: Both, service: str) -> None:
+    """If the first deleted it, the second could get the lock just before that, and then the next client."""
+    name, holder = b"late-" + service.encode(), 0x8400 + 0x10 * len(service)
+    with party(both.kvorum) as p:
+
+        def ask(lease: int) -> Pending:
+            return p.lock(name, lease) if service == "lock" else p.campaign(name, lease, b"v")
+
+        p.grant(holder, holder + 1)
+        ask(holder).answer()
+        first = ask(holder + 1)
+        p.await_queue(name, holder, holder + 1)
+        created = p.keys(name)
+        second = ask(holder + 1)
+        for _ in range(5):  # these follow the second call on its connection, and then in the log
+            p.client.put(b"other", b"")
+        first.cancel()
+        p.await_queue(name, holder, holder + 1)
+        assert p.keys(name) == created
+        second.cancel()
+        p.await_queue(name, holder)
+
+
+@pytest.mark.parametrize("service", ["lock", "campaign"])
 def test_a_client_that_cancels_its_call_and_calls_again_keeps_the_lock(both: Both, service: str) -> None:
     """The first call may end before its key is created. Its key is then deleted after the second call."""
     with party(both.kvorum) as p:

@@ -18,8 +18,7 @@ Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyCo
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, final
@@ -224,8 +223,7 @@ class Reconfigure:
             EtcdError: ERR_LEARNER_NOT_READY, ERR_MEMBER_NOT_LEARNER, ERR_MEMBER_NOT_FOUND; or the error of a
                 timeout.
         """
-        async with self._confirmed(confirm):
-            return await self._promote(member_id, token)
+        return await self._in_turn(confirm, partial(self._promote, member_id, token))
 
     async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
@@ -278,26 +276,30 @@ class Reconfigure:
             check()
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
-        async with self._confirmed(confirm):
-            return await self._propose_and_wait(change, check)
+        return await self._in_turn(confirm, partial(self._propose_and_wait, change, check))
 
-    @asynccontextmanager
-    async def _confirmed(self, confirm: Confirm | None) -> AsyncIterator[None]:
-        """Confirm a client's change in its turn, because its access may end while it waits for others."""
+    async def _in_turn(
+        self, confirm: Confirm | None, change: Callable[[], Awaitable[list[MemberInfo]]]
+    ) -> list[MemberInfo]:
+        """Confirm and make a client's change in its turn. Its access may end while it waits for others."""
         if confirm is None:
-            yield
-            return
-        async with self._turn():
-            started = self._timers.time()
-            try:
-                await confirm()
-            except errors.ERR_TIMEOUT:
-                raise self._host.timeout_error(started) from None
-            yield
+            return await change()
+        await self._wait_turn()
+        try:
+            await self._confirm(confirm)
+            return await change()
+        finally:
+            self._one_at_a_time.release()
 
-    @asynccontextmanager
-    async def _turn(self) -> AsyncIterator[None]:
-        """Wait until the changes of earlier calls have ended.
+    async def _confirm(self, confirm: Confirm) -> None:
+        started = self._timers.time()
+        try:
+            await confirm()
+        except errors.ERR_TIMEOUT:
+            raise self._host.timeout_error(started) from None
+
+    async def _wait_turn(self) -> None:
+        """Wait until the changes of earlier calls have ended, and take ``_one_at_a_time``.
 
         Raises:
             EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS, or the error of a timeout.
@@ -313,10 +315,6 @@ class Reconfigure:
             raise self._host.timeout_error(started) from None
         finally:
             self._waiting_for_turn -= 1
-        try:
-            yield
-        finally:
-            self._one_at_a_time.release()
 
     async def _propose_and_wait(self, change: Change, check: Check | None) -> list[MemberInfo]:
         applied: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()

@@ -4,7 +4,6 @@
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
 from typing import Any, TypeAlias
 
 from kvorum.apply.applier import Result
@@ -652,7 +651,13 @@ def skip_catching_up(_original: Function) -> Function:
 
 def take_no_turn(_original: Function) -> Function:
     """Confirm a change of members at once, although it may then wait for other changes."""
-    return lambda reconfigure: nullcontext()
+
+    async def in_turn(_reconfigure: Any, confirm: Function | None, change: Function) -> Any:
+        if confirm is not None:
+            await confirm()
+        return await change()
+
+    return in_turn
 
 
 def allow_calls_from_before_authentication(original: Function) -> Function:
@@ -663,3 +668,11 @@ def allow_calls_from_before_authentication(original: Function) -> Function:
             original(gate, call, key, range_end)
 
     return check_range
+
+
+# --- locks ------------------------------------------------------------------------------------------------
+
+
+def ignore_other_calls(_original: Function) -> Function:
+    """Do not record which calls use the key of a lock."""
+    return lambda entry, create_revision: setattr(entry, "create_revision", create_revision)

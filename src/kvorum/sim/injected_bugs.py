@@ -14,6 +14,7 @@ from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
+from kvorum.api.v3.local_client import QueueEntry
 from kvorum.apply import alarms, auth, txn
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
@@ -532,13 +533,18 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "queued-member-changes": Bug(
         "a change of members that waits for others is applied after its user has lost the role root",
-        ((reconfigure.Reconfigure, "_turn", bug_patches.take_no_turn),),
+        ((reconfigure.Reconfigure, "_in_turn", bug_patches.take_no_turn),),
         ("access",), 10, _REVOCATIONS,
     ),
     "read-from-before-auth": Bug(
         "a read without a user waits while authentication is enabled, and is then answered",
         ((Gate, "check_range", bug_patches.allow_calls_from_before_authentication),),
         ("access",), 20, _REVOCATIONS,
+    ),
+    "late-end-of-a-lock-call": Bug(
+        "the end of a first call deletes the key with which its repetition gets the lock",
+        ((QueueEntry, "found", bug_patches.ignore_other_calls),),
+        ("lock",), 10, {**_CALM, "lockers": 2, "seconds": 30.0, "delay_seconds": 0.02},
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

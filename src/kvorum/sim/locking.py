@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from kvorum.sim.cluster import SimulatedCluster
+    from kvorum.sim.member import SimulatedMember
 
 CHECKER: Final = "lock"
 LOCK: Final = b"lock"
@@ -62,10 +63,14 @@ class Locker:
                 await self._client.do("revoke", revoke, cluster.shuffled(dice)[0])
 
     async def _call(
-        self, method: str, request: "Message", wait_seconds: float = WAIT_SECONDS
+        self,
+        method: str,
+        request: "Message",
+        wait_seconds: float = WAIT_SECONDS,
+        member: "SimulatedMember | None" = None,
     ) -> bytes | None:
-        """Call a method of any member. Returns None if the call failed or got no response."""
-        member = self._cluster.shuffled(self._dice)[0]
+        """Call a method of a member, by default of any. Returns None unless the call succeeds."""
+        member = member or self._cluster.shuffled(self._dice)[0]
         self._cluster.trace.note(f"{self._client.name} {method} at {member.name}")
         outcome = await self._client.connection.call(
             member, method, request.SerializeToString(), wait_seconds
@@ -76,8 +81,11 @@ class Locker:
 
     async def _lock(self) -> None:
         request = LockRequest(name=LOCK, lease=self._lease)
-        seconds = self._dice.choice((self._dice.random() * 0.05, WAIT_SECONDS))
-        body = await self._call("/v3lockpb.Lock/Lock", request, seconds)
+        if self._dice.random() < 0.3:
+            body = await self._lock_twice(request)
+        else:
+            seconds = self._dice.choice((self._dice.random() * 0.05, WAIT_SECONDS))
+            body = await self._call("/v3lockpb.Lock/Lock", request, seconds)
         if body is None:  # another member, or the same one, continues with the same key
             body = await self._call("/v3lockpb.Lock/Lock", request)
         if body is None:
@@ -93,6 +101,15 @@ class Locker:
         self._check_held(response.key)
         if self._dice.random() < 0.7:
             await self._call("/v3lockpb.Lock/Unlock", UnlockRequest(key=response.key))
+
+    async def _lock_twice(self, request: LockRequest) -> bytes | None:
+        """Repeat a call at the same member, which notices the end of the first call only later."""
+        member = self._cluster.shuffled(self._dice)[0]
+        _, body = await asyncio.gather(
+            self._call("/v3lockpb.Lock/Lock", request, self._dice.random() * 0.5, member),
+            self._call("/v3lockpb.Lock/Lock", request, WAIT_SECONDS, member),
+        )
+        return body
 
     def _check_held(self, key: bytes) -> None:
         """Check that only the end of its lease has taken the lock from this client."""

@@ -149,6 +149,8 @@ class BlockingCalls:
             self._leave(call)
             del self._tasks[call]
             answer.close()  # it has not begun if the task was cancelled at once
+            if entry is not None:
+                entry.end()
             call.on_cancel = None  # a cycle: ``cancel`` refers to the call
             if not task.cancelled():
                 # Reading it marks it as retrieved: if the call is gone, run_deferred does nothing.

@@ -129,7 +129,7 @@ class ElectionService(V3Service):
             if response.succeeded:
                 return lease, revision
             present = response.responses[0].response_range.kvs[0]
-            entry.create_revision = present.create_revision
+            entry.found(present.create_revision)
             is_current = present.value == request.value and not client.must_put_again(present.mod_revision)
             del response, present  # the old value may be long, and no limit counts it
             if is_current or await self._change_value(call, entry, request.value, lease):

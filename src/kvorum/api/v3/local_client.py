@@ -71,6 +71,7 @@ class QueueEntry:
     """A call's key in the queue of a lock or election. While ``waiting``, cancelling the call deletes it.
 
     An earlier call may have created the key, and may hold the lock. The end of this call must not delete it.
+    Several calls of this member may wait with the same key. Only the last one that leaves deletes it.
     """
 
     __slots__ = ("_client", "_has_left", "_has_lock", "create_revision", "has_created", "key", "waiting")
@@ -83,10 +84,25 @@ class QueueEntry:
 
     def created(self, revision: int) -> None:
         """Note that this call has created the key. If the call was cancelled before, delete the key."""
-        self.create_revision = revision
+        self.found(revision)
         self.waiting = self.has_created = True
         if self._has_left:
             self.leave()
+
+    def found(self, create_revision: int) -> None:
+        """Note that the key exists, and that this call uses it."""
+        self.end()
+        self.create_revision = create_revision
+        if not self._has_left:
+            self._client.entries.setdefault((self.key, create_revision), {})[self] = None
+
+    def end(self) -> None:
+        """Note that this call no longer uses the key."""
+        entries, created = self._client.entries, (self.key, self.create_revision)
+        if created in entries:
+            entries[created].pop(self, None)
+            if not entries[created]:
+                del entries[created]
 
     def is_first(self) -> None:
         """Note that no older key is left. Until the call is answered, its own key may still be deleted."""
@@ -95,13 +111,20 @@ class QueueEntry:
         self._client.note_lock(self)
 
     def leave(self) -> None:
-        """Delete the key if the call is still waiting."""
+        """Delete the key if the call is still waiting, or leave that to another call with the same key."""
         self._has_left = True
+        self.end()
         if self._has_lock:
+            self._has_lock = False
             self._client.forget_lock(self)
         if self.waiting:
             self.waiting = False
-            self._client.delete_own(self)
+            other = next(iter(self._client.entries.get((self.key, self.create_revision), ())), None)
+            if other is None:
+                self._client.delete_own(self)
+            else:
+                other.waiting = True
+                other.has_created |= self.has_created
 
 
 @final
@@ -117,8 +140,10 @@ class LocalClient:
         self._puts: Final[dict[int, bool]] = {}
         """Revisions at which calls of this member have put keys of queues. False: the call has ended, and has
         proposed to delete the key. Old ones are forgotten."""
-        self._locks: Final[dict[int, None]] = {}
-        """Create revisions of keys with which a call of this member got the lock. Old ones are dropped."""
+        self._locks: Final[dict[int, int]] = {}
+        """How many calls of this member got the lock, by create revision. Old ones are dropped."""
+        self.entries: Final[dict[CreatedKey, dict[QueueEntry, None]]] = {}
+        """The running calls that use each key."""
         self._last_waiting: Final[dict[bytes, CreatedKey]] = {}
         """For each prefix, the key of the last call that began to wait. The next call waits for that key, and
         so doesn't need to read all keys with the prefix."""
@@ -172,12 +197,13 @@ class LocalClient:
 
     def note_lock(self, entry: QueueEntry) -> None:
         """Remember that a call has got the lock. Other calls with its key must no longer delete the key."""
-        self._locks[entry.create_revision] = None
+        self._locks[entry.create_revision] = self._locks.get(entry.create_revision, 0) + 1
         _drop_oldest(self._locks)
 
     def forget_lock(self, entry: QueueEntry) -> None:
         """Note that a call which got the lock ended before it was answered."""
-        self._locks.pop(entry.create_revision, None)
+        if (count := self._locks.pop(entry.create_revision, 0)) > 1:
+            self._locks[entry.create_revision] = count - 1
 
     def must_put_again(self, mod_revision: int) -> bool:
         """Return whether a call that finds its key must put it again, so that no earlier call deletes it.

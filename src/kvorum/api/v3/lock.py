@@ -74,7 +74,7 @@ class LockService(V3Service):
             if response.succeeded:
                 return
             present = response.responses[0].response_range.kvs[0]
-            entry.create_revision = present.create_revision
+            entry.found(present.create_revision)
             if not client.must_put_again(present.mod_revision):
                 return
             if await client.put_again(call, entry.key, present.create_revision, b"", lease):
