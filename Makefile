@@ -60,7 +60,7 @@ LONG += $(addprefix tests/, api/test_many_waiters.py crash ctl/test_like_etcdctl
 test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; five to eight minutes on two cores
 	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)
 
-test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; three minutes
+test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; five to eight minutes
 	$(PYTEST) $(LONG)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
