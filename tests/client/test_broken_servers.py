@@ -292,7 +292,7 @@ def test_a_watch_that_no_member_confirms_fails_in_time() -> None:
         def refuse(served: Served, stream: int, _: str) -> None:
             served.reply(stream, status="14", text="etcdserver: no leader")
 
-        for answer, text in ((refuse, "no leader"), (silent, "no member answers")):
+        for answer, text in ((refuse, "no leader"), (silent, "has not begun the watch")):
             async with (
                 asyncio.timeout(5),
                 serving(answer) as (endpoint, _),

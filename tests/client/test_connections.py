@@ -53,6 +53,26 @@ def test_renewals_leave_a_connection_that_has_died_in_silence(
     asyncio.run(run())
 
 
+def test_a_lease_whose_grant_took_most_of_its_time_is_granted_again() -> None:
+    granted: list[int] = []
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        def reply() -> None:
+            served.reply(stream, pb.LeaseGrantResponse(ID=len(granted), TTL=1 if len(granted) == 1 else 60))
+            served.flush()
+
+        granted.append(stream)
+        asyncio.get_running_loop().call_later(1 if len(granted) == 1 else 0, reply)
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
+            lease = client.lease(1)
+            await lease.grant()
+            assert (lease.id, lease.lost) == (2, False)
+
+    asyncio.run(run())
+
+
 def test_a_cancel_scope_of_anyio_closes_the_connections() -> None:
     """anyio cancels each wait until the scope has ended, also those of ``close``."""
 

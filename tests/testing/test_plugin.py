@@ -300,6 +300,11 @@ def test_a_lease_whose_grant_has_timed_out_is_removed() -> None:
                 client.with_timeout(0.05).lease(600).grant()
 
 
+def test_kept_data_is_refused() -> None:
+    with Shared(Member) as shared, pytest.raises(ValueError, match="cannot set data-dir"):
+        shared.fresh({"data-dir": "kept"})
+
+
 def test_the_clients_of_a_test_end_before_the_next_one() -> None:
     with Shared(Member) as shared:
         own, common = shared.fresh().client(), shared.client

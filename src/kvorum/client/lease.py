@@ -4,12 +4,17 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import LeaseNotFoundError
+from kvorum.client.errors import LeaseNotFoundError, error_of
 from kvorum.client.renewals import Grant, clock
+from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
+
+
+_GRANTS: Final = 3
+"""How often a lease is asked for while the answers come too late to renew it."""
 
 
 @final
@@ -75,12 +80,17 @@ class AsyncLease:
         """
         if self._grant is not None and not self._grant.lost:
             return
-        sent = clock()
         request = pb.LeaseGrantRequest(TTL=self._wanted_ttl)
-        # A lease that is granted twice because the first answer was lost has no keys, and expires.
-        answer = await self._session.call(
-            "Lease/LeaseGrant", request, pb.LeaseGrantResponse, self._timeout_seconds, repeatable=True
-        )
+        for _ in range(_GRANTS):
+            sent = clock()
+            # A lease that is granted twice because the first answer was lost has no keys, and expires.
+            answer = await self._session.call(
+                "Lease/LeaseGrant", request, pb.LeaseGrantResponse, self._timeout_seconds, repeatable=True
+            )
+            if clock() - sent < answer.TTL * 2 / 3:
+                break
+        else:
+            raise error_of(DEADLINE_EXCEEDED, "the members take longer to grant the lease than it lives")
         if self.remaining:
             return  # a concurrent call was faster. This second lease expires, too.
         self._grant = Grant(answer.ID)

@@ -103,6 +103,8 @@ class AsyncWatch:
             self._create.filters.append(pb.WatchCreateRequest.NODELETE)
         self._next = start_revision
         """The first revision that was not read. 0 before a watch from now on has begun."""
+        self._written = 0
+        """The client's newest write, until a watch from now on has skipped it."""
         self._work: asyncio.Task[None] | None = None
         """What the reader waits for while there is no stream."""
         self._created = False
@@ -122,16 +124,18 @@ class AsyncWatch:
         return self._next - 1
 
     async def __aenter__(self) -> "AsyncWatch":
-        written = 0 if self._next else self._session.revision
+        if not self._next:
+            self._written = self._session.revision
         try:
             async with asyncio.timeout(self._timeout_seconds):
                 while not self._created and not self._closed:
                     self._events.extend(await self._receive())
-                if 0 < self._next <= written and not self._closed:
-                    await self._unless_closed(self._skip_until(written))
+                if 0 < self._next <= self._written and not self._closed:
+                    await self._unless_closed(self._skip_until(self._written))
+                self._written = 0
         except TimeoutError:
             self.close()
-            raise error_of(*self._failure) if self._failure else self._session.channel.no_answer() from None
+            raise self._timeout_error() from None
         except EtcdError:
             self.close()
             raise
@@ -160,7 +164,7 @@ class AsyncWatch:
             found = tuple(self._events)
             self._events.clear()
             return found
-        if not self._created:
+        if not self._created or self._written:
             await self.__aenter__()
             return ()
         return () if self._closed else await self._receive()
@@ -216,6 +220,16 @@ class AsyncWatch:
         self._fragments.clear()
         self._create.start_revision = self._next
         self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
+
+    def _timeout_error(self) -> EtcdError:
+        """Return the error for a watch that has not begun in time, and avoid its member."""
+        if self._call is not None:
+            self._session.channel.avoid(self._call.connection)
+        if self._failure:
+            return error_of(*self._failure)
+        if self._call is None:
+            return self._session.channel.no_answer()
+        return error_of(UNAVAILABLE, "the member has not begun the watch in time")
 
     async def _skip_until(self, written: int) -> None:
         """Skip the events up to a revision that this client has written, which the member did not have yet.

@@ -43,6 +43,8 @@ class Shared(Generic[S]):
     def fresh(self, flags: Flags | None = None) -> S:
         """Return the member or cluster, without data and without faults. Other flags need a new one."""
         flags = {**_TEST_FLAGS, **(flags or {})}
+        if "data-dir" in flags or "data_dir" in flags:
+            raise ValueError("etcd_flags cannot set data-dir, because each new member must be empty")
         for client in _clients(self._served):
             # The shared client stays, unless a thread of the last test still uses it, as for a lock.
             if not client.closed and (client is not self._client or client._portal.busy):

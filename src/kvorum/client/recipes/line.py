@@ -9,7 +9,7 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import LeaseNotFoundError, UnavailableError
+from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
 from kvorum.client.recipes.leases import revoke
@@ -98,7 +98,10 @@ class Place:
     async def _wait(self, until: float) -> bool:
         await self._join()
         while True:
-            older = await self._older()
+            try:
+                older = await self._older()
+            except DeadlineExceededError:  # the member is silent, and is now avoided
+                older = await self._older()
             if older is None:
                 await self.leave()
                 await self._join()
