@@ -42,13 +42,13 @@ class TurnQueue:
         else:
             self._waiting.setdefault(owner, deque()).append(callback)
 
-    def add_repeated(self, callback: Callable[[], object], count: int) -> None:
+    def add_repeated(self, callback: Callable[[], object], count: int, owner: object) -> None:
         """Add a callback this many times. That is fast also for thousands."""
         while count and not self._waiting:
             count -= 1
-            self.add(callback)
+            self.add(callback, owner)
         if count:
-            self._waiting.setdefault(None, deque()).extend(repeat(callback, count))
+            self._waiting.setdefault(owner, deque()).extend(repeat(callback, count))
 
     def finish(self) -> None:
         """Run all callbacks now, because the server stops."""

@@ -15,6 +15,8 @@ FIRST_SEEDS = {
     "hash-what-is-newer": 3,
     "ignore-term": 6,
     "keep-ignored-snapshots": 4,
+    "late-end-of-a-lock-call": 5,
+    "late-lock-call-elsewhere": 10,
     "old-leader-revokes": 8,
     "progress-of-the-future": 2,
     "queued-member-changes": 2,

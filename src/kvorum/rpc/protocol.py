@@ -277,7 +277,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     def lost(self, streams: list[Stream]) -> None:
         """Cancel the calls of this connection, because it is lost: up to 16,384, some in each turn."""
         streams.reverse()
-        self._server.lost_calls.add_repeated(lambda: streams.pop().aborted(frames.CANCEL), len(streams))
+        self._server.lost_calls.add_repeated(lambda: streams.pop().aborted(frames.CANCEL), len(streams), self)
 
     # -- CallConnection ------------------------------------------------------------------------------------
 

@@ -676,3 +676,13 @@ def allow_calls_from_before_authentication(original: Function) -> Function:
 def ignore_other_calls(_original: Function) -> Function:
     """Do not record which calls use the key of a lock."""
     return lambda entry, create_revision: setattr(entry, "create_revision", create_revision)
+
+
+def take_lock_at_once(_original: Function) -> Function:
+    """Give the lock to a call whose key another member has put last."""
+
+    async def take_lock(client: Any, _call: Any, entry: Any) -> Any:
+        entry.is_first()
+        return client.exists(entry.key, entry.create_revision)
+
+    return take_lock

@@ -14,7 +14,7 @@ from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
-from kvorum.api.v3.local_client import QueueEntry
+from kvorum.api.v3.local_client import LocalClient, QueueEntry
 from kvorum.apply import alarms, auth, txn
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
@@ -133,6 +133,10 @@ _ADDITIONS: Final = {
     "seconds": 10.0, "clients": 2, "readers": 0,
 }  # fmt: skip
 """Learners that are added and promoted."""
+_REPEATED_LOCKS: Final = {
+    "lockers": 2, "seconds": 200.0, "clients": 0, "readers": 0, "leases": 0, "watchers": 0,
+    "delay_seconds": 0.03,
+}  # fmt: skip
 _REVOCATIONS: Final = {
     "users": True, "users_seconds": 0.05, "seconds": 15.0, "clients": 0, "readers": 0, "leases": 0,
     "watchers": 0, "think_seconds": 0.01, "delay_seconds": 0.02,
@@ -541,10 +545,15 @@ BUGS: Final[dict[str, Bug]] = {
         ((Gate, "check_range", bug_patches.allow_calls_from_before_authentication),),
         ("access",), 20, _REVOCATIONS,
     ),
+    "late-lock-call-elsewhere": Bug(
+        "a first call that is late at another member deletes the key with which its repetition gets the lock",
+        ((LocalClient, "take_lock", bug_patches.take_lock_at_once),),
+        ("lock",), 40, _REPEATED_LOCKS,
+    ),
     "late-end-of-a-lock-call": Bug(
         "the end of a first call deletes the key with which its repetition gets the lock",
         ((QueueEntry, "found", bug_patches.ignore_other_calls),),
-        ("lock",), 10, {**_CALM, "lockers": 2, "seconds": 30.0, "delay_seconds": 0.02},
+        ("lock",), 40, _REPEATED_LOCKS,
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

@@ -103,11 +103,12 @@ class Locker:
             await self._call("/v3lockpb.Lock/Unlock", UnlockRequest(key=response.key))
 
     async def _lock_twice(self, request: LockRequest) -> bytes | None:
-        """Repeat a call at the same member, which notices the end of the first call only later."""
-        member = self._cluster.shuffled(self._dice)[0]
+        """Repeat a call at any member. The end of the first call is noticed only later."""
+        members = self._cluster.shuffled(self._dice)[:2]
+        first, second = members[0], self._dice.choice(members)
         _, body = await asyncio.gather(
-            self._call("/v3lockpb.Lock/Lock", request, self._dice.random() * 0.5, member),
-            self._call("/v3lockpb.Lock/Lock", request, WAIT_SECONDS, member),
+            self._call("/v3lockpb.Lock/Lock", request, self._dice.random() * 0.5, first),
+            self._call("/v3lockpb.Lock/Lock", request, WAIT_SECONDS, second),
         )
         return body
 

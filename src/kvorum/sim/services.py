@@ -17,6 +17,7 @@ from kvorum.request_ids import RequestIdGenerator
 from kvorum.rpc.call_counters import BIDI_STREAM
 from kvorum.rpc.connection import StreamHandler, UnaryHandler
 from kvorum.rpc.grpc import GrpcServer, UnaryCall
+from kvorum.rpc.streams import OPEN
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
 
@@ -74,6 +75,7 @@ class Call:
     peer: Final = "sim"
     is_congested: Final = False
     started: Final = 0.0
+    state: Final = OPEN
     ids: "ObservedIds"
 
     def __init__(

@@ -15,6 +15,7 @@ from kvorum.api.v3.local_client import QueueEntry
 from kvorum.errors import EtcdError
 from kvorum.rpc.connection import CallConnection
 from kvorum.rpc.grpc import StreamCall, UnaryCall
+from kvorum.rpc.streams import CLOSED
 from kvorum.rpc.turn_steps import TurnSteps
 
 _End = Callable[[EtcdError], None]
@@ -150,6 +151,8 @@ class BlockingCalls:
             del self._tasks[call]
             answer.close()  # it has not begun if the task was cancelled at once
             if entry is not None:
+                if call.state == CLOSED:  # the connection is lost, and the call's cancellation waits its turn
+                    entry.leave()
                 entry.end()
             call.on_cancel = None  # a cycle: ``cancel`` refers to the call
             if not task.cancelled():

@@ -106,8 +106,7 @@ class ElectionService(V3Service):
         except EtcdError:
             entry.waiting = False
             raise
-        entry.is_first()
-        if not client.exists(entry.key, entry.create_revision):
+        if not await client.take_lock(call, entry):
             raise ERR_NOT_LEADER
         leader = LeaderKey(name=name, key=entry.key, rev=entry.create_revision, lease=lease)
         return self._header(revision) + CampaignResponse(leader=leader).SerializeToString()
@@ -125,24 +124,27 @@ class ElectionService(V3Service):
             failure=[get(entry.key)],
         )
         while True:
-            revision, response = await client.txn(call, nomination, entry)
+            revision, response = await client.create(call, nomination, entry)
             if response.succeeded:
                 return lease, revision
             present = response.responses[0].response_range.kvs[0]
             entry.found(present.create_revision)
-            is_current = present.value == request.value and not client.must_put_again(present.mod_revision)
+            is_same, must_put = present.value == request.value, client.must_put_again(present.mod_revision)
             del response, present  # the old value may be long, and no limit counts it
-            if is_current or await self._change_value(call, entry, request.value, lease):
+            if is_same and not must_put:
+                return lease, revision
+            put_again = client.put_again if is_same else self._change_value
+            if await put_again(call, entry, put(entry.key, request.value, lease)):
                 return lease, revision
 
-    async def _change_value(self, call: UnaryCall, entry: QueueEntry, value: bytes, lease: int) -> bool:
+    async def _change_value(self, call: UnaryCall, entry: QueueEntry, operation: RequestOp) -> bool:
         """Change the value of a running campaign. If that fails, end the campaign.
 
         Returns False if the campaign has ended meanwhile.
         """
         client = self._client
         try:
-            return await client.put_again(call, entry.key, entry.create_revision, value, lease) is not None
+            return await client.put_again(call, entry, operation)
         except EtcdError:
             client.delete_in_background(entry.key, created_at(entry.key, entry.create_revision))
             raise
@@ -169,8 +171,10 @@ class ElectionService(V3Service):
         Raises:
             EtcdError: ERR_NOT_LEADER, or as KV.Txn.
         """
-        revision = await self._client.put_again(call, key, create_revision, value, lease)
-        if revision is None:
+        revision, response = await self._client.txn(
+            call, TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
+        )
+        if not response.succeeded:
             raise ERR_NOT_LEADER
         return revision
 

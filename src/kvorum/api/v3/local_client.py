@@ -74,18 +74,35 @@ class QueueEntry:
     Several calls of this member may wait with the same key. Only the last one that leaves deletes it.
     """
 
-    __slots__ = ("_client", "_has_left", "_has_lock", "create_revision", "has_created", "key", "waiting")
+    __slots__ = (
+        "_client",
+        "_has_left",
+        "_has_lock",
+        "create_revision",
+        "has_created",
+        "key",
+        "put_revision",
+        "waiting",
+    )
 
     def __init__(self, client: "LocalClient") -> None:
         self._client: Final = client
         self.key = b""
         self.create_revision = 0
+        self.put_revision = 0
+        """When this call, or one that left the key to it, has put the key last."""
         self.waiting = self.has_created = self._has_lock = self._has_left = False
 
     def created(self, revision: int) -> None:
         """Note that this call has created the key. If the call was cancelled before, delete the key."""
         self.found(revision)
-        self.waiting = self.has_created = True
+        self.has_created = True
+        self.has_put(revision, must_delete=True)
+
+    def has_put(self, revision: int, *, must_delete: bool) -> None:
+        """Note that this call has put the key. With ``must_delete``, the end of the call deletes the key."""
+        self.put_revision = revision
+        self.waiting |= must_delete
         if self._has_left:
             self.leave()
 
@@ -125,6 +142,7 @@ class QueueEntry:
             else:
                 other.waiting = True
                 other.has_created |= self.has_created
+                other.put_revision = max(other.put_revision, self.put_revision)
 
 
 @final
@@ -149,11 +167,11 @@ class LocalClient:
         so doesn't need to read all keys with the prefix."""
 
     async def txn(
-        self, call: UnaryCall, request: TxnRequest, entry: QueueEntry | None = None
+        self, call: UnaryCall, request: TxnRequest, succeeded: Done = _ignore
     ) -> tuple[int, TxnResponse]:
         """Run a transaction that may write. Returns the revision for the header, and the response.
 
-        ``entry`` is the key that the transaction creates if its conditions are true.
+        ``succeeded`` is called when it is applied with true conditions, also after the end of the call.
 
         Raises:
             EtcdError: as KV.Txn.
@@ -168,8 +186,7 @@ class LocalClient:
         def applied(result: Result) -> None:
             if result.error is None and result.body.startswith(_SUCCEEDED):
                 self._note_put(result.revision)
-                if entry is not None:
-                    entry.created(result.revision)
+                succeeded(result)
 
         body = request.SerializeToString()
         with self.node.background_jobs.reads.keep(_COPIES * len(body)):
@@ -177,18 +194,62 @@ class LocalClient:
         response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
         return result.revision or self.node.revision, response
 
-    async def put_again(
-        self, call: UnaryCall, key: bytes, create_revision: int, value: bytes, lease: int
-    ) -> int | None:
-        """Put a key that still has this create revision. Returns the new revision, None if it has not.
+    async def create(
+        self, call: UnaryCall, request: TxnRequest, entry: QueueEntry
+    ) -> tuple[int, TxnResponse]:
+        """Run a transaction that creates the key of a call if its conditions are true. Raises as KV.Txn."""
+        return await self.txn(call, request, lambda result: entry.created(result.revision))
+
+    async def put_again(self, call: UnaryCall, entry: QueueEntry, operation: RequestOp) -> bool:
+        """Put the key of a call again. Returns False if it no longer has its create revision.
+
+        After that put, other members do not delete the key. So this call does that when it ends, if an older
+        key exists at the put. Without an older key, the client may have the lock from another call.
 
         Raises:
             EtcdError: as KV.Txn.
         """
-        revision, response = await self.txn(
-            call, TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
+        prefix = entry.key[: entry.key.rindex(b"/") + 1]
+        older = RangeRequest(
+            key=prefix,
+            range_end=prefix_end(prefix) or b"\0",
+            limit=1,
+            keys_only=True,
+            max_create_revision=entry.create_revision - 1,
         )
-        return revision if response.succeeded else None
+
+        def succeeded(result: Result) -> None:
+            response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
+            entry.has_put(result.revision, must_delete=bool(response.responses[1].response_range.kvs))
+
+        request = TxnRequest(
+            compare=[created_at(entry.key, entry.create_revision)],
+            success=[operation, RequestOp(request_range=older)],
+        )
+        return (await self.txn(call, request, succeeded))[1].succeeded
+
+    async def take_lock(self, call: UnaryCall, entry: QueueEntry) -> bool:
+        """Return whether a call without older keys has the lock, because its own key still exists.
+
+        If another member has put the key last, it may have proposed to delete it. A further put defeats that.
+
+        Raises:
+            EtcdError: as KV.Txn.
+        """
+        entry.is_first()
+        kv = self.node.view().get(entry.key)
+        if kv is None or ranges.create_revision_of(kv) != entry.create_revision:
+            return False
+        revision = ranges.mod_revision_of(kv)
+        if revision == entry.put_revision or not self.must_put_again(revision):
+            return True
+        del kv  # the value may be long
+        unchanged = PutRequest(key=entry.key, ignore_value=True, ignore_lease=True)
+        try:
+            return await self.put_again(call, entry, RequestOp(request_put=unchanged))
+        except errors.EtcdError:
+            entry.leave()
+            raise
 
     def _note_put(self, revision: int, *, is_needed: bool = True) -> None:
         """Remember that a call of this member has put a key of a queue at this revision."""
@@ -273,8 +334,7 @@ class LocalClient:
         if kv is None or ranges.create_revision_of(kv) != entry.create_revision:
             return
         revision = ranges.mod_revision_of(kv)
-        is_own = entry.has_created and revision == entry.create_revision
-        if is_own or not self.must_put_again(revision):
+        if revision == entry.put_revision or not self.must_put_again(revision):
             self._note_put(revision, is_needed=False)
             self.delete_in_background(entry.key, put_at(entry.key, revision))
 

@@ -70,14 +70,14 @@ class LockService(V3Service):
             compare=[created_at(entry.key, 0)], success=[put(entry.key, b"", lease), own], failure=[own]
         )
         while True:
-            _, response = await client.txn(call, request, entry)
+            _, response = await client.create(call, request, entry)
             if response.succeeded:
                 return
             present = response.responses[0].response_range.kvs[0]
             entry.found(present.create_revision)
             if not client.must_put_again(present.mod_revision):
                 return
-            if await client.put_again(call, entry.key, present.create_revision, b"", lease):
+            if await client.put_again(call, entry, put(entry.key, b"", lease)):
                 return
 
     async def _wait(self, call: UnaryCall, prefix: bytes, entry: QueueEntry) -> int:
@@ -92,8 +92,7 @@ class LockService(V3Service):
         except EtcdError:
             entry.leave()
             raise
-        entry.is_first()
-        if not client.exists(entry.key, entry.create_revision):
+        if not await client.take_lock(call, entry):
             raise ERR_SESSION_EXPIRED
         return revision
 
