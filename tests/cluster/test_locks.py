@@ -85,3 +85,53 @@ def test_a_repeated_campaign_that_fails_keeps_the_leadership(cluster: embed.Clus
             assert found.create_revision == won.leader.rev
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("ending", ["cancelled", "no space", "other users"])
+def test_a_campaign_whose_key_another_member_has_put_last(cluster: embed.Cluster, ending: str) -> None:
+    """It puts the key again when its turn comes. Whatever happens to that put, the key stays."""
+    leader = cluster.leader()
+    follower = next(member for member in cluster.members if member is not leader)
+
+    def campaign(client: AsyncClient, lease: int) -> "asyncio.Future[epb.CampaignResponse]":
+        request = epb.CampaignRequest(name=b"e", lease=lease)
+        return asyncio.ensure_future(
+            client.call("v3electionpb.Election/Campaign", request, epb.CampaignResponse)
+        )
+
+    async def run() -> None:
+        async with leader.async_client() as client:
+            await client.users.add("root", "secret")
+            await client.users.grant("root", "root")
+            await client.users.enable_auth()
+        async with (
+            AsyncClient(leader.endpoint, user="root", password="secret") as here,
+            AsyncClient(follower.endpoint, user="root", password="secret") as there,
+            asyncio.timeout(30),
+            here.lease(60) as holder,
+            here.lease(60) as waiter,
+        ):
+            won = await campaign(here, holder.id)
+            async with here.watch(prefix("e/"), deletes=False) as puts:
+                waiting = campaign(there, waiter.id)
+                key = (await anext(puts)).key
+                await here.put(key, "", lease=waiter)
+                await anext(puts)
+                if ending == "no space":
+                    alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE, memberID=1)
+                    await here.call("Maintenance/Alarm", alarm, pb.AlarmResponse)
+                await there.get("applied")
+                follower.set_failpoint("beforeApplyOneEntryNormal", "3*sleep(300)")
+                await here.delete(won.leader.key)
+                if ending == "cancelled":
+                    await anext(puts)  # the follower has not applied this yet
+                    waiting.cancel()
+                    for _ in range(2):  # these follow a deletion that the follower proposes
+                        await there.put("applied", "")
+                else:
+                    if ending == "other users":
+                        await here.roles.add("unrelated")
+                    assert (await waiting).leader.key == key
+                assert await here.get(key) is not None
+
+    asyncio.run(run())

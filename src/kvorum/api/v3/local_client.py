@@ -7,6 +7,7 @@ applied.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final, TypeVar, final
 
@@ -57,6 +58,8 @@ _NOT_APPLIED: Final = (
     errors.ERR_TIMEOUT_DUE_TO_CONNECTION_LOST,
 )
 """Errors of a request that has perhaps not been applied."""
+_PUT_REPEATS: Final = 4
+"""How often the put before a lock is repeated after such errors. An old signed token gets one each time."""
 
 CreatedKey = tuple[bytes, int]
 """A key, and its create revision."""
@@ -220,7 +223,10 @@ class LocalClient:
 
         def succeeded(result: Result) -> None:
             response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
-            entry.has_put(result.revision, must_delete=bool(response.responses[1].response_range.kvs))
+            has_older = bool(response.responses[1].response_range.kvs)
+            if not has_older:
+                self.note_lock(entry)  # a call at another member may have the lock
+            entry.has_put(result.revision, must_delete=has_older)
 
         request = TxnRequest(
             compare=[created_at(entry.key, entry.create_revision)],
@@ -244,12 +250,15 @@ class LocalClient:
         if revision == entry.put_revision or not self.must_put_again(revision):
             return True
         del kv  # the value may be long
-        unchanged = PutRequest(key=entry.key, ignore_value=True, ignore_lease=True)
+        unchanged = RequestOp(request_put=PutRequest(key=entry.key, ignore_value=True, ignore_lease=True))
         try:
-            return await self.put_again(call, entry, RequestOp(request_put=unchanged))
-        except errors.EtcdError:
-            entry.leave()
-            raise
+            for _ in range(_PUT_REPEATS):
+                with suppress(*_NOT_APPLIED):
+                    return await self.put_again(call, entry, unchanged)
+                await self.linearizable_read(call)
+            return await self.put_again(call, entry, unchanged)
+        except errors.ERR_NO_SPACE:  # etcd grants the lock on a full database, too
+            return self.exists(entry.key, entry.create_revision)
 
     def _note_put(self, revision: int, *, is_needed: bool = True) -> None:
         """Remember that a call of this member has put a key of a queue at this revision."""
