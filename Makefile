@@ -47,8 +47,8 @@ run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
 # each worker imports all tests and starts members of its own.
 PYTEST := $(BIN)/python -m pytest -n 6 --dist worksteal
 
-# Half of the processor time goes into tests that a change seldom breaks. First: the simulator, clusters of several
-# releases, proxies, and programs of other people.
+# Over a third of the processor time goes into tests that a change seldom breaks. First: the simulator, clusters of
+# several releases, proxies, and programs of other people.
 LONG := $(addprefix tests/, bench differential docs/test_embedding.py docs/test_pages.py ecosystem proxy sim soak \
 	testing cluster/test_corruption.py cluster/test_mixed.py cluster/test_releases.py v2/store/test_cluster.py \
 	v2/test_recovery.py)

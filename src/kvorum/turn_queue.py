@@ -87,14 +87,12 @@ class TurnTime:
         self._seconds: Final = seconds
         self._until: float | None = None
 
-    def is_left(self) -> bool:
-        """Return whether another part of the work may begin in this turn."""
-        loop = asyncio.get_running_loop()
-        now = loop.time()
+    def end(self, loop: asyncio.AbstractEventLoop, now: float) -> float:
+        """Return until when parts of the work may begin in this turn."""
         if self._until is None:
             self._until = now + self._seconds
             loop.call_soon(self._renew)
-        return now < self._until
+        return self._until
 
     def _renew(self) -> None:
         self._until = None

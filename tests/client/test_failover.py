@@ -32,6 +32,7 @@ from kvorum.client import (
 )
 from kvorum.errors import ERR_NOT_SUPPORTED_FOR_LEARNER
 from kvorum.proto import rpc_pb2 as pb
+from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.cluster import Cluster
@@ -333,10 +334,7 @@ def test_a_watch_continues_with_a_new_login(tmp_path: Path) -> None:
     """A member that has restarted does not know the watch's token. etcd 3.5.1 says "permission denied"."""
     member = Member(process.etcd(), tmp_path / "token.etcd").start()
     try:
-        with Client(member.endpoint) as client:
-            client.users.add("root", "secret")
-            client.users.grant("root", "root")
-            client.users.enable_auth()
+        enable_root(member.endpoint)
         with Client(member.endpoint, user="root", password="secret") as client, client.watch("a") as events:
             member.restart()
             with ThreadPoolExecutor(1) as threads:
@@ -354,10 +352,7 @@ def test_a_signed_token_is_replaced_after_a_change_of_roles(tmp_path: Path) -> N
     (tmp_path / "key").write_text("secret" * 6)
     flags = ["--bcrypt-cost=4", f"--auth-token=jwt,priv-key={tmp_path}/key,sign-method=HS256"]
     with Member(process.etcd(), tmp_path / "jwt.etcd", flags=flags) as member:
-        with Client(member.endpoint) as client:
-            client.users.add("root", "secret")
-            client.users.grant("root", "root")
-            client.users.enable_auth()
+        enable_root(member.endpoint)
         with Client(member.endpoint, user="root", password="secret") as client:
             client.roles.add("unrelated")
             assert client.get("a") is None
@@ -366,10 +361,7 @@ def test_a_signed_token_is_replaced_after_a_change_of_roles(tmp_path: Path) -> N
 def test_a_login_also_asks_the_next_member_if_one_is_silent() -> None:
     with embed.Cluster(3, bcrypt_cost=4) as cluster:
         leader = cluster.leader()
-        with leader.client() as client:
-            client.users.add("root", "secret")
-            client.users.grant("root", "root")
-            client.users.enable_auth()
+        enable_root(leader.endpoint)
         silent = next(member for member in cluster.members if member is not leader)
         endpoints = [leader.endpoint, silent.endpoint]
         with Client(endpoints, user="root", password="secret", timeout=8) as client:
@@ -384,10 +376,7 @@ def test_a_login_also_asks_the_next_member_if_one_is_silent() -> None:
 def test_after_a_slow_login_only_the_silent_member_is_avoided() -> None:
     with embed.Cluster(3, bcrypt_cost=4) as cluster:
         leader = cluster.leader()
-        with leader.client() as client:
-            client.users.add("root", "secret")
-            client.users.grant("root", "root")
-            client.users.enable_auth()
+        enable_root(leader.endpoint)
         slow, silent = (member for member in cluster.members if member is not leader)
         with Client([slow.endpoint, silent.endpoint], user="root", password="secret", timeout=8) as client:
             for member in (silent, slow):
@@ -419,10 +408,8 @@ def test_renewals_connect_again_to_members_that_have_restarted() -> None:
 
 
 def test_a_lease_is_renewed_after_a_slow_login() -> None:
-    with embed.Member(bcrypt_cost=4) as member, member.client() as first:
-        first.users.add("root", "secret")
-        first.users.grant("root", "root")
-        first.users.enable_auth()
+    with embed.Member(bcrypt_cost=4) as member:
+        enable_root(member.endpoint)
         with Client(member.endpoint, user="root", password="secret") as client:
             client.users.add("ann", "secret")
             client.users.grant("ann", "root")

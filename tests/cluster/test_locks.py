@@ -11,6 +11,7 @@ from kvorum.client import AsyncClient, EtcdError, prefix
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb
+from tests.client.root import enable_root
 
 
 @pytest.fixture
@@ -54,11 +55,9 @@ def test_a_repeated_campaign_that_fails_keeps_the_leadership(cluster: embed.Clus
     leader = cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
 
+    enable_root(leader.endpoint)
+
     async def run() -> None:
-        async with leader.async_client() as client:
-            await client.users.add("root", "secret")
-            await client.users.grant("root", "root")
-            await client.users.enable_auth()
         async with (
             AsyncClient(leader.endpoint, user="root", password="secret") as here,
             here.lease(60) as lease,
@@ -99,14 +98,28 @@ def test_a_campaign_whose_key_another_member_has_put_last(cluster: embed.Cluster
             client.call("v3electionpb.Election/Campaign", request, epb.CampaignResponse)
         )
 
+    async def token_of(client: AsyncClient) -> str:
+        request = pb.AuthenticateRequest(name="root", password="secret")
+        return (await client.call("Auth/Authenticate", request, pb.AuthenticateResponse)).token
+
+    async def change_users_before_the_put(here: AsyncClient, there: AsyncClient, older: bytes) -> None:
+        """Add a role after the campaign's read has begun, so that the follower proposes with old users."""
+        async with there.watch(older) as deletions:
+            follower.set_failpoint("beforeApplyOneEntryNormal", "3*sleep(500)")
+            await here.delete(older)
+            await here.put("delays the read", "")
+            await anext(deletions)
+        await there.get("in the same queue as that read", serializable=True)
+        await here.get("after that read has reached the leader")
+        await here.roles.add("unrelated")
+
+    enable_root(leader.endpoint)
+
     async def run() -> None:
-        async with leader.async_client() as client:
-            await client.users.add("root", "secret")
-            await client.users.grant("root", "root")
-            await client.users.enable_auth()
         async with (
             AsyncClient(leader.endpoint, user="root", password="secret") as here,
-            AsyncClient(follower.endpoint, user="root", password="secret") as there,
+            # With a password, the client would hide an error by repeating its call.
+            AsyncClient(follower.endpoint, token=await token_of(here)) as there,
             asyncio.timeout(30),
             here.lease(60) as holder,
             here.lease(60) as waiter,
@@ -121,16 +134,17 @@ def test_a_campaign_whose_key_another_member_has_put_last(cluster: embed.Cluster
                     alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE, memberID=1)
                     await here.call("Maintenance/Alarm", alarm, pb.AlarmResponse)
                 await there.get("applied")
-                follower.set_failpoint("beforeApplyOneEntryNormal", "3*sleep(300)")
-                await here.delete(won.leader.key)
+                if ending == "other users":
+                    await change_users_before_the_put(here, there, won.leader.key)
+                else:
+                    follower.set_failpoint("beforeApplyOneEntryNormal", "3*sleep(300)")
+                    await here.delete(won.leader.key)
                 if ending == "cancelled":
                     await anext(puts)  # the follower has not applied this yet
                     waiting.cancel()
                     for _ in range(2):  # these follow a deletion that the follower proposes
                         await there.put("applied", "")
                 else:
-                    if ending == "other users":
-                        await here.roles.add("unrelated")
                     assert (await waiting).leader.key == key
                 assert await here.get(key) is not None
 

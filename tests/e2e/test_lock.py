@@ -300,6 +300,37 @@ def test_the_slower_of_two_calls_with_one_lease_does_not_take_the_lock_from_the_
         p.await_queue(b"both", 0x841)
 
 
+def test_a_call_that_ends_after_its_put_before_the_lock_keeps_the_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A repetition at another member has put the key, and may have got the lock there."""
+    put_again = LocalClient.put_again
+
+    async def cancelled_after(
+        client: LocalClient, call: UnaryCall, entry: QueueEntry, operation: pb.RequestOp
+    ) -> bool:
+        succeeded = await put_again(client, call, entry, operation)
+        call.aborted(CANCEL)
+        ended.set()
+        return succeeded
+
+    ended = threading.Event()
+    monkeypatch.setattr(LocalClient, "put_again", cancelled_after)
+    monkeypatch.setattr(LocalClient, "must_put_again", lambda *_: True)  # as in a cluster
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+        p = Party(client)
+        p.grant(0x851, 0x852)
+        p.lock(b"moved", 0x851).answer()
+        waiting = p.lock(b"moved", 0x852)
+        p.await_queue(b"moved", 0x851, 0x852)
+        client.put(key_of(b"moved", 0x852), b"", lease=0x852)
+        p.revoke(0x851)
+        assert ended.wait(SECONDS)
+        client.put(b"k", b"behind the end of the call")
+        assert p.queue(b"moved") == [key_of(b"moved", 0x852)]
+        waiting.cancel()
+
+
 def test_a_lost_leader_does_not_keep_a_cancelled_call_in_the_queue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,6 +4,7 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client import limits
 from kvorum.client.errors import LeaseNotFoundError, error_of
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
@@ -11,10 +12,6 @@ from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
-
-
-_GRANTS: Final = 3
-"""How often a lease is asked for while the answers come too late to renew it."""
 
 
 @final
@@ -81,7 +78,7 @@ class AsyncLease:
         if self._grant is not None and not self._grant.lost:
             return
         request = pb.LeaseGrantRequest(TTL=self._wanted_ttl)
-        for _ in range(_GRANTS):
+        for _ in range(limits.GRANTS):
             sent = clock()
             # A lease that is granted twice because the first answer was lost has no keys, and expires.
             answer = await self._session.call(

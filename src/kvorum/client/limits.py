@@ -51,6 +51,8 @@ of the shortest lease's time."""
 LOGINS: Final = 5
 """How often a call is sent with a new token, when members refuse the old one. Each change of a user or role
 makes all tokens old."""
+GRANTS: Final = 3
+"""How often a lease is asked for while the answers come too late to renew it."""
 RENEWAL_SECONDS: Final = 2.0
 """How long a member may take to renew a lease, at most a third of the lease's time. Then the client asks
 another one."""

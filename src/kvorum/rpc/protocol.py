@@ -149,7 +149,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._unhandled_at = 0
             return
         self.flush_pending = True
-        self._until = self._server.receive_queue.end_of_short_reads(self._loop, now)
+        self._until = self._server.receive_queue.short_reads.end(self._loop, now)
         if len(data) <= limits.RECEIVE_PIECE_BYTES and now < self._until:
             data = self.engine.receive(data, now, self._has_time)
         if data:
@@ -425,10 +425,10 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if now >= self._goaway_at:
             self._goaway_at = NO_DEADLINE
             self.engine.goaway_final()
-        has_time = self._server.time_for_late_calls.is_left  # hundreds of connections may have some
-        if now >= self._next_deadline and has_time():
+        has_time = now < self._server.time_for_late_calls.end(self._loop, now)  # all connections share it
+        if now >= self._next_deadline and has_time:
             self._expire(now)
-        if now >= self._sweep_at and has_time():
+        if now >= self._sweep_at and has_time:
             self._sweep(now)
         when = min(self._close_at, self._goaway_at, self._next_deadline, self._sweep_at, self._alive_at())
         self._arm(max(when, now + _TIMER_GRAIN_SECONDS))

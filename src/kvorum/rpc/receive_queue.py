@@ -10,6 +10,7 @@ from collections import deque
 from typing import Final, Protocol, final
 
 from kvorum import limits
+from kvorum.turn_queue import TurnTime
 
 _SHORT_READS_SECONDS_PER_TURN: Final = 0.015
 """Time after which reads of one piece wait as well. Hundreds of connections may have one in the same turn."""
@@ -29,7 +30,7 @@ class ReceiveQueue:
     Invariant: after work in one turn of the loop, the next turn is scheduled, and continues with the others.
     """
 
-    __slots__ = ("_ends_at", "_is_running", "_scheduled", "_short_reads_end", "_waiting")
+    __slots__ = ("_ends_at", "_is_running", "_scheduled", "_waiting", "short_reads")
 
     def __init__(self) -> None:
         self._waiting: Final[deque[Receiver]] = deque()
@@ -37,17 +38,8 @@ class ReceiveQueue:
         self._ends_at = 0.0
         """When the work of this turn of the loop has to end, if ``_scheduled``."""
         self._is_running = False
-        self._short_reads_end = 0.0
-
-    def end_of_short_reads(self, loop: asyncio.AbstractEventLoop, now: float) -> float:
-        """Return until when this turn handles short reads at once, before the connections in the queue."""
-        if not self._short_reads_end:
-            self._short_reads_end = now + _SHORT_READS_SECONDS_PER_TURN
-            loop.call_soon(self._renew_short_reads)
-        return self._short_reads_end
-
-    def _renew_short_reads(self) -> None:
-        self._short_reads_end = 0.0
+        self.short_reads: Final = TurnTime(_SHORT_READS_SECONDS_PER_TURN)
+        """The time in which short reads are handled at once, before the connections in the queue."""
 
     def add(self, connection: Receiver) -> None:
         """Add a connection that is not in the queue. If no other waits and there is time, begin at once."""

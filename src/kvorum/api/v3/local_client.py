@@ -162,7 +162,7 @@ class LocalClient:
         """Revisions at which calls of this member have put keys of queues. False: the call has ended, and has
         proposed to delete the key. Old ones are forgotten."""
         self._locks: Final[dict[int, int]] = {}
-        """How many calls of this member got the lock, by create revision. Old ones are dropped."""
+        """How many calls may have got the lock with a key, by its create revision. Old ones are dropped."""
         self.entries: Final[dict[CreatedKey, dict[QueueEntry, None]]] = {}
         """The running calls that use each key."""
         self._last_waiting: Final[dict[bytes, CreatedKey]] = {}
@@ -243,13 +243,10 @@ class LocalClient:
             EtcdError: as KV.Txn.
         """
         entry.is_first()
-        kv = self.node.view().get(entry.key)
-        if kv is None or ranges.create_revision_of(kv) != entry.create_revision:
+        if not self.exists(entry.key, entry.create_revision):
             return False
-        revision = ranges.mod_revision_of(kv)
-        if revision == entry.put_revision or not self.must_put_again(revision):
+        if self._own_put(entry):
             return True
-        del kv  # the value may be long
         unchanged = RequestOp(request_put=PutRequest(key=entry.key, ignore_value=True, ignore_lease=True))
         try:
             for _ in range(_PUT_REPEATS):
@@ -259,6 +256,14 @@ class LocalClient:
             return await self.put_again(call, entry, unchanged)
         except errors.ERR_NO_SPACE:  # etcd grants the lock on a full database, too
             return self.exists(entry.key, entry.create_revision)
+
+    def _own_put(self, entry: QueueEntry) -> int:
+        """Return the revision at which this member has put a call's key, or 0 if that is not its last put."""
+        kv = self.node.view().get(entry.key)
+        if kv is None or ranges.create_revision_of(kv) != entry.create_revision:
+            return 0
+        revision = ranges.mod_revision_of(kv)
+        return revision if revision == entry.put_revision or not self.must_put_again(revision) else 0
 
     def _note_put(self, revision: int, *, is_needed: bool = True) -> None:
         """Remember that a call of this member has put a key of a queue at this revision."""
@@ -337,13 +342,7 @@ class LocalClient:
 
     def delete_own(self, entry: QueueEntry) -> None:
         """Propose to delete a call's key, unless another member has put it last, or another call needs it."""
-        if entry.create_revision in self._locks:
-            return
-        kv = self.node.view().get(entry.key)
-        if kv is None or ranges.create_revision_of(kv) != entry.create_revision:
-            return
-        revision = ranges.mod_revision_of(kv)
-        if revision == entry.put_revision or not self.must_put_again(revision):
+        if entry.create_revision not in self._locks and (revision := self._own_put(entry)):
             self._note_put(revision, is_needed=False)
             self.delete_in_background(entry.key, put_at(entry.key, revision))
 
