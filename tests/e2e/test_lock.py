@@ -17,6 +17,7 @@ import pytest
 from kvorum import errors
 from kvorum.api.v3.local_client import LocalClient, QueueEntry, put
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto import v3election_pb2 as epb
 from kvorum.rpc.frames import CANCEL
 from kvorum.rpc.grpc import UnaryCall
 from tests.conftest import StartMember
@@ -304,23 +305,21 @@ def test_a_call_that_ends_after_its_put_before_the_lock_keeps_the_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A repetition at another member has put the key, and may have got the lock there."""
-    put_again = LocalClient.put_again
+    take_lock = LocalClient.take_lock
 
-    async def cancelled_after(
-        client: LocalClient, call: UnaryCall, entry: QueueEntry, operation: pb.RequestOp
-    ) -> bool:
-        succeeded = await put_again(client, call, entry, operation)
+    async def cancelled_after(client: LocalClient, call: UnaryCall, entry: QueueEntry) -> bool:
+        succeeded = await take_lock(client, call, entry)
         call.aborted(CANCEL)
         ended.set()
         return succeeded
 
     ended = threading.Event()
-    monkeypatch.setattr(LocalClient, "put_again", cancelled_after)
     monkeypatch.setattr(LocalClient, "must_put_again", lambda *_: True)  # as in a cluster
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x851, 0x852)
         p.lock(b"moved", 0x851).answer()
+        monkeypatch.setattr(LocalClient, "take_lock", cancelled_after)
         waiting = p.lock(b"moved", 0x852)
         p.await_queue(b"moved", 0x851, 0x852)
         client.put(key_of(b"moved", 0x852), b"", lease=0x852)
@@ -329,6 +328,49 @@ def test_a_call_that_ends_after_its_put_before_the_lock_keeps_the_key(
         client.put(b"k", b"behind the end of the call")
         assert p.queue(b"moved") == [key_of(b"moved", 0x852)]
         waiting.cancel()
+
+
+def test_a_late_campaign_does_not_delete_a_key_that_has_proclaimed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another member has elected the client while its first call hung at this one."""
+    hung: list[UnaryCall] = []
+
+    async def hang(_client: LocalClient, call: UnaryCall, _prefix: bytes, _entry: QueueEntry) -> None:
+        hung.append(call)
+        await asyncio.get_running_loop().create_future()
+
+    monkeypatch.setattr(LocalClient, "wait_deletes", hang)
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+        p, key = Party(client), key_of(b"late", 0x861)
+        p.grant(0x861)
+        first = p.campaign(b"late", 0x861, b"v")
+        wait_until(lambda: bool(hung))
+        leader = epb.LeaderKey(key=key, rev=client.range(key).kvs[0].create_revision, lease=0x861)
+        request = epb.ProclaimRequest(leader=leader, value=b"w")
+        client.call("v3electionpb.Election/Proclaim", request, epb.ProclaimResponse)
+        first.cancel()
+        wait_until(lambda: hung[0].cancelled)
+        client.put(b"k", b"behind the end of the first call")
+        assert p.queue(b"late") == [key]
+
+
+def test_a_repeated_call_writes_no_range_into_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All writes would wait while a member scans the keys of the name."""
+    monkeypatch.setattr(LocalClient, "must_put_again", lambda *_: True)  # as after a call at another member
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+        p = Party(client)
+        p.grant(0x871)
+        for _ in range(2):
+            assert p.lock(b"scanned", 0x871).answer()[0] == "locked"
+        assert client.range(key_of(b"scanned", 0x871)).kvs[0].version == 2
+    (log,) = (tmp_path / "member").rglob("*.wal")
+    with log.open("rb") as file:
+        entries = file.read(1 << 16)
+    assert b"scanned/" in entries
+    assert b"scanned0" not in entries
 
 
 def test_a_lost_leader_does_not_keep_a_cancelled_call_in_the_queue(

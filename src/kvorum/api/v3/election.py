@@ -171,9 +171,10 @@ class ElectionService(V3Service):
         Raises:
             EtcdError: ERR_NOT_LEADER, or as KV.Txn.
         """
-        revision, response = await self._client.txn(
-            call, TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
-        )
+        client = self._client
+        request = TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
+        # Another member may have elected the client. A late campaign here must not delete its key.
+        revision, response = await client.txn(call, request, lambda _: client.note_lock(create_revision))
         if not response.succeeded:
             raise ERR_NOT_LEADER
         return revision

@@ -128,7 +128,7 @@ class QueueEntry:
         """Note that no older key is left. Until the call is answered, its own key may still be deleted."""
         self.waiting = self.has_created
         self._has_lock = True
-        self._client.note_lock(self)
+        self._client.note_lock(self.create_revision)
 
     def leave(self) -> None:
         """Delete the key if the call is still waiting, or leave that to another call with the same key."""
@@ -212,26 +212,27 @@ class LocalClient:
         Raises:
             EtcdError: as KV.Txn.
         """
+        # A range in the transaction would make all writes wait while it scans the keys of the name.
         prefix = entry.key[: entry.key.rindex(b"/") + 1]
-        older = RangeRequest(
-            key=prefix,
-            range_end=prefix_end(prefix) or b"\0",
-            limit=1,
-            keys_only=True,
-            max_create_revision=entry.create_revision - 1,
-        )
+        _, older = await self._newest_before(call, prefix, entry.create_revision)
+        return await self._put_behind(call, entry, operation, older)
+
+    async def _put_behind(
+        self, call: UnaryCall, entry: QueueEntry, operation: RequestOp, older: CreatedKey | None
+    ) -> bool:
+        """Do the put of ``put_again``. ``older`` is the next older key before the put, if there is one."""
+        operations = [operation] if older is None else [operation, get(older[0], keys_only=True)]
 
         def succeeded(result: Result) -> None:
             response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
-            has_older = bool(response.responses[1].response_range.kvs)
+            has_older = older in [
+                (kv.key, kv.create_revision) for kv in response.responses[-1].response_range.kvs
+            ]
             if not has_older:
-                self.note_lock(entry)  # a call at another member may have the lock
+                self.note_lock(entry.create_revision)  # a call at another member may have the lock
             entry.has_put(result.revision, must_delete=has_older)
 
-        request = TxnRequest(
-            compare=[created_at(entry.key, entry.create_revision)],
-            success=[operation, RequestOp(request_range=older)],
-        )
+        request = TxnRequest(compare=[created_at(entry.key, entry.create_revision)], success=operations)
         return (await self.txn(call, request, succeeded))[1].succeeded
 
     async def take_lock(self, call: UnaryCall, entry: QueueEntry) -> bool:
@@ -251,9 +252,10 @@ class LocalClient:
         try:
             for _ in range(_PUT_REPEATS):
                 with suppress(*_NOT_APPLIED):
-                    return await self.put_again(call, entry, unchanged)
-                await self.linearizable_read(call)
-            return await self.put_again(call, entry, unchanged)
+                    return await self._put_behind(call, entry, unchanged, None)
+                with suppress(*_NOT_APPLIED, errors.ERR_LEADER_CHANGED):
+                    await self.linearizable_read(call)
+            return await self._put_behind(call, entry, unchanged, None)
         except errors.ERR_NO_SPACE:  # etcd grants the lock on a full database, too
             return self.exists(entry.key, entry.create_revision)
 
@@ -270,9 +272,9 @@ class LocalClient:
         self._puts[revision] = is_needed
         _drop_oldest(self._puts)
 
-    def note_lock(self, entry: QueueEntry) -> None:
+    def note_lock(self, create_revision: int) -> None:
         """Remember that a call has got the lock. Other calls with its key must no longer delete the key."""
-        self._locks[entry.create_revision] = self._locks.get(entry.create_revision, 0) + 1
+        self._locks[create_revision] = self._locks.get(create_revision, 0) + 1
         _drop_oldest(self._locks)
 
     def forget_lock(self, entry: QueueEntry) -> None:

@@ -114,7 +114,8 @@ class Place:
                 keys = older[0].key if self._turns == 1 else prefix(self._line)
                 # A look at the line in each period of the lease shows whether the own key still exists.
                 look = min(until, now() + self._lease.remaining)
-                await wait_change(self._client, keys, older.revision, look, wanted=is_deletion)
+                with suppress(UnavailableError):  # the next look fails as well if no member answers
+                    await wait_change(self._client, keys, older.revision, look, wanted=is_deletion)
 
     async def _join(self) -> None:
         """Get a lease, and create the key. Repeat that if the lease has expired meanwhile."""
