@@ -18,6 +18,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, Role
 from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.server import requests
+from kvorum.server.propose import Done
 from tests.auth.users import AuthClient, Users, http_ask, http_call
 from tests.e2e.turns import Party
 from tests.support.client import Client, op_put, refused_with
@@ -107,20 +108,22 @@ def test_a_call_that_waited_longer_than_its_token_leaves_the_queue_of_a_lock(tmp
 def test_a_call_that_ends_while_users_change_leaves_the_queue_of_a_lock(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    delete = LocalClient.delete_in_background
+    delete = LocalClient.delete_as_root
     changes = [
         (requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name="new")),
         (requests.AUTH_ENABLE, pb.AuthEnableRequest()),
     ]
 
-    def delete_after_a_change(client: LocalClient, key: bytes, condition: pb.Compare) -> None:
+    def delete_after_a_change(
+        client: LocalClient, key: bytes, conditions: list[pb.Compare], done: Done
+    ) -> None:
         if changes:
             number, request = changes.pop()
             node = client.node
             node.propose(number, request.SerializeToString(), lambda _result: None, None, node.auth.root())
-        delete(client, key, condition)
+        delete(client, key, conditions, done)
 
-    monkeypatch.setattr(LocalClient, "delete_in_background", delete_after_a_change)
+    monkeypatch.setattr(LocalClient, "delete_as_root", delete_after_a_change)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         users = Users(inside.endpoint)
         users.add("root", password="root")

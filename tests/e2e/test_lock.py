@@ -15,11 +15,13 @@ import grpc
 import pytest
 
 from kvorum import errors
-from kvorum.api.v3.local_client import LocalClient, QueueEntry, put
+from kvorum.api.v3.local_client import LocalClient, put
+from kvorum.api.v3.queues import QueueEntry, Queues
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.rpc.frames import CANCEL
 from kvorum.rpc.grpc import UnaryCall
+from kvorum.server.propose import Done
 from tests.conftest import StartMember
 from tests.e2e.conftest import Both
 from tests.e2e.turns import SECONDS, Answer, Party, Pending, key_of
@@ -259,14 +261,14 @@ def test_a_client_that_cancels_its_call_and_calls_again_keeps_the_lock(both: Bot
 def test_a_call_that_is_cancelled_just_before_its_answer_leaves_no_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    wait_deletes = LocalClient.wait_deletes
+    wait = QueueEntry.wait
 
-    async def cancelled_after(client: LocalClient, call: UnaryCall, prefix: bytes, entry: QueueEntry) -> int:
-        revision = await wait_deletes(client, call, prefix, entry)
+    async def cancelled_after(entry: QueueEntry, call: UnaryCall) -> object:
+        result = await wait(entry, call)
         asyncio.get_running_loop().call_soon(call.aborted, CANCEL)  # before the task's end is handled
-        return revision
+        return result
 
-    monkeypatch.setattr(LocalClient, "wait_deletes", cancelled_after)
+    monkeypatch.setattr(QueueEntry, "wait", cancelled_after)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x811, 0x812)
@@ -279,16 +281,16 @@ def test_the_slower_of_two_calls_with_one_lease_does_not_take_the_lock_from_the_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client cancels it just after the other one was answered."""
-    wait_deletes = LocalClient.wait_deletes
+    wait = QueueEntry.wait
     slow: list[UnaryCall] = []
 
-    async def first_is_slow(client: LocalClient, call: UnaryCall, prefix: bytes, entry: QueueEntry) -> int:
+    async def first_is_slow(entry: QueueEntry, call: UnaryCall) -> object:
         if not slow:
             slow.append(call)
             await asyncio.get_running_loop().create_future()
-        return await wait_deletes(client, call, prefix, entry)
+        return await wait(entry, call)
 
-    monkeypatch.setattr(LocalClient, "wait_deletes", first_is_slow)
+    monkeypatch.setattr(QueueEntry, "wait", first_is_slow)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x841)
@@ -301,33 +303,47 @@ def test_the_slower_of_two_calls_with_one_lease_does_not_take_the_lock_from_the_
         p.await_queue(b"both", 0x841)
 
 
-def test_a_call_that_ends_after_its_put_before_the_lock_keeps_the_key(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("holder_leaves", [False, True])
+def test_a_repeated_call_deletes_its_key_only_behind_an_older_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, holder_leaves: bool
 ) -> None:
-    """A repetition at another member has put the key, and may have got the lock there."""
-    take_lock = LocalClient.take_lock
-
-    async def cancelled_after(client: LocalClient, call: UnaryCall, entry: QueueEntry) -> bool:
-        succeeded = await take_lock(client, call, entry)
-        call.aborted(CANCEL)
-        ended.set()
-        return succeeded
-
-    ended = threading.Event()
-    monkeypatch.setattr(LocalClient, "must_put_again", lambda *_: True)  # as in a cluster
+    """Its deletion is late. If the key is the oldest by then, a call at another member may have the lock."""
+    delete = LocalClient.delete_as_root
+    late: list[Callable[[], None]] = []
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
-        p.grant(0x851, 0x852)
-        p.lock(b"moved", 0x851).answer()
-        monkeypatch.setattr(LocalClient, "take_lock", cancelled_after)
-        waiting = p.lock(b"moved", 0x852)
-        p.await_queue(b"moved", 0x851, 0x852)
-        client.put(key_of(b"moved", 0x852), b"", lease=0x852)
-        p.revoke(0x851)
-        assert ended.wait(SECONDS)
-        client.put(b"k", b"behind the end of the call")
-        assert p.queue(b"moved") == [key_of(b"moved", 0x852)]
+        p.grant(0x851, 0x852, 0x853)
+        for lease in (0x851, 0x852, 0x853):
+            client.put(key_of(b"moved", lease), b"", lease=lease)
+        monkeypatch.setattr(LocalClient, "delete_as_root", lambda *args: late.append(partial(delete, *args)))
+        waiting = p.lock(b"moved", 0x853)
+        wait_until(lambda: inside.node.key_observers.size == 1)
         waiting.cancel()
+        wait_until(lambda: bool(late))
+        monkeypatch.undo()
+        p.revoke(0x852)
+        if holder_leaves:
+            p.revoke(0x851)
+        inside.call(late.pop())
+        for _ in range(3):
+            client.put(b"k", b"behind the deletion, and behind a second one")
+        p.await_queue(b"moved", 0x853 if holder_leaves else 0x851)
+
+
+def test_a_lock_and_a_campaign_with_one_key_count_as_two_calls(both: Both) -> None:
+    with party(both.kvorum) as p:
+        p.grant(0x881, 0x882)
+        p.lock(b"mixed", 0x881).answer()
+        first = p.lock(b"mixed", 0x882)
+        p.await_queue(b"mixed", 0x881, 0x882)
+        second = p.campaign(b"mixed", 0x882, b"")
+        for _ in range(5):  # these follow the second call on its connection, and then in the log
+            p.client.put(b"other", b"")
+        first.cancel()
+        p.client.put(b"other", b"behind the end of the first call")
+        p.revoke(0x881)
+        assert second.answer()[0] == "elected"
+        p.revoke(0x882)
 
 
 def test_a_late_campaign_does_not_delete_a_key_that_has_proclaimed(
@@ -336,11 +352,11 @@ def test_a_late_campaign_does_not_delete_a_key_that_has_proclaimed(
     """Another member has elected the client while its first call hung at this one."""
     hung: list[UnaryCall] = []
 
-    async def hang(_client: LocalClient, call: UnaryCall, _prefix: bytes, _entry: QueueEntry) -> None:
+    async def hang(_entry: QueueEntry, call: UnaryCall) -> None:
         hung.append(call)
         await asyncio.get_running_loop().create_future()
 
-    monkeypatch.setattr(LocalClient, "wait_deletes", hang)
+    monkeypatch.setattr(QueueEntry, "wait", hang)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p, key = Party(client), key_of(b"late", 0x861)
         p.grant(0x861)
@@ -359,7 +375,7 @@ def test_a_repeated_call_writes_no_range_into_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All writes would wait while a member scans the keys of the name."""
-    monkeypatch.setattr(LocalClient, "must_put_again", lambda *_: True)  # as after a call at another member
+    monkeypatch.setattr(Queues, "must_put_again", lambda *_: True)  # as after a call at another member
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x871)
@@ -376,16 +392,16 @@ def test_a_repeated_call_writes_no_range_into_the_log(
 def test_a_lost_leader_does_not_keep_a_cancelled_call_in_the_queue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    delete = LocalClient.delete_in_background
+    delete = LocalClient.delete_as_root
     lost: list[bytes] = []
 
-    def lose_the_first(client: LocalClient, key: bytes, condition: pb.Compare) -> None:
-        delete(client, key, condition)
+    def lose_the_first(client: LocalClient, key: bytes, conditions: list[pb.Compare], done: Done) -> None:
+        delete(client, key, conditions, done)
         if not lost:
             lost.extend(client.node.proposals.take())
             client.node.proposals.fail_after_snapshot()
 
-    monkeypatch.setattr(LocalClient, "delete_in_background", lose_the_first)
+    monkeypatch.setattr(LocalClient, "delete_as_root", lose_the_first)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x821, 0x822)
@@ -402,11 +418,9 @@ def test_a_late_deletion_takes_the_lock_from_no_later_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, service: str
 ) -> None:
     """While the leader changes, a client's next call may be applied before the end of the cancelled one."""
-    delete = LocalClient.delete_in_background
+    delete = LocalClient.delete_as_root
     late: list[Callable[[], None]] = []
-    monkeypatch.setattr(
-        LocalClient, "delete_in_background", lambda *args: late.append(partial(delete, *args))
-    )
+    monkeypatch.setattr(LocalClient, "delete_as_root", lambda *args: late.append(partial(delete, *args)))
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         p = Party(client)
         p.grant(0x831, 0x832)

@@ -673,16 +673,16 @@ def allow_calls_from_before_authentication(original: Function) -> Function:
 # --- locks ------------------------------------------------------------------------------------------------
 
 
-def ignore_other_calls(_original: Function) -> Function:
-    """Do not record which calls use the key of a lock."""
-    return lambda entry, create_revision: setattr(entry, "create_revision", create_revision)
+def never_put_again(_original: Function) -> Function:
+    """Let a repeated lock call use its key as it is."""
+    return lambda queues, found: not queues.client.exists(found.key, found.create_revision)
 
 
-def take_lock_at_once(_original: Function) -> Function:
-    """Give the lock to a call whose key another member has put last."""
+def delete_the_oldest_key_too(original: Function) -> Function:
+    """Delete the key of a repeated lock call also if no older key exists."""
 
-    async def take_lock(client: Any, _call: Any, entry: Any) -> Any:
-        entry.is_first()
-        return client.exists(entry.key, entry.create_revision)
+    def delete(queues: Any, place: Any) -> None:
+        place.older = place.created
+        original(queues, place)
 
-    return take_lock
+    return delete

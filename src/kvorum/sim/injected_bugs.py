@@ -14,7 +14,7 @@ from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
-from kvorum.api.v3.local_client import LocalClient, QueueEntry
+from kvorum.api.v3.queues import Queues
 from kvorum.apply import alarms, auth, txn
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
@@ -547,12 +547,12 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "late-lock-call-elsewhere": Bug(
         "a first call that is late at another member deletes the key with which its repetition gets the lock",
-        ((LocalClient, "take_lock", bug_patches.take_lock_at_once),),
+        ((Queues, "_delete", bug_patches.delete_the_oldest_key_too),),
         ("lock",), 40, _REPEATED_LOCKS,
     ),
     "late-end-of-a-lock-call": Bug(
         "the end of a first call deletes the key with which its repetition gets the lock",
-        ((QueueEntry, "found", bug_patches.ignore_other_calls),),
+        ((Queues, "must_put_again", bug_patches.never_put_again),),
         ("lock",), 40, _REPEATED_LOCKS,
     ),
 }  # fmt: skip

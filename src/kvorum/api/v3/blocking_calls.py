@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any, Final, final
 
 from kvorum import errors, limits
-from kvorum.api.v3.local_client import QueueEntry
+from kvorum.api.v3.queues import QueueEntry
 from kvorum.errors import EtcdError
 from kvorum.rpc.connection import CallConnection
 from kvorum.rpc.grpc import StreamCall, UnaryCall
@@ -151,9 +151,11 @@ class BlockingCalls:
             del self._tasks[call]
             answer.close()  # it has not begun if the task was cancelled at once
             if entry is not None:
-                if call.state == CLOSED:  # the connection is lost, and the call's cancellation waits its turn
+                # A closed call has lost its connection, and its cancellation waits for its turn.
+                if call.state == CLOSED or task.cancelled() or task.exception() is not None:
                     entry.leave()
-                entry.end()
+                else:
+                    entry.answer()
             call.on_cancel = None  # a cycle: ``cancel`` refers to the call
             if not task.cancelled():
                 # Reading it marks it as retrieved: if the call is gone, run_deferred does nothing.

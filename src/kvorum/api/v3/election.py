@@ -18,8 +18,9 @@ from kvorum import errors, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
 from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership, Subscription
-from kvorum.api.v3.local_client import LocalClient, QueueEntry, created_at, get, put, queue_key
+from kvorum.api.v3.local_client import created_at, get, put
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
+from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.apply.range import mod_revision_of
@@ -59,16 +60,11 @@ class ElectionService(V3Service):
     """Handles Campaign, Proclaim, Leader, Observe, Resign."""
 
     def __init__(
-        self,
-        node: Node,
-        gate: Gate,
-        blocking_calls: BlockingCalls,
-        streams: LongLivedStreams,
-        *,
-        max_txn_ops: int = limits.MAX_TXN_OPS,
+        self, node: Node, gate: Gate, blocking_calls: BlockingCalls, streams: LongLivedStreams, queues: Queues
     ) -> None:
         super().__init__(node, gate)
-        self._client: Final = LocalClient(node, gate, max_txn_ops)
+        self._queues: Final = queues
+        self._client: Final = queues.client
         self._blocking_calls: Final = blocking_calls
         self._streams: Final = streams
         self._woken_observers: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
@@ -93,61 +89,24 @@ class ElectionService(V3Service):
     def campaign(self, call: UnaryCall, body: bytes) -> None:
         """Answer once the client's key leads."""
         request = parse(CampaignRequest, body)
-        entry = QueueEntry(self._client)
+        entry = QueueEntry(self._queues)
         name_bytes = len(request.name)
         self._blocking_calls.start(call, self._campaign(call, request, entry), entry, name_bytes=name_bytes)
 
     async def _campaign(self, call: UnaryCall, request: CampaignRequest, entry: QueueEntry) -> bytes:
-        client, name = self._client, request.name
-        lease, revision = await self._nominate(call, request, entry)
+        name = request.name
+        lease = await self._client.session(call, request.lease, len(request.value))
+        revision = await entry.join(call, _nomination(queue_key(name, lease), request.value, lease))
         del request  # thousands of calls may wait, and each may have a long value
         try:
-            await client.wait_deletes(call, name + b"/", entry)
+            _, own = await entry.wait(call)
         except EtcdError:
-            entry.waiting = False
+            entry.stay()  # as in etcd: a client that repeats the call keeps its place
             raise
-        if not await client.take_lock(call, entry):
+        if own is None:
             raise ERR_NOT_LEADER
-        leader = LeaderKey(name=name, key=entry.key, rev=entry.create_revision, lease=lease)
+        leader = LeaderKey(name=name, key=own[0], rev=own[1], lease=lease)
         return self._header(revision) + CampaignResponse(leader=leader).SerializeToString()
-
-    async def _nominate(
-        self, call: UnaryCall, request: CampaignRequest, entry: QueueEntry
-    ) -> tuple[int, int]:
-        """Create the key of a campaign, or change its value. Returns the lease and the revision."""
-        client = self._client
-        lease = await client.session(call, request.lease, len(request.value))
-        entry.key = queue_key(request.name, lease)
-        nomination = TxnRequest(
-            compare=[created_at(entry.key, 0)],
-            success=[put(entry.key, request.value, lease)],
-            failure=[get(entry.key)],
-        )
-        while True:
-            revision, response = await client.create(call, nomination, entry)
-            if response.succeeded:
-                return lease, revision
-            present = response.responses[0].response_range.kvs[0]
-            entry.found(present.create_revision)
-            is_same, must_put = present.value == request.value, client.must_put_again(present.mod_revision)
-            del response, present  # the old value may be long, and no limit counts it
-            if is_same and not must_put:
-                return lease, revision
-            put_again = client.put_again if is_same else self._change_value
-            if await put_again(call, entry, put(entry.key, request.value, lease)):
-                return lease, revision
-
-    async def _change_value(self, call: UnaryCall, entry: QueueEntry, operation: RequestOp) -> bool:
-        """Change the value of a running campaign. If that fails, end the campaign.
-
-        Returns False if the campaign has ended meanwhile.
-        """
-        client = self._client
-        try:
-            return await client.put_again(call, entry, operation)
-        except EtcdError:
-            client.delete_in_background(entry.key, created_at(entry.key, entry.create_revision))
-            raise
 
     def proclaim(self, call: UnaryCall, body: bytes) -> None:
         """Change the value of the client's leadership."""
@@ -171,10 +130,8 @@ class ElectionService(V3Service):
         Raises:
             EtcdError: ERR_NOT_LEADER, or as KV.Txn.
         """
-        client = self._client
         request = TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
-        # Another member may have elected the client. A late campaign here must not delete its key.
-        revision, response = await client.txn(call, request, lambda _: client.note_lock(create_revision))
+        revision, response = await self._client.txn(call, request)
         if not response.succeeded:
             raise ERR_NOT_LEADER
         return revision
@@ -302,3 +259,8 @@ class ElectionService(V3Service):
                 woken.clear()
                 self._woken_observers.add(woken.set, call.connection)
                 await woken.wait()
+
+
+def _nomination(key: bytes, value: bytes, lease: int) -> TxnRequest:
+    """Return the transaction that creates the key of a campaign."""
+    return TxnRequest(compare=[created_at(key, 0)], success=[put(key, value, lease)], failure=[get(key)])

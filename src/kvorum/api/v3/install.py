@@ -7,9 +7,11 @@ from kvorum.api.v3.cluster import CheckChange, ClusterService
 from kvorum.api.v3.election import ElectionService
 from kvorum.api.v3.kv import KvService
 from kvorum.api.v3.lease import LeaseService
+from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.lock import LockService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.maintenance import MaintenanceService
+from kvorum.api.v3.queues import Queues
 from kvorum.api.v3.request_checks import CheckedMethods
 from kvorum.api.v3.watch import WatchService
 from kvorum.cluster.leader_transfer import LeaderTransfer
@@ -43,8 +45,9 @@ def install_services(
     blocking_calls = BlockingCalls()
     streams.when_stopped(blocking_calls.stop)
     LeaseService(node, gate, streams, blocking_calls).register(methods)
-    LockService(node, gate, blocking_calls, max_txn_ops=max_txn_ops).register(methods)
-    ElectionService(node, gate, blocking_calls, streams, max_txn_ops=max_txn_ops).register(methods)
+    queues = Queues(LocalClient(node, gate, max_txn_ops))
+    LockService(node, gate, blocking_calls, queues).register(methods)
+    ElectionService(node, gate, blocking_calls, streams, queues).register(methods)
     MaintenanceService(node, gate, leader_transfer, blocking_calls, snapshots).register(methods)
     ClusterService(node, gate, reconfigure, blocking_calls, check_member_change).register(methods)
     auth = AuthService(node, gate, passwords, log)

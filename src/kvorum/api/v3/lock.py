@@ -3,7 +3,7 @@
 A Lock call creates the key ``<name>/<lease>``, bound to the lease, unless that key exists. Then it waits
 until all older keys under the name are deleted. After the wait it checks that its own key still exists.
 Without this check, a client whose lease expired meanwhile would hold the lock together with the next client
-in the queue (etcd issue 11456).
+in the queue (etcd issue 11456). ``queues.py`` has the rules for calls that are cancelled or repeated.
 
 The transaction that creates the key doesn't look for older keys, as it does in etcd. Every member would have
 to read all keys of the queue, and all writes would wait meanwhile.
@@ -14,10 +14,11 @@ Source: etcd ``server/etcdserver/api/v3lock/lock.go``, ``client/v3/concurrency/m
 from functools import partial
 from typing import Final, final
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
-from kvorum.api.v3.local_client import LocalClient, QueueEntry, created_at, get, put, queue_key
+from kvorum.api.v3.local_client import created_at, get, put
+from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.apply.applier import Result
 from kvorum.errors import EtcdError, known_error
@@ -34,11 +35,9 @@ ERR_SESSION_EXPIRED: Final = known_error(errors.UNKNOWN, "mutex: session is expi
 class LockService(V3Service):
     """Handles Lock and Unlock."""
 
-    def __init__(
-        self, node: Node, gate: Gate, blocking_calls: BlockingCalls, *, max_txn_ops: int = limits.MAX_TXN_OPS
-    ) -> None:
+    def __init__(self, node: Node, gate: Gate, blocking_calls: BlockingCalls, queues: Queues) -> None:
         super().__init__(node, gate)
-        self._client: Final = LocalClient(node, gate, max_txn_ops)
+        self._queues: Final = queues
         self._blocking_calls: Final = blocking_calls
 
     def register(self, server: Methods) -> None:
@@ -49,52 +48,19 @@ class LockService(V3Service):
     def lock(self, call: UnaryCall, body: bytes) -> None:
         """Answer when the client's key is the oldest under the name."""
         request = parse(LockRequest, body)
-        entry = QueueEntry(self._client)
+        entry = QueueEntry(self._queues)
         name_bytes = len(request.name)
         self._blocking_calls.start(call, self._lock(call, request, entry), entry, name_bytes=name_bytes)
 
     async def _lock(self, call: UnaryCall, request: LockRequest, entry: QueueEntry) -> bytes:
-        client = self._client
-        prefix = request.name + b"/"
+        client = self._queues.client
         lease = await client.session(call, request.lease)
-        client.check_read(call, prefix)
-        entry.key = queue_key(request.name, lease)
-        await self._join(call, entry, lease)
-        revision = await self._wait(call, prefix, entry)
-        return self.header.encode(revision, self.node.term) + LockResponse(key=entry.key).SerializeToString()
-
-    async def _join(self, call: UnaryCall, entry: QueueEntry, lease: int) -> None:
-        """Create the key of a call, or find that of an earlier one."""
-        client, own = self._client, get(entry.key, keys_only=True)
-        request = TxnRequest(
-            compare=[created_at(entry.key, 0)], success=[put(entry.key, b"", lease), own], failure=[own]
-        )
-        while True:
-            _, response = await client.create(call, request, entry)
-            if response.succeeded:
-                return
-            present = response.responses[0].response_range.kvs[0]
-            entry.found(present.create_revision)
-            if not client.must_put_again(present.mod_revision):
-                return
-            if await client.put_again(call, entry, put(entry.key, b"", lease)):
-                return
-
-    async def _wait(self, call: UnaryCall, prefix: bytes, entry: QueueEntry) -> int:
-        """Wait until all older keys are deleted. Returns a revision at which the client's key is the oldest.
-
-        Raises:
-            EtcdError: ERR_SESSION_EXPIRED: this call's own key was deleted, too.
-        """
-        client = self._client
-        try:
-            revision = await client.wait_deletes(call, prefix, entry)
-        except EtcdError:
-            entry.leave()
-            raise
-        if not await client.take_lock(call, entry):
+        client.check_read(call, request.name + b"/")
+        await entry.join(call, _creation(queue_key(request.name, lease), lease))
+        revision, own = await entry.wait(call)
+        if own is None:
             raise ERR_SESSION_EXPIRED
-        return revision
+        return self.header.encode(revision, self.node.term) + LockResponse(key=own[0]).SerializeToString()
 
     def unlock(self, call: UnaryCall, body: bytes) -> None:
         """Delete the key that a Lock call returned."""
@@ -112,3 +78,9 @@ class LockService(V3Service):
             call.fail(errors.UNKNOWN, result.error.message)
         else:
             self.reply(call, result.revision or self.node.revision, b"")
+
+
+def _creation(key: bytes, lease: int) -> TxnRequest:
+    """Return the transaction that creates a key. Like etcd's, it needs a ``--max-txn-ops`` of two."""
+    own = get(key, keys_only=True)
+    return TxnRequest(compare=[created_at(key, 0)], success=[put(key, b"", lease), own], failure=[own])
