@@ -12,6 +12,7 @@ import pytest
 from bench.h2load import LoadError
 
 from bench import generator
+from kvorum import limits
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb
 from tests.e2e.turns import Party
@@ -108,3 +109,19 @@ def test_a_campaign_does_not_wait_for_observers(inside: Inside) -> None:
         before = inside.call(time.thread_time)
         assert party.campaign(b"other", 1, b"").answer()[0] == "elected"
         assert inside.call(time.thread_time) - before < 5 * fixed_work()
+
+
+def test_a_value_reaches_many_observers_in_several_turns(inside: Inside) -> None:
+    """An Observe call needs about ten microseconds for each value."""
+
+    def observe() -> None:
+        for _ in range(limits.MAX_WAITING_CALLS):
+            inside.node.key_observers.observe_key(b"election/1", lambda *_: heard.append(sum(range(1000))))
+
+    heard: list[int] = []
+    inside.call(observe)
+    with Client(inside.endpoint) as client, watched_turns(inside) as turns:
+        client.put(b"election/1", b"by a put")
+        client.txn(success=[op_put(b"election/1", b"by a transaction")])
+    assert len(heard) == 2 * limits.MAX_WAITING_CALLS
+    turns.check()

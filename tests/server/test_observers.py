@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from kvorum.logging import Logger
 from kvorum.mvcc.keyvalue import encode, encode_key
 from kvorum.server.key_observers import KeyObserver, KeyObservers
+from kvorum.steps import finish
 from tests.support.examples import examples
 
 KEYS = st.sampled_from([b"a/", b"a/1", b"a/2", b"a/1/x", b"ab/1", b"a", b"\xff/1"])
@@ -76,7 +77,7 @@ def test_observers_receive_the_changes_of_their_keys(steps: list[tuple[str, obje
                 for one in plain:
                     if one.wants(key):
                         one.wanted.append((key, told))
-            observers.notify(changes)
+            finish(observers.notify(changes))
         observers.check_invariants()
     assert observers.size == len(plain)
     assert all(one.heard == one.wanted for one in (*plain, *gone))
@@ -93,8 +94,8 @@ def test_callbacks_may_add_and_remove_observers() -> None:
 
     leaving = observers.observe_key(b"k", first)
     observers.observe_key(b"k", lambda _key, _kv: told.append("second"))
-    observers.notify([change_of(b"k", True, 2)[0]])
+    finish(observers.notify([change_of(b"k", True, 2)[0]]))
     assert told == ["first", "second"]
-    observers.notify([change_of(b"k", True, 3)[0]])
+    finish(observers.notify([change_of(b"k", True, 3)[0]]))
     assert told == ["first", "second", "second", "late"]
     observers.check_invariants()

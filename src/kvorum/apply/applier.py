@@ -99,8 +99,8 @@ class Observers(Protocol):
     size: int
     """The number of callbacks."""
 
-    def notify(self, changes: Sequence[bytes]) -> None:
-        """Call the callbacks for some changes of a revision."""
+    def notify(self, changes: Sequence[bytes]) -> Steps[None]:
+        """Call the callbacks for the changes of a revision."""
 
 
 @final
@@ -201,7 +201,7 @@ class Applier:
 
     Args:
         notify: called with ``(revision, changes)`` after each revision is written.
-        observers: called after ``notify``, in steps if a revision has many changes.
+        observers: called after ``notify``, in steps if a revision has many changes or observers.
         clock: tells the lessor when leases expire; no stored data depends on it.
         v2: applies v2 requests, which are unknown without it.
     """
@@ -347,14 +347,14 @@ class Applier:
             for change in changes:
                 self._update_lease(change)
         self._notify_watchers(transaction.main, changes)
-        if self._observers.size:
-            self._observers.notify(changes)
 
     def _publish_in_steps(self, transaction: WriteTxn) -> Steps[None]:
-        """Do the same as ``_publish``, in steps."""
+        """Do the same as ``_publish``, in steps, and call the observers."""
         changes = transaction.changes
         if len(changes) <= STEP_KEYS and sum(map(len, changes)) <= 2 * STEP_BYTES:
             self._publish(transaction)
+            if self._observers.size:
+                yield from self._observers.notify(changes)
             return
         if len(self._lessor):
             size = 0
@@ -366,9 +366,7 @@ class Applier:
                     yield
         self._notify_watchers(transaction.main, changes)
         if self._observers.size:
-            for at in range(0, len(changes), STEP_KEYS):
-                self._observers.notify(changes[at : at + STEP_KEYS])
-                yield
+            yield from self._observers.notify(changes)
         while changes:  # freeing all of them at once would also take long
             del changes[-_DROPPED_AT_ONCE:]
             if changes:
@@ -392,7 +390,7 @@ class Applier:
         else:
             self._lessor.detach(fields.key)
 
-    def _put(self, body: bytes, parsed: object) -> tuple[int, bytes]:
+    def _put(self, body: bytes, parsed: object) -> Answer | LongAnswer:
         self.alarms.refuse_growth()
         request = parsed if isinstance(parsed, PutRequest) else PutRequest.FromString(body)
         if request.lease or request.ignore_value or request.ignore_lease:
@@ -406,7 +404,12 @@ class Applier:
         if failpoint.enabled:
             failpoint.hit("afterWritebackBuf")
         self._publish(transaction)
-        return answer
+        return self._observed(transaction.changes, answer) if self._observers.size else answer
+
+    def _observed(self, changes: Sequence[bytes], answer: Answer) -> LongAnswer:
+        """Call the observers of a put, and then return its answer."""
+        yield from self._observers.notify(changes)
+        return answer[0], [answer[1]]
 
     def _delete_range(self, body: bytes, _parsed: object) -> LongAnswer:
         self.alarms.refuse_corrupt()

@@ -3,8 +3,8 @@
 Clients watch through the watch hub, which has queues, and a history for slow watchers. Calls in this process
 need neither: they get a callback for each change while it is applied, and can read the store directly.
 Entries are applied on the loop. So a call that reads the store and registers its callback in the same loop
-turn misses nothing. If a revision has many changes, the callbacks are called in several turns. A callback
-that is registered meanwhile may be called for a change that the call has already read.
+turn misses nothing. If a revision has many changes or many observers, the callbacks are called in several
+turns. A callback that is registered meanwhile may be called for a change that the call has already read.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,6 +14,8 @@ from kvorum.callbacks import call_back
 from kvorum.key_range import prefix_end
 from kvorum.logging import Logger
 from kvorum.mvcc.keyvalue import is_delete, key_of
+from kvorum.mvcc.scan import STEP_KEYS
+from kvorum.steps import Steps
 from kvorum.watch.ranges import RangeIndex
 
 OnChange = Callable[[bytes, bytes | None], None]
@@ -21,6 +23,9 @@ OnChange = Callable[[bytes, bytes | None], None]
 
 An empty key means that any key may have changed, because a snapshot replaced the store.
 """
+
+_CALLBACK_COST: Final = 4
+"""A callback takes about as long as the search for the observers of so many keys."""
 
 
 @final
@@ -93,20 +98,33 @@ class KeyObservers:
         """Return the number of observers of exactly this key."""
         return len(self._keys.get(key, ()))
 
-    def notify(self, changes: Sequence[bytes]) -> None:
-        """Call the observers of each of some changes of one revision, in order."""
+    def notify(self, changes: Sequence[bytes]) -> Steps[None]:
+        """Call the observers of each change of one revision, in order."""
+        cost = 0
         for change in changes:
             key = key_of(change)
-            group = self._keys.get(key)
-            found = [] if group is None else [group]
-            if len(self._prefixes):
-                self._prefixes.stab(key, found)
-            if not found:
-                continue
             kv = None if is_delete(change) else change
-            for group in found:
-                for observer in list(group):
+            cost += 1
+            for observer in self._observers_of(key):
+                if observer.group is not None:
                     call_back(self._log, observer.on_change, key, kv)
+                cost += _CALLBACK_COST
+                if cost >= STEP_KEYS:
+                    cost = 0
+                    yield
+            if cost >= STEP_KEYS:
+                cost = 0
+                yield
+
+    def _observers_of(self, key: bytes) -> list[KeyObserver]:
+        """Return the observers of a key, and those of its prefixes."""
+        observers = list(self._keys.get(key, ()))
+        if len(self._prefixes):
+            groups: list[dict[KeyObserver, None]] = []
+            self._prefixes.stab(key, groups)
+            for group in groups:
+                observers += group
+        return observers
 
     def restored(self) -> None:
         """Call all observers with an empty key, because a snapshot has replaced the store."""
