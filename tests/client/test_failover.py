@@ -373,6 +373,25 @@ def test_a_login_also_asks_the_next_member_if_one_is_silent() -> None:
                 assert client.maintenance.status(leader.endpoint).is_leader
 
 
+def test_a_read_also_asks_another_member_if_one_is_silent() -> None:
+    with embed.Cluster(3) as cluster:
+        leader = cluster.leader()
+        silent = next(member for member in cluster.members if member is not leader)
+        endpoints = [leader.endpoint, silent.endpoint]
+        with Client(endpoints, timeout=4) as one, Client(endpoints, timeout=4) as other:
+            old = one.put("a", "old").revision
+            one.compact(one.put("a", "new").revision)
+            for client, endpoint in itertools.product((one, other), endpoints):
+                client.maintenance.status(endpoint)
+            silent.pause()
+            for _ in endpoints:  # one read of each client begins at the silent member
+                found = one.get("a")
+                assert found is not None
+                assert found.value == b"new"
+                with pytest.raises(CompactedError):
+                    other.get("a", revision=old)
+
+
 def test_after_a_slow_login_only_the_silent_member_is_avoided() -> None:
     with embed.Cluster(3, bcrypt_cost=4) as cluster:
         leader = cluster.leader()

@@ -2,7 +2,7 @@
 
 The client connects to all endpoints and gives each in turn a call. It prefers others to a member that has
 just failed. A call is repeated only if that cannot execute it twice: when the member has certainly not
-handled it, or when it only reads.
+handled it, or when it only reads. If a member is silent, a read of keys also goes to another one.
 
 A pool for many users keeps to one member instead (``one_member``), so that no read is older than the one
 before. It changes the member only when that one fails.
@@ -35,6 +35,7 @@ _TXN: Final = "/etcdserverpb.KV/Txn"
 """Transactions are never cancelled at the member, because etcd 3.5.0 to 3.5.4 panics at that if the
 transaction only reads (etcd issue 14110). A connection that ends has the same effect, so recipes read with
 ranges."""
+_RANGE: Final = "/etcdserverpb.KV/Range"
 _LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
 """A login is cancelled when another member has answered sooner. So its own member may be dead."""
 _WAITING: Final = frozenset(("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"))
@@ -95,7 +96,8 @@ class MemberPool:
         """Connections that get no further calls, but may still have some."""
         self._one_member: Final = one_member
         self._longest_wait_seconds: Final = longest_wait_seconds
-        self._deadlines: Final = Deadlines(self._loop)
+        self._deadlines: Final = Deadlines(self._loop, _exceed)
+        self._patience: Final = Deadlines(self._loop, self._ask_another)
         self._last = 0
         """The index of the endpoint that got the last call."""
         self._closed = False
@@ -170,6 +172,8 @@ class MemberPool:
         if timeout_seconds == inf:
             timeout_seconds = None
         deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
+        elsewhere = endpoint is None and len(self._endpoints) > 1
+        may_ask_two = elsewhere and repeatable and path == _RANGE and not self._one_member
         repeats = 0
         while True:
             connection = (self._pick() if endpoint is None else None) or await self._connect(
@@ -180,6 +184,10 @@ class MemberPool:
             call.is_stream = path in _WAITING
             connection.start(call, path, metadata, request, last=True)
             slot = None if deadline is None else self._deadlines.add(call, connection, deadline)
+            if may_ask_two:
+                call.range_request = request, metadata
+                patience_seconds = min(limits.READ_PATIENCE_SECONDS, (timeout_seconds or inf) / 2)
+                patience_slot = self._patience.add(call, connection, self._loop.time() + patience_seconds)
             try:
                 end = await call.future
             except asyncio.CancelledError:
@@ -190,6 +198,8 @@ class MemberPool:
             finally:
                 if slot is not None:
                     self._deadlines.remove(call, slot)
+                if may_ask_two:
+                    self._patience.remove(call, patience_slot)
             if end.code == OK:
                 if call.answer is None:
                     raise EtcdError(INTERNAL, "the member ended the call without a message")
@@ -200,10 +210,35 @@ class MemberPool:
             if end.message.startswith(too_large) and not call.need:  # a large answer has the same text
                 raise RequestTooLargeError(end.code, end.message)  # the member has not even read it
             repeats += 1
-            elsewhere = endpoint is None and len(self._endpoints) > 1
             if not _may_repeat(end, repeatable, elsewhere) or (deadline is None and repeats > limits.REPEATS):
                 raise _error(end)
             await self._pause(repeats, deadline, end)
+
+    def _ask_another(self, call: SingleCall, connection: MemberConnection) -> None:
+        """Send a slow read to a second member if its own is silent. The first answer ends the call.
+
+        A member that sends other answers is only busy. More reads would make the cluster slower.
+        """
+        if call.future.done() or connection.silent_seconds < limits.SILENT_SECONDS:
+            return
+        self.avoid(connection)
+        if all(endpoint.usable() in (None, connection) for endpoint in self._endpoints):
+            return
+
+        async def ask(request: bytes, metadata: bytes) -> None:
+            try:
+                answer, end = await self.unary(_RANGE, request, metadata=metadata), End(OK, "")
+            except EtcdError as error:
+                if error.code == UNAVAILABLE or is_from_learner(error.message):
+                    return  # the first member may still answer
+                answer, end = None, End(error.code, error.message)
+            if not call.future.done():
+                connection.cancel(call)
+                call.answer = answer
+                call.ended(end)
+
+        second = self._loop.create_task(ask(*call.range_request))
+        call.future.add_done_callback(lambda _: second.cancel())
 
     async def stream(
         self,
@@ -367,6 +402,12 @@ class MemberPool:
         if deadline is not None and self._loop.time() + seconds >= deadline:
             raise _error(end)
         await asyncio.sleep(seconds)
+
+
+def _exceed(call: SingleCall, connection: MemberConnection) -> None:
+    """End a call at its deadline."""
+    connection.cancel(call)
+    call.ended(End(DEADLINE_EXCEEDED, "context deadline exceeded"))
 
 
 def is_from_learner(message: str) -> bool:

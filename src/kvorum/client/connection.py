@@ -138,6 +138,11 @@ class MemberConnection(asyncio.Protocol):
         return engine.streams * 2 > engine.max_calls or engine.has_many_resets()
 
     @property
+    def silent_seconds(self) -> float:
+        """How long the member has sent nothing, although it has calls."""
+        return self._loop.time() - self._heard_at
+
+    @property
     def closed(self) -> bool:
         """Whether the connection has ended."""
         return self._closed.is_set()

@@ -1,28 +1,28 @@
 """Timeouts of calls, with few timers."""
 
 import asyncio
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
-
-from kvorum.client.http2 import End
-from kvorum.errors import DEADLINE_EXCEEDED
 
 if TYPE_CHECKING:
     from kvorum.client.calls import SingleCall
     from kvorum.client.connection import MemberConnection
 
 _SLOTS_PER_SECOND: Final = 100
-_EXCEEDED: Final = End(DEADLINE_EXCEEDED, "context deadline exceeded")
 
 
 @final
 class Deadlines:
-    """Ends calls at their deadlines.
+    """Passes calls to ``expired`` at their deadlines.
 
     Calls whose deadlines are in the same 10 ms form a slot and share a timer. A timer for each call would
     take a third of the call's processor time.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, expired: Callable[["SingleCall", "MemberConnection"], None]
+    ) -> None:
+        self._expired: Final = expired
         self._loop: Final = loop
         self._slots: Final[dict[int, dict[SingleCall, MemberConnection]]] = {}
         self._timers: Final[dict[int, asyncio.TimerHandle]] = {}
@@ -30,7 +30,7 @@ class Deadlines:
         """The slot that the next call is likely to share. It may be empty; the others are not."""
 
     def add(self, call: "SingleCall", connection: "MemberConnection", deadline: float) -> int:
-        """End a call at ``deadline`` (loop time), or up to 10 ms later. Returns the slot, for ``remove``."""
+        """Expire a call at ``deadline`` (loop time), or up to 10 ms later. Returns a slot for ``remove``."""
         number = int(deadline * _SLOTS_PER_SECOND) + 1
         slot = self._slots.get(number)
         if slot is None:
@@ -58,5 +58,4 @@ class Deadlines:
     def _expire(self, number: int) -> None:
         del self._timers[number]
         for call, connection in self._slots.pop(number).items():
-            connection.cancel(call)
-            call.ended(_EXCEEDED)
+            self._expired(call, connection)

@@ -48,6 +48,10 @@ LONGEST_LOGIN_PAUSE_SECONDS: Final = 60.0
 LOGIN_PATIENCE_SECONDS: Final = 2.0
 """How long a login waits for one member before it also asks the next. For renewals, it is at most a quarter
 of the shortest lease's time."""
+READ_PATIENCE_SECONDS: Final = 2.0
+"""How long a read of keys waits for a silent member before it also asks another, at most half its timeout."""
+SILENT_SECONDS: Final = 0.2
+"""A member that has sent nothing for this time is silent. A busy member sends some answer more often."""
 LOGINS: Final = 5
 """How often a call is sent with a new token, when members refuse the old one. Each change of a user or role
 makes all tokens old."""
