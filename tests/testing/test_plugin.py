@@ -312,3 +312,15 @@ def test_the_clients_of_a_test_end_before_the_next_one() -> None:
         shared.fresh()
         assert own.closed
         assert not common.closed
+
+
+def test_pytest_does_not_compile_the_client_again(pytester: pytest.Pytester) -> None:
+    pytester.makeini(INI)
+    pytester.makeconftest("import kvorum.client.asynchronous")
+    pytester.makepyfile("""
+        import kvorum.client.asynchronous
+
+        def test_loader():
+            assert type(kvorum.client.asynchronous.__loader__).__name__ == "SourceFileLoader"
+    """)
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)

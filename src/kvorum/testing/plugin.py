@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Final
 
 import pytest
@@ -16,6 +18,32 @@ if TYPE_CHECKING:
 _USED: Final = "kvorum/used"
 """The entry in pytest's cache."""
 _SHARED: Final = frozenset(("kvorum_shared_member", "kvorum_shared_cluster"))
+
+
+class _PlainImports:
+    """Imports Kvorum's modules from the bytecode that pip has written.
+
+    pytest rewrites the assertions in every module of a package that has a plugin. That compiles the client
+    again, and would delay the first test by half a second.
+    """
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None, _target: object = None, /) -> ModuleSpec | None:
+        """Find a module of Kvorum as Python does."""
+        return PathFinder.find_spec(name, path) if name.startswith("kvorum.") else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Get ahead of pytest's own importer before a ``conftest.py`` imports Kvorum."""
+    finder = _PlainImports()
+    sys.meta_path.insert(0, finder)
+
+    def remove() -> None:
+        if finder in sys.meta_path:
+            sys.meta_path.remove(finder)
+
+    early_config.add_cleanup(remove)
 
 
 def pytest_configure(config: pytest.Config) -> None:
