@@ -47,20 +47,26 @@ run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
 # each worker imports all tests and starts members of its own.
 PYTEST := $(BIN)/python -m pytest -n 6 --dist worksteal
 
-# Over a third of the processor time goes into tests that a change seldom breaks. First: the simulator, clusters of
-# several releases, proxies, and programs of other people.
-LONG := $(addprefix tests/, bench differential docs/test_embedding.py docs/test_pages.py ecosystem proxy sim soak \
-	testing cluster/test_corruption.py cluster/test_mixed.py cluster/test_releases.py v2/store/test_cluster.py \
+# Over half of the processor time goes into tests that a change seldom breaks. First: the simulator, proxies, tools,
+# long comparisons with etcd, and programs of other people.
+LONG := $(addprefix tests/, bench config/test_like_etcd.py ctl differential docs/test_embedding.py docs/test_package.py \
+	docs/test_pages.py ecosystem operating proxy sim soak testing tls/test_verdicts.py utl v2/differential \
 	v2/test_recovery.py)
-# Second: full disks, series of kills, floods, requests over very many keys, and whole sessions of etcdctl.
-LONG += $(addprefix tests/, api/test_many_waiters.py crash ctl/test_like_etcdctl_cluster.py \
-	e2e/test_auth_etcdctl.py e2e/test_disk.py e2e/test_etcdctl.py e2e/test_hostile.py \
-	server/test_long_reads.py server/test_long_requests.py server/test_long_writes.py v2/test_slow_clients.py)
+# Second: clusters, except those of cluster/test_failures.py, test_locks.py, test_serving.py and test_streams.py.
+LONG += $(filter-out $(patsubst %,tests/cluster/test_%.py,failures locks serving streams), \
+	$(wildcard tests/cluster/test_*.py))
+LONG += $(addprefix tests/, client/test_failover.py client/test_recipes_failures.py embed/test_cluster.py \
+	membership/test_through_followers.py snapshot/test_transfer.py tls/test_clusters.py v2/store/test_cluster.py)
+# Third: full disks, series of kills, floods, requests over very many keys, and whole sessions of etcdctl.
+LONG += $(addprefix tests/, api/test_many_waiters.py crash e2e/test_auth_etcdctl.py e2e/test_disk.py \
+	e2e/test_etcdctl.py e2e/test_hostile.py e2e/test_watch_guarantees.py rpc/test_buffer_limit.py \
+	server/test_defragmentation.py server/test_garbage.py server/test_long_reads.py server/test_long_requests.py \
+	server/test_long_writes.py v2/test_bad_input.py v2/test_slow_clients.py)
 
-test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; five to eight minutes on two cores
+test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; four to six minutes on two cores
 	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)
 
-test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; five to eight minutes
+test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; seven to ten minutes
 	$(PYTEST) $(LONG)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
