@@ -14,7 +14,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from kvorum import errors
+from kvorum import errors, limits
 from kvorum.api.v3.local_client import LocalClient, put
 from kvorum.api.v3.queues import QueueEntry, Queues
 from kvorum.proto import rpc_pb2 as pb
@@ -28,6 +28,7 @@ from tests.e2e.turns import SECONDS, Answer, Party, Pending, key_of
 from tests.support import process
 from tests.support.client import Client
 from tests.support.inside import running_inside
+from tests.support.peers import needs_interpreted_modules
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 
@@ -328,6 +329,40 @@ def test_a_repeated_call_deletes_its_key_only_behind_an_older_one(
         for _ in range(3):
             client.put(b"k", b"behind the deletion, and behind a second one")
         p.await_queue(b"moved", 0x853 if holder_leaves else 0x851)
+
+
+def test_repeated_calls_that_end_together_need_one_deletion_each(tmp_path: Path) -> None:
+    """Otherwise the holder's unlock could overtake a second attempt, and the key would stay."""
+    leases = range(0x901, 0x915)
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+        p = Party(client)
+        p.grant(*leases)
+        for lease in leases:
+            client.put(key_of(b"many", lease), b"", lease=lease)
+        with Client(inside.endpoint) as other:
+            calls = [Party(other).lock(b"many", lease) for lease in leases[1:]]
+            wait_until(lambda: inside.node.key_observers.size == len(calls))
+            before = inside.node.applied_index
+        p.await_queue(b"many", leases[0])
+        assert inside.node.applied_index - before == len(calls)
+
+
+def test_a_busy_member_deletes_the_key_of_a_cancelled_call_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    needs_interpreted_modules()
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+        p = Party(client)
+        p.grant(0x891, 0x892)
+        p.lock(b"busy", 0x891).answer()
+        waiting = p.lock(b"busy", 0x892)
+        wait_until(lambda: inside.node.key_observers.size == 1)
+        monkeypatch.setattr(limits, "MAX_GAP_BETWEEN_APPLY_AND_COMMIT", -1)
+        waiting.cancel()
+        wait_until(lambda: not inside.node.key_observers.size)
+        assert len(p.queue(b"busy")) == 2
+        monkeypatch.undo()
+        p.await_queue(b"busy", 0x891)
 
 
 def test_a_lock_and_a_campaign_with_one_key_count_as_two_calls(both: Both) -> None:

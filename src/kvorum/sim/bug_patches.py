@@ -679,10 +679,9 @@ def never_put_again(_original: Function) -> Function:
 
 
 def delete_the_oldest_key_too(original: Function) -> Function:
-    """Delete the key of a repeated lock call also if no older key exists."""
+    """Delete the key of a repeated lock call also if the older key is gone by then."""
 
-    def delete(queues: Any, place: Any) -> None:
-        place.older = place.created
-        original(queues, place)
+    def delete(client: Any, key: bytes, conditions: list[Any], done: Function) -> None:
+        original(client, key, conditions[:1], done)
 
     return delete

@@ -14,6 +14,7 @@ from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
+from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.queues import Queues
 from kvorum.apply import alarms, auth, txn
 from kvorum.cluster import reconfigure
@@ -547,7 +548,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "late-lock-call-elsewhere": Bug(
         "a first call that is late at another member deletes the key with which its repetition gets the lock",
-        ((Queues, "_delete", bug_patches.delete_the_oldest_key_too),),
+        ((LocalClient, "delete_as_root", bug_patches.delete_the_oldest_key_too),),
         ("lock",), 40, _REPEATED_LOCKS,
     ),
     "late-end-of-a-lock-call": Bug(

@@ -1,6 +1,6 @@
 """Unary calls that may wait for a long time. Each has its own task; their number is limited.
 
-A call that waits for a lock owns a key in the lock's queue. If the client cancels the call, the key must be
+A call that waits for a lock owns a key in the lock's queue. If the client cancels the call, the key should be
 deleted before the client's next request. So ``QueueEntry.leave`` runs at once on cancellation, not when the
 task is scheduled.
 """

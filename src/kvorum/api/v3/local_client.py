@@ -49,6 +49,9 @@ _COPIES: Final = 4
 """Copies of a value that a call has while its transaction waits, beside the log entry: in the client's
 request, as an argument, in the transaction, and serialized."""
 
+_REFUSAL_SECONDS: Final = 0.1
+"""The delay of the result if the member refuses its own deletion. The caller may then try again at once."""
+
 CreatedKey = tuple[bytes, int]
 """A key, and its create revision."""
 
@@ -161,7 +164,8 @@ class LocalClient:
         try:
             self.node.propose(requests.TXN, request.SerializeToString(), applied, None, self.node.auth.root())
         except errors.EtcdError as error:
-            applied(Result(0, b"", error.with_traceback(None)))
+            refusal = Result(0, b"", error.with_traceback(None))
+            self.node.timers.call_later(_REFUSAL_SECONDS, partial(applied, refusal))
 
     async def linearizable_read(self, call: UnaryCall | StreamCall, request_bytes: int = 0) -> None:
         """Wait like ``Node.linearizable_read``. Thousands of calls may wait for the same answer."""
@@ -177,18 +181,21 @@ class LocalClient:
         """
         self._gate.check_range(call, prefix, prefix_end(prefix) or b"\0")
 
-    async def first_created(self, call: UnaryCall | StreamCall, prefix: bytes) -> tuple[int, bytes | None]:
+    async def first_created(
+        self, call: UnaryCall | StreamCall | None, prefix: bytes
+    ) -> tuple[int, bytes | None]:
         """Return the oldest key with a prefix, serialized, and the revision of the read.
 
         The read is serializable. A key that is returned is still the oldest, and its value is current. But
-        if there was no key, one may have been created since the read.
+        if there was no key, one may have been created since the read. Without a call, the member reads for
+        itself and needs no permission.
 
         Raises:
             EtcdError: the client may not read the range.
         """
         while True:
             revision, kv = await self.node.background_jobs.reads.finish(
-                call.connection, lambda: self.read_first_created(call, prefix)
+                self if call is None else call.connection, lambda: self.read_first_created(call, prefix)
             )
             if kv is None:
                 return revision, None
@@ -197,7 +204,7 @@ class LocalClient:
                 return view.revision, view.get(key)
 
     def read_first_created(
-        self, call: UnaryCall | StreamCall, prefix: bytes
+        self, call: UnaryCall | StreamCall | None, prefix: bytes
     ) -> Steps[tuple[int, bytes | None]]:
         """Run ``first_created`` in steps, so that other requests are answered meanwhile."""
         return self._read_first(call, first_created(prefix))
@@ -211,11 +218,9 @@ class LocalClient:
         return revision, kvs[0] if kvs else None
 
     async def newest_before(
-        self, call: UnaryCall | None, prefix: bytes, create_revision: int
+        self, call: UnaryCall, prefix: bytes, create_revision: int
     ) -> tuple[int, CreatedKey | None]:
         """Return the revision of a read, and the newest key with a prefix that was created before a revision.
-
-        Without a call, the member reads for itself and needs no permission.
 
         Raises:
             EtcdError: as a serializable KV.Range.
@@ -229,7 +234,7 @@ class LocalClient:
             max_create_revision=create_revision - 1,
         )
         revision, serialized = await self.node.background_jobs.reads.finish(
-            self if call is None else call.connection, lambda: self._read_first(call, request)
+            call.connection, lambda: self._read_first(call, request)
         )
         if serialized is None:
             return revision, None

@@ -14,6 +14,7 @@ Source: etcd ``client/v3/concurrency``. Its deletions have no such conditions.
 """
 
 import asyncio
+from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -22,7 +23,7 @@ from typing import Final, final
 from kvorum import errors, limits
 from kvorum.api.v3.local_client import CreatedKey, LocalClient, created_at, put_at
 from kvorum.apply.applier import Result
-from kvorum.apply.range import mod_revision_of
+from kvorum.apply.range import create_revision_of, mod_revision_of
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
 from kvorum.rpc.grpc import UnaryCall
@@ -30,11 +31,12 @@ from kvorum.rpc.grpc import UnaryCall
 _NOT_APPLIED: Final = (
     errors.ERR_AUTH_OLD_REVISION,
     errors.ERR_USER_EMPTY,
+    errors.ERR_REQUEST_TOO_MANY_REQUESTS,
     errors.ERR_TIMEOUT,
     errors.ERR_TIMEOUT_DUE_TO_LEADER_FAIL,
     errors.ERR_TIMEOUT_DUE_TO_CONNECTION_LOST,
 )
-"""Errors of a deletion that is worth repeating: the users or the leader have changed."""
+"""Errors after which a deletion is repeated: the users or the leader have changed, or the member is busy."""
 
 
 @final
@@ -51,7 +53,7 @@ class _Place:
     calls: int = 0
     """How many calls use the key. Zero: this member is deleting it."""
     older: CreatedKey | None = None
-    """The key before it in the queue, as last seen."""
+    """A key before it in the queue, as last seen."""
 
     @property
     def created(self) -> CreatedKey:
@@ -71,8 +73,9 @@ class Queues:
         self._last_waiting: Final[dict[bytes, CreatedKey]] = {}
         """For each prefix, the key of the last call that began to wait. The next call waits for that key, and
         so doesn't need to read all keys with the prefix."""
-        self._searches: Final[dict[asyncio.Task[None], None]] = {}
-        """Reads of older keys, for deletions by rule 2."""
+        self._without_older: Final[deque[_Place]] = deque()
+        """Keys to delete by rule 2, for which no older key is known."""
+        self._search: asyncio.Task[None] | None = None
 
     def must_put_again(self, found: KeyValue) -> bool:
         """Return whether the end of an earlier call might delete a key that a call has found."""
@@ -154,9 +157,12 @@ class Queues:
         if not self._must_delete(place):
             self._forget(place)
             return
+        # An older key that this member is deleting will be gone first.
+        while place.older and (before := self._places.get(place.older)) and not before.calls and before.older:
+            place.older = before.older
         conditions = [put_at(place.key, place.mod_revision)]
         if not place.is_new or place.mod_revision != place.create_revision:
-            if place.older is None or not self.client.exists(*place.older):
+            if place.older is None or not self._is_before(place.older, place):
                 self._start_search(place)
                 return
             conditions.append(created_at(*place.older))
@@ -170,25 +176,40 @@ class Queues:
             self._forget(place)
 
     def _start_search(self, place: _Place) -> None:
-        """Look for an older key in the background. If too many searches run, the key ends with its lease."""
-        if len(self._searches) >= limits.MAX_WAITING_CALLS:
+        """Look for an older key in the background. If too many keys need that, this one stays."""
+        if len(self._without_older) >= limits.MAX_WAITING_CALLS:
             self._forget(place)
             return
-        task = asyncio.get_running_loop().create_task(self._search(place))
-        self._searches[task] = None
-        task.add_done_callback(self._searches.pop)
+        self._without_older.append(place)
+        if self._search is None or self._search.done():
+            self._search = asyncio.get_running_loop().create_task(self._delete_behind_oldest())
 
-    async def _search(self, place: _Place) -> None:
-        """Find an older key, and then delete a key by rule 2."""
-        place.older = None
-        with suppress(errors.EtcdError), self.client.node.background_jobs.reads.keep(len(place.key)):
-            _, place.older = await self.client.newest_before(
-                None, _prefix_of(place.key), place.create_revision
-            )
-        if place.older is None:
-            self._forget(place)
-        else:
-            self._delete(place)
+    async def _delete_behind_oldest(self) -> None:
+        """Delete keys by rule 2, with the oldest key of their queue. One read serves thousands of them."""
+        oldest: CreatedKey | None = None
+        while self._without_older:
+            place = self._without_older.popleft()
+            if self._must_delete(place) and not (oldest and self._is_before(oldest, place)):
+                oldest = await self._oldest(_prefix_of(place.key))
+            if oldest and self._is_before(oldest, place):
+                place.older = oldest
+                self._delete(place)
+            else:
+                self._forget(place)
+            await asyncio.sleep(0)
+
+    def _is_before(self, other: CreatedKey, place: _Place) -> bool:
+        """Return whether another key is before a key in its queue."""
+        is_older = other[1] < place.create_revision and other[0].startswith(_prefix_of(place.key))
+        return is_older and self.client.exists(*other)
+
+    async def _oldest(self, prefix: bytes) -> CreatedKey | None:
+        """Return the oldest key with a prefix, or None if there is none or the member stops."""
+        with suppress(errors.EtcdError):
+            _, kv = await self.client.first_created(None, prefix)
+            if kv is not None:
+                return self.client.shared_key(kv), create_revision_of(kv)
+        return None
 
     def _forget(self, place: _Place) -> None:
         if self._places.get(place.created) is place:
