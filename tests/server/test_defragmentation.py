@@ -5,12 +5,14 @@ import shutil
 import threading
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
 import grpc
 import pytest
 
+from kvorum import embed
 from kvorum.mvcc.defragment import Change, DatabaseCopy
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.grpc_health_v1_pb2 import HealthCheckResponse
@@ -118,6 +120,58 @@ def test_no_copy_may_fill_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=4_000_000))
         defragment(client)
         assert save(client) > 1_000_000
+
+
+def test_two_copies_at_once_need_room_for_both(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    usage = shutil.disk_usage(tmp_path)
+    is_copying, may_end = threading.Event(), threading.Event()
+    commit = DatabaseCopy.commit
+
+    def slow_commit(copy: DatabaseCopy) -> None:
+        is_copying.set()
+        assert may_end.wait(30)
+        commit(copy)
+
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+        client.put(b"a", bytes(1_000_000))
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=2_600_000))
+        monkeypatch.setattr(DatabaseCopy, "commit", slow_commit)
+        with ThreadPoolExecutor() as pool:
+            defragmenting = pool.submit(defragment, client)
+            assert is_copying.wait(30)
+            try:
+                with pytest.raises(grpc.RpcError, match="No space left on device"):
+                    save(client)
+            finally:
+                may_end.set()
+            defragmenting.result()
+        assert save(client) > 1_000_000
+
+
+def test_at_the_start_of_a_member_that_stopped_during_a_compaction() -> None:
+    """It has no peers yet, so no log entry can make the compaction continue."""
+    flags = {"bootstrap-defrag-threshold-megabytes": 1, "compaction-batch-limit": 1}
+    with embed.Cluster(3, {**flags, "compaction-sleep-interval": "20ms"}) as cluster:
+        member = next(member for member in cluster.members if member is not cluster.leader())
+        with Client(member.endpoint.removeprefix("http://")) as client:
+            for _ in range(3):
+                revision = client.put(b"large", bytes(1_000_000)).header.revision
+            client.compact(revision, physical=True)
+            for _ in range(100):
+                revision = client.put(b"small", b"").header.revision
+            client.compact(revision)
+        member.stop()
+        member.start()
+
+
+def test_leases_do_not_expire_during_the_start(start_member: StartMember) -> None:
+    member = start_member(process.kvorum(), flags=["--bootstrap-defrag-threshold-megabytes=2"])
+    with Client(member.endpoint) as client:
+        fill_and_compact(member, client)
+    member.restart()
+    messages = [record["msg"] for record in member.log_records()]
+    after = messages[messages.index("finished defragmenting directory") :]
+    assert any("became leader" in message for message in after)
 
 
 def test_at_the_start(start_member: StartMember) -> None:

@@ -132,8 +132,8 @@ class Member:
         self._open(bootstrap, joined)
         if had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
+        await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
         self.node.start()
-        await self._defragment_if_asked()
         self._start_auto_compaction()
         self._serve()
         self._cluster_services.begin(self._ports.peer_http)

@@ -157,8 +157,7 @@ class ApplyQueue:
         node.proposals.times.observe_answered()
         self._raft.applied_to(index)
         node.store.commit_if_due(node.timers.time())
-        if node.store.compacting:
-            node.background_jobs.compact()
+        node.background_jobs.compact()
         self._snapshots.after_apply(index)
         if failpoint.enabled:
             failpoint.hit("apply_after")

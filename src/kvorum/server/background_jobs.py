@@ -47,7 +47,6 @@ class Hashes:
 
     Args:
         run_or_stop_member: runs a part of the member's work, and stops the member if that fails.
-        compact: starts compaction, unless it is running.
         is_stopped: returns whether the store is about to be closed.
     """
 
@@ -56,13 +55,11 @@ class Hashes:
         store: Store,
         timers: Timers,
         run_or_stop_member: Callable[[Callable[[], None]], None],
-        compact: Callable[[], None],
         is_stopped: Callable[[], bool],
     ) -> None:
         self._store: Final = store
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
-        self._compact: Final = compact
         self._is_stopped: Final = is_stopped
         self._lock: Final = FairLock()
         self.backend_seconds: Final = histogram("etcd_mvcc_hash_duration_seconds")
@@ -111,8 +108,6 @@ class Hashes:
             while (
                 self._store.paused or (after_compactions and self._store.compacting)
             ) and not self._is_stopped():
-                if after_compactions:
-                    self._compact()  # after a start, compaction may not have begun yet
                 await pause(self._timers, limits.HASH_POLL_SECONDS)
             if self._is_stopped():
                 raise ERR_STOPPED
@@ -208,13 +203,14 @@ class BackgroundJobs:
         self._compaction_batch: Final = options.compaction_batch
         self._pause_seconds: Final = options.compaction_sleep_seconds
         """The time between two slices of a compaction."""
-        self.hashes: Final = Hashes(store, timers, run_or_stop_member, self.compact, lambda: self._stopped)
+        self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped)
         self.defragmenter: Final = Defragmenter(store, timers, run_or_stop_member, lambda: self._stopped, log)
         self._compaction_waiters: list[Callable[[], None]] = []
         self._compacting = False
         self.compaction_times: Final = CompactionTimes(log)
         self._stopped = False
         self.reads: Final = LongReads(timers)
+        self.compact()  # the member may have stopped during a compaction
 
     def stop(self) -> None:
         """Stop all jobs, because the store is about to be closed."""
@@ -224,8 +220,8 @@ class BackgroundJobs:
     # --- compaction ---------------------------------------------------------------------------------------
 
     def compact(self) -> None:
-        """Start removing compacted revisions, unless that is already running."""
-        if not self._compacting:
+        """Start removing compacted revisions, if there are any and that is not running already."""
+        if self._store.compacting and not self._compacting:
             self._compacting = True
             self._timers.call_later(0, lambda: self._run_or_stop_member(self._compact))
 

@@ -23,7 +23,7 @@ from kvorum.mvcc.lmdb_files import FileIdentity
 from kvorum.mvcc.store import Store
 from kvorum.snapshot import process
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
-from kvorum.snapshot.room import check_room
+from kvorum.snapshot.room import room_for_copy
 from kvorum.timers import Timers, pause
 
 _MAX_ROUNDS: Final = 20
@@ -122,7 +122,11 @@ class Defragmenter:
             self._check_running()
             await pause(self._timers, limits.HASH_POLL_SECONDS)
         self._check_running()
-        check_room(os.path.dirname(store.backend.path), store.backend.size_in_use)
+        with room_for_copy(os.path.dirname(store.backend.path), store.backend.size_in_use):
+            await self._replace_by_copy()
+
+    async def _replace_by_copy(self) -> None:
+        store = self._store
         directory = tempfile.mkdtemp(prefix=TEMPORARY_PREFIX, dir=os.path.dirname(store.backend.path))
         thread = ThreadPoolExecutor(1, "kvorum-defragment")
         self._run_or_stop_member(store.commit)

@@ -384,6 +384,7 @@ class Node:
         self.lessor.restore(loaded.leases)
         self.watch_hub.restore(store.revision)
         self.key_observers.restored()
+        self.background_jobs.compact()
         self.reconfigure.reconnect()
         self.proposals.fail_after_snapshot()
         self._raft.applied_to(metadata.index)

@@ -36,7 +36,7 @@ from kvorum.server.table_check import check_tables
 from kvorum.snapshot import process
 from kvorum.snapshot.export_bbolt import DATABASE_REPLACED, ExportResult
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX, received_path
-from kvorum.snapshot.room import check_room
+from kvorum.snapshot.room import room_for_copy
 from kvorum.snapshot.snap_file import encode_snap_file
 from kvorum.v2.store.store import LoadedTree
 
@@ -45,6 +45,8 @@ T = TypeVar("T")
 _POLL_SECONDS: Final = 0.01
 _POLLS: Final = 6000
 """How often to check whether the store can be committed; together one minute."""
+_MORE_BYTES_PER_RECORD: Final = 12
+"""How much larger a record is in bbolt than in LMDB. For the smallest records, that is a third."""
 _EXPORT_ATTEMPTS: Final = 3
 """The database may be replaced while an export starts, but not three times in a row."""
 
@@ -178,14 +180,8 @@ class SnapshotSource:
         started = asyncio.get_running_loop().time()
         try:
             async with receivers.turn:
-                check_room(self._directory, self._store.backend.size_in_use)
-                # The file has no name. Where that is not supported, it is deleted right after its creation.
-                file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
-                try:
-                    exported, v2 = await self._export(v2_form, file)
-                except BaseException:
-                    file.close()
-                    raise
+                with room_for_copy(self._directory, self._export_bytes()):
+                    file, exported, v2 = await self._export_to_file(v2_form)
         except BaseException:
             receivers.outgoing -= 1
             raise
@@ -194,6 +190,20 @@ class SnapshotSource:
         return ExportedSnapshot(
             Snapshot(v2, metadata), exported.size, file, lambda: self._sent(receivers, started)
         )
+
+    def _export_bytes(self) -> int:
+        """Estimate the size of an export."""
+        backend = self._store.backend
+        return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
+
+    async def _export_to_file(self, v2_form: str) -> tuple[IO[bytes], ExportResult, bytes]:
+        # The file has no name. Where that is not supported, it is deleted right after its creation.
+        file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
+        try:
+            return file, *await self._export(v2_form, file)
+        except BaseException:
+            file.close()
+            raise
 
     def _sent(self, receivers: _Receivers, started: float) -> None:
         receivers.outgoing -= 1

@@ -6,20 +6,34 @@ A copy that fills the disk would end the member, because the next write to its l
 import errno
 import os
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
 
 from kvorum.golang import human_bytes
 from kvorum.limits import WAL_SEGMENT_BYTES
 
+_reserved: Final[list[int]] = []
+"""The sizes of the copies that this process is writing."""
 
-def check_room(directory: str, copy_bytes: int) -> None:
-    """Check that a copy of this size leaves room for what clients write meanwhile.
 
+@contextmanager
+def room_for_copy(directory: str, copy_bytes: int) -> Iterator[None]:
+    """Reserve room for a copy of this size while the ``with`` block writes it.
+
+    Room must remain for all of the other copies that are being written, and for what clients write meanwhile.
     That is a quarter of the copy or the log's next segment, but no more than the size of the copy.
 
     Raises:
         OSError: there is not enough space.
     """
     spare = max(copy_bytes // 4, min(copy_bytes, WAL_SEGMENT_BYTES))
-    if shutil.disk_usage(directory).free < copy_bytes + spare:
+    needed = sum(_reserved) + copy_bytes + spare
+    if shutil.disk_usage(directory).free < needed:
         reason = os.strerror(errno.ENOSPC)
-        raise OSError(errno.ENOSPC, f"{reason}: a copy needs {human_bytes(copy_bytes + spare)}")
+        raise OSError(errno.ENOSPC, f"{reason}: a copy needs {human_bytes(needed)}")
+    _reserved.append(copy_bytes)
+    try:
+        yield
+    finally:
+        _reserved.remove(copy_bytes)
