@@ -64,9 +64,9 @@ def test_a_failing_read_gets_an_error_and_its_batch_continues(inside: Inside) ->
 
 
 def wait_for_a_compaction(inside: Inside, done: Callable[..., None]) -> None:
-    inside.node.background_jobs._compacting = True
+    store = inside.node.store
+    store.compact(store.revision)
     inside.node.background_jobs.when_compacted(done)
-    inside.node.background_jobs._compacting = False
     inside.node.background_jobs.compact()
 
 

@@ -92,13 +92,17 @@ def test_a_hash_stops_when_its_call_is_cancelled(inside: Inside) -> None:
 
 
 def test_only_a_hash_of_the_backend_waits_for_a_compaction(inside: Inside) -> None:
-    """It starts the compaction if no entry was applied since a restart."""
     last, hashes = fill(inside), inside.node.background_jobs.hashes
     inside.call(lambda: inside.node.store.compact(last))
     assert inside.run(hashes.hash_kv(0)).compact_revision == last
     assert inside.call(lambda: inside.node.store.finished_compact_revision) < last
-    inside.run(hashes.hash_backend(None))
-    assert inside.call(lambda: inside.node.store.finished_compact_revision) == last
+
+    async def hash_during_the_compaction() -> int:
+        inside.node.background_jobs.compact()
+        await hashes.hash_backend(None)
+        return inside.node.store.finished_compact_revision
+
+    assert inside.run(hash_during_the_compaction()) == last
 
 
 def test_continuous_hashes_do_not_block_a_compaction(inside: Inside) -> None:
