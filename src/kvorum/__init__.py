@@ -1,6 +1,8 @@
 """Kvorum: a complete etcd in Python.
 
 The packages are the stages of a request's path. Start with ARCHITECTURE.md, which follows that path.
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if a program imports Kvorum before it runs tests.
 """
 
 import os

@@ -24,6 +24,7 @@ from kvorum.client import (
     Txn,
     exists,
     from_key,
+    lease_of,
     missing,
     prefix,
     span,
@@ -62,6 +63,25 @@ def test_a_value_that_is_none_does_not_count_as_written(client: Client) -> None:
     transaction = next(client.transaction())
     with pytest.raises(TypeError, match="str or bytes, not NoneType"):
         transaction.put("nothing", nothing)
+
+
+def test_a_wrong_argument_is_named(client: Client) -> None:
+    wrong: Any = "mod"
+    with pytest.raises(TypeError, match="Get, Put, Delete or Txn, not str"):
+        client.txn(then=[wrong])
+    with pytest.raises(TypeError, match="a condition is a comparison"):
+        client.txn(when=[wrong])
+    with pytest.raises(ValueError, match=r"sort_by is one of .*'mod_revision'.*, not 'mod'"):
+        client.range("a", sort_by=wrong)
+    with pytest.raises(ValueError, match="access is one of 'read', "):
+        client.roles.grant("role", "a", wrong)
+
+
+def test_a_key_is_compared_with_a_lease(client: Client) -> None:
+    with client.lease(60) as lease:
+        client.put("leased", "", lease=lease)
+        assert client.txn(when=[lease_of("leased") == lease]).succeeded
+        assert not client.txn(when=[lease_of("leased") != lease]).succeeded
 
 
 def test_ranges(client: Client) -> None:

@@ -392,6 +392,25 @@ def test_a_read_also_asks_another_member_if_one_is_silent() -> None:
                     other.get("a", revision=old)
 
 
+@pytest.mark.parametrize("case", ["the leader", "two members", "the other has restarted"])
+def test_a_read_gets_past_members_that_hang(case: str) -> None:
+    """After 2 s, the other member still waits for the leader, and then answers "leader changed"."""
+    election_ms = 2500 if case == "the leader" else 1000
+    with embed.Cluster(5 if case == "two members" else 3, election_timeout=election_ms) as cluster:
+        leader = cluster.leader()
+        *followers, other = (member for member in cluster.members if member is not leader)
+        hung = [leader] if case == "the leader" else followers[:2]
+        endpoints = [member.endpoint for member in (*hung, other)]
+        with Client(endpoints, timeout=14) as client:
+            for endpoint in endpoints:
+                client.maintenance.status(endpoint)
+            if case == "the other has restarted":
+                other.restart()
+            cluster.pause(*hung)
+            client._portal.call(lambda: setattr(client._inner._session.channel, "_last", -1))
+            assert client.get("a") is None
+
+
 def test_after_a_slow_login_only_the_silent_member_is_avoided() -> None:
     with embed.Cluster(3, bcrypt_cost=4) as cluster:
         leader = cluster.leader()

@@ -65,7 +65,7 @@ def test_a_failing_read_gets_an_error_and_its_batch_continues(inside: Inside) ->
 
 def wait_for_a_compaction(inside: Inside, done: Callable[..., None]) -> None:
     store = inside.node.store
-    store.compact(store.revision)
+    store.compact(max(store.compact_revision, 1) + 1)
     inside.node.background_jobs.when_compacted(done)
     inside.node.background_jobs.compact()
 

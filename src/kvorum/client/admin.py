@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias, final
 from kvorum.client import limits
 from kvorum.client.errors import AuthenticationError, EtcdError
 from kvorum.client.keys import Keys, key_range
+from kvorum.client.operations import one_of
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
 
@@ -343,7 +344,7 @@ class AsyncRoles(_Service):
     async def grant(self, role: str, keys: Keys, access: Access = "readwrite") -> None:
         """Permit a role to read or write keys."""
         start, end = key_range(keys)
-        permission = auth_pb2.Permission(permType=_ACCESS[access], key=start, range_end=end)
+        permission = auth_pb2.Permission(permType=one_of(_ACCESS, access, "access"), key=start, range_end=end)
         request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
         response = pb.AuthRoleGrantPermissionResponse
         await self._session.call("Auth/RoleGrantPermission", request, response, self._timeout)

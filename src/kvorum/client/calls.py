@@ -17,14 +17,16 @@ if TYPE_CHECKING:
 class SingleCall(ClientCall):
     """A call with one answer. ``future`` gets the end of the call, and ``answer`` the message."""
 
-    __slots__ = ("answer", "future", "range_request")
+    __slots__ = ("answer", "future", "patience_seconds", "range_request")
 
     def __init__(self, future: asyncio.Future[End], max_message_bytes: int) -> None:
         super().__init__(max_message_bytes)
         self.future: Final = future
         self.answer: bytes | None = None
         self.range_request = b"", b""
-        """The request and the metadata of a read that a second member may get."""
+        """The request and the metadata of a read that other members may get."""
+        self.patience_seconds = 0.0
+        """How long that read waits for a silent member before the next one gets it."""
 
     def message(self, data: bytes) -> None:
         """Keep the answer."""

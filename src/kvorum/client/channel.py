@@ -2,7 +2,7 @@
 
 The client connects to all endpoints and gives each in turn a call. It prefers others to a member that has
 just failed. A call is repeated only if that cannot execute it twice: when the member has certainly not
-handled it, or when it only reads. If a member is silent, a read of keys also goes to another one.
+handled it, or when it only reads. ``slow_read.py`` handles reads at a member that hangs.
 
 A pool for many users keeps to one member instead (``one_member``), so that no read is older than the one
 before. It changes the member only when that one fails.
@@ -11,7 +11,8 @@ before. It changes the member only when that one fails.
 import asyncio
 import os
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from math import inf
 from typing import Final, final
 
@@ -22,6 +23,7 @@ from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsReq
 from kvorum.client.deadlines import Deadlines
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of
 from kvorum.client.http2 import End
+from kvorum.client.slow_read import Sent, SlowRead
 from kvorum.errors import (
     CANCELLED,
     DEADLINE_EXCEEDED,
@@ -97,7 +99,7 @@ class MemberPool:
         self._one_member: Final = one_member
         self._longest_wait_seconds: Final = longest_wait_seconds
         self._deadlines: Final = Deadlines(self._loop, _exceed)
-        self._patience: Final = Deadlines(self._loop, self._ask_another)
+        self._patience: Final = Deadlines(self._loop, self._ask_others)
         self._last = 0
         """The index of the endpoint that got the last call."""
         self._closed = False
@@ -173,7 +175,7 @@ class MemberPool:
             timeout_seconds = None
         deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
         elsewhere = endpoint is None and len(self._endpoints) > 1
-        may_ask_two = elsewhere and repeatable and path == _RANGE and not self._one_member
+        may_ask_others = elsewhere and repeatable and path == _RANGE and not self._one_member
         repeats = 0
         while True:
             connection = (self._pick() if endpoint is None else None) or await self._connect(
@@ -184,10 +186,12 @@ class MemberPool:
             call.is_stream = path in _WAITING
             connection.start(call, path, metadata, request, last=True)
             slot = None if deadline is None else self._deadlines.add(call, connection, deadline)
-            if may_ask_two:
+            if may_ask_others:
                 call.range_request = request, metadata
-                patience_seconds = min(limits.READ_PATIENCE_SECONDS, (timeout_seconds or inf) / 2)
-                patience_slot = self._patience.add(call, connection, self._loop.time() + patience_seconds)
+                call.patience_seconds = min(limits.READ_PATIENCE_SECONDS, (timeout_seconds or inf) / 4)
+                patience_slot = self._patience.add(
+                    call, connection, self._loop.time() + call.patience_seconds
+                )
             try:
                 end = await call.future
             except asyncio.CancelledError:
@@ -198,7 +202,7 @@ class MemberPool:
             finally:
                 if slot is not None:
                     self._deadlines.remove(call, slot)
-                if may_ask_two:
+                if may_ask_others:
                     self._patience.remove(call, patience_slot)
             if end.code == OK:
                 if call.answer is None:
@@ -214,31 +218,31 @@ class MemberPool:
                 raise _error(end)
             await self._pause(repeats, deadline, end)
 
-    def _ask_another(self, call: SingleCall, connection: MemberConnection) -> None:
-        """Send a slow read to a second member if its own is silent. The first answer ends the call.
+    def _ask_others(self, call: SingleCall, connection: MemberConnection) -> None:
+        """Let other members answer a read whose patience has ended."""
+        SlowRead(connection, call, partial(self._read_elsewhere, *call.range_request), _is_answer)
 
-        A member that sends other answers is only busy. More reads would make the cluster slower.
-        """
-        if call.future.done() or connection.silent_seconds < limits.SILENT_SECONDS:
-            return
-        self.avoid(connection)
-        if all(endpoint.usable() in (None, connection) for endpoint in self._endpoints):
-            return
+    def _read_elsewhere(
+        self, request: bytes, metadata: bytes, silent: Collection[MemberConnection]
+    ) -> Sent | None:
+        """Send a read to a member other than these, if one is connected."""
+        for connection in silent:
+            self.avoid(connection)
+        self.connect_all()
+        usable = [endpoint for endpoint in self._endpoints if endpoint.usable() not in (None, *silent)]
+        if not usable:
+            return None
+        endpoint = min(usable, key=lambda endpoint: endpoint.avoid_until)
+        other, call = endpoint.connection, SingleCall(self._loop.create_future(), self._max_message_bytes)
+        assert other is not None
 
-        async def ask(request: bytes, metadata: bytes) -> None:
-            try:
-                answer, end = await self.unary(_RANGE, request, metadata=metadata), End(OK, "")
-            except EtcdError as error:
-                if error.code == UNAVAILABLE or is_from_learner(error.message):
-                    return  # the first member may still answer
-                answer, end = None, End(error.code, error.message)
-            if not call.future.done():
-                connection.cancel(call)
-                call.answer = answer
-                call.ended(end)
+        def avoid_if_failed(ended: asyncio.Future[End]) -> None:
+            if not _is_answer(ended.result()):
+                self.avoid(other)
 
-        second = self._loop.create_task(ask(*call.range_request))
-        call.future.add_done_callback(lambda _: second.cancel())
+        call.future.add_done_callback(avoid_if_failed)
+        other.start(call, _RANGE, metadata, request, last=True)
+        return other, call
 
     async def stream(
         self,
@@ -408,6 +412,11 @@ def _exceed(call: SingleCall, connection: MemberConnection) -> None:
     """End a call at its deadline."""
     connection.cancel(call)
     call.ended(End(DEADLINE_EXCEEDED, "context deadline exceeded"))
+
+
+def _is_answer(end: End) -> bool:
+    """Return whether another member would end a read in the same way."""
+    return not (end.unprocessed or end.code == UNAVAILABLE or is_from_learner(end.message))
 
 
 def is_from_learner(message: str) -> bool:

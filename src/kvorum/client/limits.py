@@ -49,7 +49,8 @@ LOGIN_PATIENCE_SECONDS: Final = 2.0
 """How long a login waits for one member before it also asks the next. For renewals, it is at most a quarter
 of the shortest lease's time."""
 READ_PATIENCE_SECONDS: Final = 2.0
-"""How long a read of keys waits for a silent member before it also asks another, at most half its timeout."""
+"""How long a read of keys waits for a silent member before it also asks another. It is at most a quarter of
+the read's timeout."""
 SILENT_SECONDS: Final = 0.2
 """A member that has sent nothing for this time is silent. A busy member sends some answer more often."""
 LOGINS: Final = 5

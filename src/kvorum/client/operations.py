@@ -9,13 +9,16 @@
 The operations are also what ``get``, ``put`` and ``delete`` send.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from operator import index
-from typing import Literal, SupportsIndex, TypeAlias, final
+from typing import Literal, SupportsIndex, TypeAlias, TypeVar, final
 
 from kvorum.client.keys import Keys, Text, encode, key_range
 from kvorum.proto import rpc_pb2 as pb
+
+Name = TypeVar("Name")
+T = TypeVar("T")
 
 SortBy: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
 _TARGETS = {
@@ -63,7 +66,7 @@ class Get(Operation):
             if chosen:
                 setattr(request, name, chosen)
         if self.sort_by is not None or self.descending:
-            request.sort_target = _TARGETS[self.sort_by or "key"]
+            request.sort_target = one_of(_TARGETS, self.sort_by or "key", "sort_by")
             request.sort_order = pb.RangeRequest.DESCEND if self.descending else pb.RangeRequest.ASCEND
         return request
 
@@ -120,7 +123,7 @@ class Txn(Operation):
     def message(self) -> pb.TxnRequest:
         """Return the request."""
         return pb.TxnRequest(
-            compare=[item.message for item in self.when],
+            compare=[_comparison(item) for item in self.when],
             success=[_operation(item) for item in self.then],
             failure=[_operation(item) for item in self.otherwise],
         )
@@ -141,8 +144,22 @@ def _operation(item: Operation) -> pb.RequestOp:
         return pb.RequestOp(request_put=item.message())
     if isinstance(item, Delete):
         return pb.RequestOp(request_delete_range=item.message())
-    assert isinstance(item, Txn)
-    return pb.RequestOp(request_txn=item.message())
+    if isinstance(item, Txn):
+        return pb.RequestOp(request_txn=item.message())
+    raise TypeError(f"an operation is a Get, Put, Delete or Txn, not {type(item).__name__}")
+
+
+def _comparison(item: object) -> pb.Compare:
+    if isinstance(item, Comparison):
+        return item.message
+    raise TypeError(f"a condition is a comparison such as `version(key) == 1`, not {type(item).__name__}")
+
+
+def one_of(choices: Mapping[Name, T], name: Name, argument: str) -> T:
+    """Return what a name stands for. Raises ValueError, with the names that ``argument`` may have."""
+    if name not in choices:
+        raise ValueError(f"{argument} is one of {', '.join(map(repr, choices))}, not {name!r}")
+    return choices[name]
 
 
 @final
@@ -203,10 +220,10 @@ class Subject:
             if not isinstance(other, str | bytes):
                 raise TypeError(f"a value is compared with str or bytes, not with {type(other).__name__}")
             message.value = encode(other)
-        elif not isinstance(other, int):
+        elif not isinstance(other, SupportsIndex):  # a lease is one
             raise TypeError(f"{self._target} is compared with a number, not with {type(other).__name__}")
         else:
-            setattr(message, self._target, other)
+            setattr(message, self._target, index(other))
         return Comparison(message)
 
 
