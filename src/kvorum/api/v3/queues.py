@@ -70,9 +70,9 @@ class Queues:
         self._places: Final[dict[CreatedKey, _Place]] = {}
         self._granted: Final[dict[int, None]] = {}
         """Create revisions of keys with which calls got the lock here. Forgetting one only costs a put."""
-        self._last_waiting: Final[dict[bytes, CreatedKey]] = {}
-        """For each prefix, the key of the last call that began to wait. The next call waits for that key, and
-        so doesn't need to read all keys with the prefix."""
+        self._newest: Final[dict[bytes, _Place]] = {}
+        """For each prefix, the newest key that calls use. The next call waits for that key, and so doesn't
+        need to read all keys with the prefix."""
         self._without_older: Final[deque[_Place]] = deque()
         """Keys to delete by rule 2, for which no older key is known."""
         self._search: asyncio.Task[None] | None = None
@@ -92,6 +92,10 @@ class Queues:
         place = self._places.get(created)
         if place is None or not place.calls:
             place = self._places[created] = _Place(*created, is_new)
+            prefix = _prefix_of(place.key)
+            newest = self._newest.setdefault(prefix, place)
+            if newest.create_revision < place.create_revision:
+                place.older, self._newest[prefix] = newest.created, place
         place.calls += 1
         place.mod_revision = max(place.mod_revision, mod_revision)
         return place
@@ -107,22 +111,17 @@ class Queues:
         """
         client, prefix = self.client, _prefix_of(place.key)
         client.check_read(call, prefix)
-        older = self._last_waiting.get(prefix)
-        self._last_waiting[prefix] = own = place.created
-        try:
-            while True:
-                if older is None or older[1] >= place.create_revision:
-                    revision, older = await client.newest_before(call, prefix, place.create_revision)
-                    if older is None:
-                        return revision
-                place.older = older
-                if client.exists(*older):
-                    await client.deletion(call, older[0])
-                await client.linearizable_read(call)
-                older = None
-        finally:
-            if self._last_waiting.get(prefix) is own:
-                del self._last_waiting[prefix]
+        older = place.older
+        while True:
+            if older is None:
+                revision, older = await client.newest_before(call, prefix, place.create_revision)
+                if older is None:
+                    return revision
+            place.older = older
+            if client.exists(*older):
+                await client.deletion(call, older[0])
+            await client.linearizable_read(call)
+            older = None
 
     def grant(self, place: _Place) -> None:
         """Note that a call is answered: its client has the lock with a key."""
@@ -136,6 +135,8 @@ class Queues:
         place.calls -= 1
         if place.calls:
             return
+        if self._newest.get(prefix := _prefix_of(place.key)) is place:
+            del self._newest[prefix]
         if not delete:
             self._forget(place)
             return
