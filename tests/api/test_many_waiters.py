@@ -12,7 +12,6 @@ import pytest
 from bench.h2load import LoadError
 
 from bench import generator
-from kvorum import limits
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb
 from tests.e2e.turns import Party
@@ -112,10 +111,10 @@ def test_a_campaign_does_not_wait_for_observers(inside: Inside) -> None:
 
 
 def test_a_value_reaches_many_observers_in_several_turns(inside: Inside) -> None:
-    """An Observe call needs about ten microseconds for each value."""
+    """Each of these observers takes as long as some Observe calls."""
 
     def observe() -> None:
-        for _ in range(limits.MAX_WAITING_CALLS):
+        for _ in range(4 * CALLS):
             inside.node.key_observers.observe_key(b"election/1", lambda *_: heard.append(sum(range(1000))))
 
     heard: list[int] = []
@@ -123,5 +122,5 @@ def test_a_value_reaches_many_observers_in_several_turns(inside: Inside) -> None
     with Client(inside.endpoint) as client, watched_turns(inside) as turns:
         client.put(b"election/1", b"by a put")
         client.txn(success=[op_put(b"election/1", b"by a transaction")])
-    assert len(heard) == 2 * limits.MAX_WAITING_CALLS
+    assert len(heard) == 8 * CALLS
     turns.check()

@@ -125,7 +125,8 @@ def test_a_follower_forwards_the_token_with_a_promotion(form: Form) -> None:
     with closing(Users(follower.endpoint)) as users:
         users.add("root", "root")
         users.enable()
-        promoted = users.log_in("root").call(
-            "etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse
-        )
+        root = users.log_in("root")
+        with closing(Users(leader.endpoint)) as there:
+            there.log_in("root")  # afterwards, the leader has applied the first login as well
+        promoted = root.call("etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse)
     assert not any(member.isLearner for member in promoted.members)

@@ -90,6 +90,8 @@ def test_a_session(start_member: StartMember, kvorumctl: Run) -> None:
     for words in SESSION:
         stdin = b"typed words\n" if "--interactive=false" in words else b""
         expected = etcdctl("--endpoints", theirs.endpoint, *words, stdin=stdin)
+        if "deadline exceeded" in "".join(expected.error):  # now and then, etcd 3.5.1 hangs after a login
+            expected = etcdctl("--endpoints", theirs.endpoint, *words, stdin=stdin)
         done = kvorumctl("--endpoints", ours.endpoint, *words, stdin=stdin)
         assert alike(done) == alike(expected), words
 
