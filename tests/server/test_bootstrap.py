@@ -70,3 +70,17 @@ def test_a_database_older_than_the_logs_snapshot_is_refused(start_member: StartM
     with pytest.raises(MemberError, match=r"snapshot file doesn't exist.*older and .* is not there"):
         member.start()
     assert member.wait_exit() == 1
+
+
+def test_the_directory_of_the_log_may_be_a_link(start_member: StartMember, tmp_path: Path) -> None:
+    (tmp_path / "disk").mkdir()
+    (tmp_path / "link").symlink_to(tmp_path / "disk")
+    member = start_member(process.kvorum(), flags=[f"--wal-dir={tmp_path / 'link'}"])
+    member.restart()
+    assert list((tmp_path / "disk").glob("*.wal"))
+
+
+def test_limits_of_zero_or_less_are_no_limits(start_member: StartMember) -> None:
+    flags = ["--max-concurrent-streams=0", "--compaction-batch-limit=-1"]
+    with Client(start_member(process.kvorum(), flags=flags).endpoint) as client:
+        client.compact(client.put(b"a", b"").header.revision, physical=True)

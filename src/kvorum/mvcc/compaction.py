@@ -110,7 +110,7 @@ class Compaction:
 
         If ``batch`` is not 0, it also ends after visiting that many changes.
         """
-        left = batch or sys.maxsize
+        left = batch if batch > 0 else sys.maxsize
         while True:
             if self._uncommitted >= COMPACTION_BATCH or self._touched >= MAX_COMPACTION_BATCH_PAGES:
                 if failpoint.enabled:

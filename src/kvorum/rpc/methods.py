@@ -32,6 +32,7 @@ class GrpcOptions:
 
     max_message_bytes: int = limits.MAX_REQUEST_BYTES + limits.GRPC_OVERHEAD_BYTES
     max_concurrent_streams: int = 2**32 - 1
+    """0 means no limit, as in grpc-go."""
     keepalive_min_time: float = limits.GRPC_KEEPALIVE_MIN_TIME_SECONDS
     keepalive_interval: float = limits.GRPC_KEEPALIVE_INTERVAL_SECONDS
     keepalive_timeout: float = limits.GRPC_KEEPALIVE_TIMEOUT_SECONDS
@@ -41,8 +42,8 @@ class GrpcOptions:
     def __post_init__(self) -> None:
         if self.max_message_bytes < frames.DEFAULT_MAX_FRAME_SIZE:
             raise ValueError(f"max_message_bytes is below {frames.DEFAULT_MAX_FRAME_SIZE}")
-        if self.max_concurrent_streams < 1:
-            raise ValueError("max_concurrent_streams is below 1")
+        if self.max_concurrent_streams < 0:
+            raise ValueError("max_concurrent_streams is negative")
 
 
 @final

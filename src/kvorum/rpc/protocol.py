@@ -13,6 +13,7 @@ wait in ``waiting``, and streams that want to write wait in ``writers``. ``flush
 
 import asyncio
 import socket
+import sys
 from collections.abc import Coroutine
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, final
@@ -131,7 +132,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self.engine: Engine = Engine(
             self,
             _TEMPLATE,
-            min(options.max_concurrent_streams, limits.MAX_CONCURRENT_STREAMS),
+            min(options.max_concurrent_streams or sys.maxsize, limits.MAX_CONCURRENT_STREAMS),
             options.keepalive_min_time,
             now,
         )

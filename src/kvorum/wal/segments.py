@@ -138,6 +138,8 @@ def create_first(disk: Disk, directory: str, head: bytes, segment_bytes: int) ->
     Raises:
         OSError: the disk failed.
     """
+    if os.path.islink(directory):  # the log belongs on the disk to which the link leads
+        directory = os.path.realpath(directory)
     temporary = directory + ".tmp"
     disk.remove_tree(temporary)
     disk.make_dirs(temporary)
