@@ -66,6 +66,20 @@ LONE_MEMBER_LOG_ENTRIES: Final = 64
 """Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
 HASH_POLL_SECONDS: Final = 0.01
 """How often a hash request that waits for a compaction checks whether the compaction has finished."""
+JOB_GAP_SECONDS: Final = 0.025
+"""The shortest gap that long log entries in a row leave for backups, hashes and compactions that wait. It is
+longer than two of their checks (``HASH_POLL_SECONDS``)."""
+JOB_GAP_SHARE: Final = 0.25
+"""Such a gap is this share of the time of the entry before it. So these jobs get a fifth of the time."""
+LONGEST_JOB_GAP_SECONDS: Final = 1.0
+"""The longest such gap. Other writes wait during it."""
+LEASE_PAUSE_AFTER_SECONDS: Final = 0.5
+"""How long a log entry may take before leases stop ageing. A renewal can wait so long: clients send it when
+two thirds of at least two seconds are left."""
+LEASE_PAUSE_BUDGET_SECONDS: Final = 30.0
+"""The most that long entries in a row add to all leases. Revoking a lease of a million keys takes half."""
+LEASE_PAUSE_SHARE: Final = 0.1
+"""The share of the time by which that budget grows again."""
 MAX_LONG_READS: Final = 8
 """Clients whose long reads run concurrently. Each read holds its response in memory (etcd: no bound)."""
 SHORT_READ_STEPS: Final = 16

@@ -164,6 +164,25 @@ def test_at_the_start_of_a_member_that_stopped_during_a_compaction() -> None:
         member.start()
 
 
+@pytest.mark.parametrize("failpoints", ["", "backend_before_compact_slice=enospc"])
+def test_at_the_start_a_compaction_makes_no_pauses_and_may_fail(
+    start_member: StartMember, failpoints: str
+) -> None:
+    member = start_member(process.kvorum())
+    with Client(member.endpoint) as client:
+        fill_and_compact(member, client)
+        member.flags = ("--compaction-batch-limit=1", "--compaction-sleep-interval=1h")
+        member.restart()
+        for _ in range(10):
+            revision = client.put(b"kept", b"2").header.revision
+        client.compact(revision)
+    member.stop()
+    member.flags = (*member.flags, "--bootstrap-defrag-threshold-megabytes=1")
+    member.start(failpoints=failpoints, wait=not failpoints)
+    if failpoints:
+        assert member.wait_exit() == 1
+
+
 def test_leases_do_not_expire_during_the_start(start_member: StartMember) -> None:
     member = start_member(process.kvorum(), flags=["--bootstrap-defrag-threshold-megabytes=2"])
     with Client(member.endpoint) as client:

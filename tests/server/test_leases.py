@@ -257,3 +257,19 @@ def test_renewals_whose_confirmation_fails_continue_in_several_turns() -> None:
         assert await asyncio.gather(*renewals) == [[None]] * 1000
 
     asyncio.run(refuse_many())
+
+
+@pytest.mark.parametrize(("entry_seconds", "lost_seconds"), [(0.4, 0.0), (10.0, 129.0)])
+def test_long_entries_in_a_row_do_not_stop_the_lease_clock(entry_seconds: float, lost_seconds: float) -> None:
+    """In 1,000 s, it loses at most its budget and a tenth of the time."""
+    timers = Member()
+    clock, times = timers.lease_clock, []
+    for _ in range(round(1000 / entry_seconds)):
+        clock.pause()
+        for _ in range(4):
+            timers.now += entry_seconds / 4
+            times.append(round(clock.time(), 6))
+        clock.resume()
+        assert clock.time() == pytest.approx(times[-1])
+    assert times == sorted(times)
+    assert timers.now - clock.time() == pytest.approx(lost_seconds, abs=0.01)

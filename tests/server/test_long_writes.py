@@ -26,6 +26,7 @@ from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.streams import WatchCall
 from tests.support.turns import watched_turns, with_large_values
+from tests.support.waiting import wait_until
 
 KEYS: Final = 12_000
 LEASE: Final = 7
@@ -301,7 +302,7 @@ def test_no_lease_expires_while_a_long_entry_is_applied(inside: Inside) -> None:
 
     def skip_in_the_middle() -> bool:
         if inside.node.store.paused:
-            inside.loop.skipped_seconds += 1000.0
+            inside.loop.skipped_seconds += 20.0
             return True
         return False
 
@@ -311,15 +312,39 @@ def test_no_lease_expires_while_a_long_entry_is_applied(inside: Inside) -> None:
 
     with Client(inside.endpoint) as client, Client(inside.endpoint) as other:
         fill(client)
-        client.grant(600, LEASE)
+        client.grant(15, LEASE)
         deleting = threading.Thread(target=delete)
         deleting.start()
         while not inside.call(skip_in_the_middle):
             pass
         deleting.join()
         assert other.range(b"k", b"l", count_only=True).count == 0
-        assert other.time_to_live(LEASE).TTL > 500
+        assert other.time_to_live(LEASE).TTL > 0
         other.revoke(LEASE)
+
+
+def test_long_entries_in_a_row_leave_time_for_jobs_and_leases(tmp_path: Path) -> None:
+    compare = pb.Compare(key=b"k", range_end=b"l", target=pb.Compare.VERSION, result=pb.Compare.GREATER)
+    body = pb.TxnRequest(compare=[compare], success=[op_put(b"other", b"")]).SerializeToString()
+    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
+
+        def propose(_result: object = None) -> None:
+            if not done.is_set():
+                inside.node.propose(requests.TXN, body, propose)
+
+        fill(client)
+        done = threading.Event()
+        for _ in range(3):
+            inside.call(propose)
+        try:
+            client.grant(2, LEASE)
+            client.compact(client.put(b"leased", b"", lease=LEASE).header.revision, physical=True)
+            assert client.hash_kv().hash
+            method = "etcdserverpb.Maintenance/Snapshot"
+            assert list(client.stream(method, pb.SnapshotRequest(), pb.SnapshotResponse))
+            wait_until(lambda: client.get(b"leased") is None)
+        finally:
+            done.set()
 
 
 def test_later_entries_and_snapshots_wait_for_a_long_entry(inside: Inside) -> None:

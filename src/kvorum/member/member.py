@@ -9,6 +9,7 @@ import asyncio
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Final, final
 
 from kvorum import ETCD_VERSION, limits
@@ -274,12 +275,27 @@ class Member:
         threshold = self.config.bootstrap_defrag_threshold_megabytes << 20
         backend = self.node.store.backend
         if threshold and backend.size - backend.size_in_use >= threshold:
-            try:
-                await self.node.background_jobs.defragmenter.run()
-            except EtcdError:
-                pass  # it is logged, and the database is as it was
+            await self._defragment()
         elif threshold:
             self.log.info("Skipping defragmentation", bootstrap_defrag_threshold_bytes=threshold)
+
+    async def _defragment(self) -> None:
+        """Finish a compaction that was interrupted, and defragment. Raises the error of a failed disk."""
+        jobs = self.node.background_jobs
+
+        async def run() -> None:
+            with suppress(EtcdError):  # it is logged, and the database is as it was
+                await jobs.defragmenter.run()
+
+        jobs.is_throttled = False
+        running = asyncio.create_task(run())
+        try:
+            await asyncio.wait((running, self.failed), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            running.cancel()
+            jobs.is_throttled = True
+        if self.failed.done():
+            raise self.failed.result()
 
     def _start_auto_compaction(self) -> None:
         """Start automatic compaction if ``--auto-compaction-retention`` asks for it."""

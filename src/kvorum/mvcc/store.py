@@ -91,6 +91,7 @@ class Store:
         "finished_compact_revision",
         "generation",
         "index",
+        "is_awaited",
         "paused",
         "pinned_revisions",
         "put_bytes",
@@ -133,6 +134,8 @@ class Store:
         self.paused = False
         """Whether a transaction is open that continues in a later turn of the event loop. Until it ends,
         nothing can be committed, and other readers see the revision before it."""
+        self.is_awaited = False
+        """Whether a job has found the store paused, and waits. ``ApplyQueue`` resets it."""
         self._freeze_above = 0
         self._compactions: list[Compaction] = []
         self.consistent_index = 0
@@ -299,6 +302,11 @@ class Store:
         self.backend.commit()
         if len(self.index) > self._freeze_above:
             self._freeze_keys()
+
+    def must_wait(self) -> bool:
+        """Return whether a job that commits has to wait, because the store is paused. Notes that it waits."""
+        self.is_awaited |= self.paused
+        return self.paused
 
     def commit_part(self, index: int, term: int) -> bool:
         """Commit what an unfinished transaction has written so far, if there is much to commit.
@@ -504,7 +512,7 @@ class Store:
         Raises:
             BackendError: the disk failed.
         """
-        if self.paused:
+        if self.must_wait():
             return False
         if not self._compactions:
             return True

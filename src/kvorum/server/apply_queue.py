@@ -9,6 +9,7 @@ and the log applies the entry again.
 
 from collections import deque
 from collections.abc import Sequence
+from math import inf
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import failpoint, limits
@@ -31,7 +32,7 @@ class ApplyQueue:
 
     Invariants: while a long entry is in progress (``_long``), the store is paused. Remaining work is
     scheduled, unless a snapshot is about to replace the store. This work is the next steps of the long entry,
-    or the entries for which the last loop turn had no time (``_is_deferred``).
+    or the entries that wait for the next loop turn or for the end of a gap (``_is_deferred``).
     """
 
     def __init__(
@@ -53,6 +54,10 @@ class ApplyQueue:
         self._long: tuple[Entry, LongRequest, int] | None = None
         """The long entry, its request, and the term of the entry before."""
         self._long_since = 0.0
+        self._long_ended = -inf
+        """When the last long entry ended."""
+        self._gap_until = 0.0
+        """Until when entries wait, so that background jobs get the store."""
         self._is_deferred = False
         self._delayed: Entry | None = None
         """The last entry that a failpoint has delayed."""
@@ -84,10 +89,11 @@ class ApplyQueue:
         before, time, times = node.applied_index, node.timers.time, self._times
         now = time()
         end = now + limits.APPLY_SECONDS_PER_TURN
+        gap = min(self._gap_until - now, limits.HASH_POLL_SECONDS)  # in parts, for the health checks
         while waiting:
-            if (now > end and node.applied_index > before) or node.watch_hub.delivery is not None:
+            if gap > 0 or (now > end and node.applied_index > before) or node.watch_hub.delivery is not None:
                 self._is_deferred = True
-                node.timers.call_later(0, lambda: self._loop.run_or_stop_member(self._resume))
+                node.timers.call_later(max(gap, 0), lambda: self._loop.run_or_stop_member(self._resume))
                 break
             if failpoint.enabled and self._is_delayed(waiting[0]):
                 break
@@ -168,6 +174,15 @@ class ApplyQueue:
         self._node.store.paused = True
         self._node.timers.call_later(0, lambda: self._loop.run_or_stop_member(self._run_steps))
 
+    def _plan_gap(self) -> None:
+        """After a long entry, delay the next entries if a job has had no time since the last long one."""
+        store, now = self._node.store, self._node.timers.time()
+        if store.is_awaited:
+            share = min((now - self._long_since) * limits.JOB_GAP_SHARE, limits.LONGEST_JOB_GAP_SECONDS)
+            if self._long_since - self._long_ended < max(share, limits.JOB_GAP_SECONDS) / 2:
+                self._gap_until = now + max(share, limits.JOB_GAP_SECONDS)
+        store.is_awaited, self._long_ended = False, now
+
     def _is_superseded(self) -> bool:
         """Return whether Raft has accepted a snapshot that covers all entries not yet applied.
 
@@ -192,6 +207,7 @@ class ApplyQueue:
             if result is not None:
                 self._long = None
                 node.lease_clock.resume()
+                self._plan_gap()
                 node.applied_index = entry.index
                 self._times.begin(requests.decode(entry.data)[1], time() - self._long_since)
                 self._times.applied += 1

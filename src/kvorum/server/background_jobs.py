@@ -106,7 +106,7 @@ class Hashes:
         async with self._lock.held_for(client):
             # Nothing can be committed while an entry is applied in steps.
             while (
-                self._store.paused or (after_compactions and self._store.compacting)
+                self._store.must_wait() or (after_compactions and self._store.compacting)
             ) and not self._is_stopped():
                 await pause(self._timers, limits.HASH_POLL_SECONDS)
             if self._is_stopped():
@@ -129,7 +129,7 @@ class Hashes:
             nonlocal outcome
             outcome = job.step()
 
-        if self._store.paused and not self._is_stopped():
+        if self._store.must_wait() and not self._is_stopped():
             return False
         if not self._is_stopped():
             self._run_or_stop_member(step)
@@ -203,6 +203,8 @@ class BackgroundJobs:
         self._compaction_batch: Final = options.compaction_batch
         self._pause_seconds: Final = options.compaction_sleep_seconds
         """The time between two slices of a compaction."""
+        self.is_throttled = True
+        """Whether compactions make that pause. It is not needed before the member serves."""
         self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped)
         self.defragmenter: Final = Defragmenter(store, timers, run_or_stop_member, lambda: self._stopped, log)
         self._compaction_waiters: list[Callable[[], None]] = []
@@ -237,7 +239,9 @@ class BackgroundJobs:
             return
         done = self.compaction_times.run(self._store, self._timers.time, self._compaction_batch)
         if not done:
-            self._timers.call_later(self._pause_seconds, lambda: self._run_or_stop_member(self._compact))
+            seconds = self._pause_seconds if self.is_throttled else 0.0
+            seconds = limits.HASH_POLL_SECONDS if self._store.paused else seconds
+            self._timers.call_later(seconds, lambda: self._run_or_stop_member(self._compact))
             return
         self._compacting = False
         if failpoint.enabled:

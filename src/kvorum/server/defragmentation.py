@@ -118,7 +118,7 @@ class Defragmenter:
 
     async def _defragment(self) -> None:
         store = self._store
-        while store.compacting or store.paused:
+        while store.compacting or store.must_wait():
             self._check_running()
             await pause(self._timers, limits.HASH_POLL_SECONDS)
         self._check_running()
@@ -185,7 +185,7 @@ class Defragmenter:
     async def _until_unpaused(self) -> None:
         """Wait until no log entry is partly applied. Raises ERR_STOPPED."""
         self._check_running()
-        while self._store.paused:
+        while self._store.must_wait():
             await pause(self._timers, limits.HASH_POLL_SECONDS)
             self._check_running()
 

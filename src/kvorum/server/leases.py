@@ -58,28 +58,40 @@ class LeaseClock:
     """The clock by which leases expire. It is paused while a log entry is applied in steps.
 
     Renewals wait for such an entry, and fail if that takes longer than an election timeout. Leases that are
-    renewed in time must not expire meanwhile.
+    renewed in time must not expire meanwhile. But a client that sends such entries all the time must not keep
+    all leases alive. So a pause begins only after ``LEASE_PAUSE_AFTER_SECONDS``, and pauses have a budget.
     """
 
     def __init__(self, timers: Timers) -> None:
         self._timers: Final = timers
         self._behind_seconds = 0.0
-        """How far this clock is behind the loop's time."""
-        self._paused_at: float | None = None
+        """How far this clock is behind the loop's time, without the current pause."""
+        self._entry_began: float | None = None
+        self._budget_seconds = limits.LEASE_PAUSE_BUDGET_SECONDS
+        self._refilled_at = timers.time()
 
     def time(self) -> float:
         """Return the time, which never goes backwards."""
-        return self._timers.time() - self._behind_seconds if self._paused_at is None else self._paused_at
+        now = self._timers.time()
+        if self._entry_began is None:
+            return now - self._behind_seconds
+        pause_began = self._entry_began + limits.LEASE_PAUSE_AFTER_SECONDS
+        return max(min(now, pause_began), now - self._budget_seconds) - self._behind_seconds
 
     def pause(self) -> None:
-        """Stop the clock."""
-        self._paused_at = self.time()
+        """Note that a long entry begins."""
+        now = self._entry_began = self._timers.time()
+        refilled = self._budget_seconds + (now - self._refilled_at) * limits.LEASE_PAUSE_SHARE
+        self._budget_seconds, self._refilled_at = min(refilled, limits.LEASE_PAUSE_BUDGET_SECONDS), now
 
     def resume(self) -> None:
-        """Continue from the time at which the clock was paused."""
-        if self._paused_at is not None:
-            self._behind_seconds = self._timers.time() - self._paused_at
-            self._paused_at = None
+        """Note that the long entry has ended."""
+        if self._entry_began is not None:
+            late = self._timers.time() - self._entry_began - limits.LEASE_PAUSE_AFTER_SECONDS
+            paused = min(max(late, 0.0), self._budget_seconds)
+            self._behind_seconds += paused
+            self._budget_seconds -= paused
+            self._entry_began = None
 
 
 class LeaseHost(Protocol):

@@ -63,7 +63,7 @@ async def commit_applied(store: Store) -> None:
         BackendError: the database failed.
     """
     for _ in range(_POLLS):
-        if not store.paused:
+        if not store.must_wait():
             if store.dirty:
                 store.commit()
             return
