@@ -411,6 +411,30 @@ def test_a_read_gets_past_members_that_hang(case: str) -> None:
             assert client.get("a") is None
 
 
+@pytest.mark.parametrize("wait_seconds", [None, 1.0])
+def test_a_barrier_is_released_although_its_watch_begins_at_a_member_that_hangs(
+    wait_seconds: float | None,
+) -> None:
+    async def wait(cluster: embed.Cluster) -> None:
+        leader = cluster.leader()
+        hung = next(member for member in cluster.members if member is not leader)
+        async with leader.async_client() as other, AsyncClient([leader.endpoint, hung.endpoint]) as client:
+            await other.barrier("gate").hold()
+            for member in (leader, hung):
+                await client.maintenance.status(member.endpoint)
+            hung.pause()
+            channel = client._session.channel
+            channel._last = -1  # the leader gets the read, and the other member the watch
+            waiting = asyncio.ensure_future(client.barrier("gate").wait(wait_seconds=wait_seconds))
+            while channel._last != 1 and not waiting.done():
+                await other.get("gate")
+            await other.barrier("gate").release()
+            assert await waiting
+
+    with embed.Cluster(3) as cluster:
+        asyncio.run(wait(cluster))
+
+
 def test_after_a_slow_login_only_the_silent_member_is_avoided() -> None:
     with embed.Cluster(3, bcrypt_cost=4) as cluster:
         leader = cluster.leader()

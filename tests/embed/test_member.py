@@ -572,3 +572,8 @@ def test_kept_data_cannot_be_in_memory(tmp_path: Path) -> None:
 def test_a_log_for_the_device_of_stdout_does_not_hide_the_address() -> None:
     with Member(log_outputs="/dev/stdout", log_level="info") as etcd:
         assert etcd.client().get("colour") is None
+
+
+def test_a_port_above_the_highest_is_refused() -> None:
+    with pytest.raises(StartError, match="listen tcp: address 99999: invalid port"):
+        Member(listen_client_urls="http://127.0.0.1:99999").start()

@@ -23,7 +23,7 @@ from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsReq
 from kvorum.client.deadlines import Deadlines
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of
 from kvorum.client.http2 import End
-from kvorum.client.slow_read import Sent, SlowRead
+from kvorum.client.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,
     DEADLINE_EXCEEDED,
@@ -188,7 +188,7 @@ class MemberPool:
             slot = None if deadline is None else self._deadlines.add(call, connection, deadline)
             if may_ask_others:
                 call.range_request = request, metadata
-                call.patience_seconds = min(limits.READ_PATIENCE_SECONDS, (timeout_seconds or inf) / 4)
+                call.patience_seconds = patience_seconds(timeout_seconds)
                 patience_slot = self._patience.add(
                     call, connection, self._loop.time() + call.patience_seconds
                 )

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection
 from functools import partial
+from math import inf
 from typing import Final, final
 
 from kvorum.client import limits
@@ -10,6 +11,16 @@ from kvorum.client.connection import MemberConnection
 from kvorum.client.http2 import End
 
 Sent = tuple[MemberConnection, SingleCall]
+
+
+def patience_seconds(timeout_seconds: float | None) -> float:
+    """Return how long a read or a new watch waits for a silent member before another one gets it."""
+    return min(limits.READ_PATIENCE_SECONDS, (timeout_seconds or inf) / 4)
+
+
+def is_silent(connection: MemberConnection, waited_seconds: float) -> bool:
+    """Return whether a member has sent nothing lately. A busy member would have sent other answers."""
+    return connection.silent_seconds >= min(limits.SILENT_SECONDS, waited_seconds / 2)
 
 
 @final
@@ -44,12 +55,11 @@ class SlowRead:
     def _ask_another(self) -> None:
         if self._first.future.done():
             return
-        patience_seconds = self._first.patience_seconds
-        self._timer = self._loop.call_later(patience_seconds, self._ask_another)
-        silent_seconds = min(connection.silent_seconds for connection in self._calls)
-        if silent_seconds >= min(limits.SILENT_SECONDS, patience_seconds / 2) and (
-            sent := self._send(self._calls)
-        ):
+        seconds = self._first.patience_seconds
+        self._timer = self._loop.call_later(seconds, self._ask_another)
+        if not all(is_silent(connection, seconds) for connection in self._calls):
+            return
+        if sent := self._send(self._calls):
             connection, call = sent
             self._calls[connection] = call
             call.future.add_done_callback(partial(self._answered, connection))

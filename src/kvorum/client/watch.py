@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -13,6 +14,7 @@ from kvorum.client.errors import CompactedError, EtcdError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
+from kvorum.client.slow_read import is_silent, patience_seconds
 from kvorum.errors import (
     CODE_NAMES,
     DEADLINE_EXCEEDED,
@@ -28,6 +30,7 @@ from kvorum.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
 
+_NOT_BEGUN: Final = "the member has not begun the watch in time"
 _TRANSIENT: Final = (UNAVAILABLE, INTERNAL, DEADLINE_EXCEEDED)
 """Codes of errors after which another member may continue the watch (etcd ``clientv3``: ``isHaltErr``). The
 last one comes from a login."""
@@ -109,6 +112,8 @@ class AsyncWatch:
         """What the reader waits for while there is no stream."""
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
+        self._has_answered = False
+        """Whether the member has sent a message on the current stream."""
         self._failures = 0
         self._failure: tuple[int, str] | None = None
         """The code and message of the last error."""
@@ -199,7 +204,7 @@ class AsyncWatch:
             if call is None:
                 await self._unless_closed(self._begin())
                 call = self._call
-            message = None if call is None else await call.read()
+            message = None if call is None else await self._read(call)
             if message is not None:
                 response = decode(pb.WatchResponse, message)
                 if response.canceled:
@@ -215,7 +220,22 @@ class AsyncWatch:
             await self._recover(error, call)
             return ()
 
+    async def _read(self, call: ClientStream) -> bytes | None:
+        """Return the next message of a stream. Raises UnavailableError if its member hangs at first."""
+        while not self._has_answered and len(self._session.channel.addresses) > 1:
+            # Each failure adds time, so that the watch also begins over a very slow link.
+            seconds = patience_seconds(self._timeout_seconds) * (self._failures + 1)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    message = await call.read()
+                self._has_answered = True
+                return message
+            if is_silent(call.connection, seconds):
+                raise error_of(UNAVAILABLE, _NOT_BEGUN)
+        return await call.read()
+
     async def _begin(self) -> None:
+        self._has_answered = False
         self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         self._fragments.clear()
         self._create.start_revision = self._next
@@ -229,7 +249,7 @@ class AsyncWatch:
             return error_of(*self._failure)
         if self._call is None:
             return self._session.channel.no_answer()
-        return error_of(UNAVAILABLE, "the member has not begun the watch in time")
+        return error_of(UNAVAILABLE, _NOT_BEGUN)
 
     async def _skip_until(self, written: int) -> None:
         """Skip the events up to a revision that this client has written, which the member did not have yet.

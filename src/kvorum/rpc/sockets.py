@@ -94,6 +94,8 @@ def keep_alive(connection: socket.socket | None) -> None:
 
 def _listen_tcp(url: Url, *, reuse_port: bool) -> socket.socket:
     host, port = url.host, url.port
+    if port.isdecimal() and int(port) > 0xFFFF:  # getaddrinfo would take the remainder
+        raise ListenError(f"listen tcp: address {port}: invalid port")
     try:
         found = socket.getaddrinfo(host or None, port or 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except (socket.gaierror, UnicodeError):

@@ -54,7 +54,7 @@ class AsyncBarrier:
             if not found or held_since not in (0, found[0].create_revision):
                 return True  # a newer key shows a release that the watch has missed
             held_since = found[0].create_revision
-            if await wait_change(self._client, self._name, found.revision, until, wanted=is_deletion):
-                return True
             if now() >= until:
                 return False
+            if await wait_change(self._client, self._name, found.revision, until, wanted=is_deletion):
+                return True
