@@ -113,7 +113,7 @@ class Follower:
     def is_leader(self) -> bool:
         return self.leader == LOCAL
 
-    async def linearizable_read(self) -> None:
+    async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return at once, as if a majority had confirmed the leader."""
 
     async def forward(self, seconds: float) -> None:

@@ -33,6 +33,8 @@ class Member:
         self.is_leader = True
         self.election_seconds = 1.0
         self.answer_seconds = 0.0
+        self.backlog_seconds = 0
+        """How long the committed entries take to apply."""
         self.lease_clock = LeaseClock(self)
         self.leases = Leases(
             self.lessor, self, lambda: False, self, iter([0, 5, 6]).__next__, TIMEOUT_SECONDS
@@ -52,9 +54,12 @@ class Member:
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
         self.log += batch
 
-    async def linearizable_read(self) -> None:
+    async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         await asyncio.sleep(0)
         self.now += self.answer_seconds
+        for _ in range(0 if is_health_check else self.backlog_seconds):
+            self.now += 1
+            self.leases.propose_due(self.now)
         if self.deposed:
             raise errors.ERR_LEADER_CHANGED
 
@@ -119,8 +124,20 @@ def test_a_deposed_leader_renews_nothing() -> None:
         assert await member.leases.renew_if_leader([7]) == [None], (
             "it was stopped after a majority had answered"
         )
-        member.now -= 1.1
+        member.now -= 2.2  # it has asked twice
         assert member.lessor.time_to_live(7, member.now).remaining == 5
+
+    run(scenario)
+
+
+def test_a_lease_is_renewed_while_the_leader_has_many_entries_to_apply() -> None:
+    async def scenario(member: Member) -> None:
+        for lease_id in (7, 8):
+            member.lessor.grant(lease_id, 5, member.now)
+        member.backlog_seconds = 8
+        assert await member.leases.renew_if_leader([7]) == [5]
+        await member.apply()
+        assert (7 in member.lessor, 8 in member.lessor) == (True, False)
 
     run(scenario)
 

@@ -117,8 +117,11 @@ class LeaseHost(Protocol):
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
         """Append requests to the log if this member leads; never forward them to another leader."""
 
-    async def linearizable_read(self) -> None:
-        """Return once a majority has confirmed the leader after this call. Raises EtcdError."""
+    async def linearizable_read(self, *, is_health_check: bool = False) -> None:
+        """Return once a majority has confirmed the leader after this call. Raises EtcdError.
+
+        Unless it is a health check, it also waits until all committed entries are applied.
+        """
 
 
 @final
@@ -155,6 +158,8 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
+        self._unconfirmed: Final[dict[object, Sequence[int]]] = {}
+        """The leases of each renewal that waits for ``confirm_leadership``."""
         self.batches: Final = RenewalBudget()
         """Renewals that wait together for a majority or for another leader."""
         self._singles: Final = RenewalBudget()
@@ -174,8 +179,11 @@ class Leases:
         They are proposed only as leader. A deposed leader that was suspended would act on an old clock, and
         as a follower it would forward the revocation to the new leader, where the lease is still alive (etcd
         issue 15247). Each lease has at most one pending revocation. Otherwise, revocations would fill the
-        queue of a slow log.
+        queue of a slow log. A lease does not expire while its renewal waits for that log.
         """
+        for lease_ids in self._unconfirmed.values():
+            for lease_id in lease_ids:
+                self.lessor.prolong(lease_id, now)
         self.lessor.continue_election()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
         self._revoking.update(expired)
@@ -217,7 +225,7 @@ class Leases:
         Raises:
             NotPrimaryError: this member is not the leader, or no majority confirmed it.
         """
-        await self._require_confirmed_leader()
+        await self._require_confirmed_leader(lease_ids)
         await self._reach_failpoint()
         return [self._renew(lease_id) for lease_id in lease_ids]
 
@@ -227,25 +235,36 @@ class Leases:
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(None, failpoint.hit, "beforeCheckpointInLeaseRenew")
 
-    async def _require_confirmed_leader(self) -> None:
-        """Check that this member is the confirmed leader and its lessor primary. Raises NotPrimaryError."""
-        if not self.lessor.primary or not await self.confirm_leadership():
-            raise NotPrimaryError
+    async def _require_confirmed_leader(self, renewed: Sequence[int] = ()) -> None:
+        """Check that this member is the confirmed leader and its lessor primary. Raises NotPrimaryError.
+
+        The leases in ``renewed`` do not expire meanwhile.
+        """
+        self._unconfirmed[renewal := object()] = renewed
+        try:
+            if not self.lessor.primary or not await self.confirm_leadership():
+                raise NotPrimaryError
+        finally:
+            del self._unconfirmed[renewal]
 
     async def confirm_leadership(self) -> bool:
         """Return whether this member is the leader, as confirmed by a majority after this call.
 
         A confirmation that takes longer than an election timeout does not count: this process may have been
-        suspended meanwhile, and another member elected. The only member of a cluster needs no confirmation,
-        so a slow disk does not delay its answer.
+        suspended meanwhile, and another member elected. Or many entries had to be applied first, so the
+        majority is asked once more, without waiting for entries. The only member of a cluster needs no
+        confirmation, so a slow disk does not delay its answer.
         """
-        member = self._member
-        if not self.is_alone():
+        if self.is_alone():
+            return self._member.is_leader
+        for is_again in (False, True):
             started = self._timers.time()
-            if not await self._catch_up() or self._timers.time() - started > member.election_seconds:
-                await self._take_turn()  # not after a success, because the wait would make it too old
-                return False
-        return member.is_leader
+            if not await self._catch_up(is_health_check=is_again):
+                break
+            if self._timers.time() - started <= self._member.election_seconds:
+                return self._member.is_leader
+        await self._take_turn()  # not after a success, because the wait would make it too old
+        return False
 
     def _renew(self, lease_id: int) -> int | None:
         """Restart a TTL and return it; 0 if the lease does not exist, None if the renewal must wait."""
@@ -343,7 +362,7 @@ class Leases:
             EtcdError: the errors of a refused proposal.
         """
         while True:
-            await self._require_confirmed_leader()
+            await self._require_confirmed_leader([lease_id])
             await self._reach_failpoint()
             ttl = self._renew(lease_id)
             if ttl is not None:
@@ -448,10 +467,10 @@ class Leases:
                     return response
             await self._wait_to_retry(deadline)
 
-    async def _catch_up(self) -> bool:
+    async def _catch_up(self, *, is_health_check: bool = False) -> bool:
         """Wait until this member has applied what the leader had committed. Returns whether it has."""
         try:
-            await self._member.linearizable_read()
+            await self._member.linearizable_read(is_health_check=is_health_check)
         except EtcdError:
             return False
         return True

@@ -180,8 +180,6 @@ class PeerApi:
             asked = LeaseCheckpointRequest.FromString(request.body).checkpoints
         except DecodeError:
             return error_response(400, CANNOT_READ)
-        if not await self._caught_up():
-            return error_response(408, NOT_CAUGHT_UP)
         if failpoint.enabled:
             failpoint.hit("beforeServeHTTPLeaseRenew")
         try:
