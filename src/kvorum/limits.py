@@ -66,6 +66,11 @@ LONE_MEMBER_LOG_ENTRIES: Final = 64
 """Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
 HASH_POLL_SECONDS: Final = 0.01
 """How often a hash request that waits for a compaction checks whether the compaction has finished."""
+COMPACTION_SECONDS_PER_PUT: Final = 0.0001
+"""A slice of a compaction takes this long for each put since the last one. Removing a revision takes a
+quarter of that, so the compaction gains on a client that writes a lot."""
+LONGEST_JOB_SLICE_SECONDS: Final = 0.02
+"""The longest slice of a compaction, a hash or a defragmentation on a busy loop. Requests wait for it."""
 JOB_GAP_SECONDS: Final = 0.025
 """The shortest gap that long log entries in a row leave for backups, hashes and compactions that wait. It is
 longer than two of their checks (``HASH_POLL_SECONDS``)."""
@@ -104,7 +109,7 @@ WRITE_STEPS_PER_TURN: Final = 4
 WRITE_SECONDS_PER_TURN: Final = 0.004
 """Time after which a turn of the loop runs no further such step. A step takes 1 to 5 ms."""
 COMPACTION_SLICE_SECONDS: Final = 0.003
-"""Length of one slice of removing compacted revisions. Requests wait for a few slices at most."""
+"""Length of one slice of removing compacted revisions on an idle loop. Requests wait for a few slices."""
 
 # --- listener and HTTP/1.1 (rpc/listener.py, rpc/http1.py) --------------------------------------------------
 RESERVED_FILE_DESCRIPTORS: Final = 150

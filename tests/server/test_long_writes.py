@@ -4,13 +4,14 @@ import asyncio
 import contextlib
 import threading
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
 import grpc
 import pytest
+from google.protobuf.message import Message
 
 from bench import generator
 from kvorum import limits
@@ -43,6 +44,23 @@ def fill(client: Client, **fields: int) -> None:
 def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
     with running_inside(tmp_path_factory.mktemp("long-writes")) as inside:
         yield inside
+
+
+@contextlib.contextmanager
+def proposing(inside: Inside, number: int, request: Callable[[], Message], count: int = 16) -> Iterator[None]:
+    """Keep some proposals in flight while the ``with`` block runs."""
+    done = threading.Event()
+
+    def propose(_result: object = None) -> None:
+        if not done.is_set():
+            inside.node.propose(number, request().SerializeToString(), propose)
+
+    for _ in range(count):
+        inside.call(propose)
+    try:
+        yield
+    finally:
+        done.set()
 
 
 def wait_for_pause(inside: Inside) -> None:
@@ -325,26 +343,36 @@ def test_no_lease_expires_while_a_long_entry_is_applied(inside: Inside) -> None:
 
 def test_long_entries_in_a_row_leave_time_for_jobs_and_leases(tmp_path: Path) -> None:
     compare = pb.Compare(key=b"k", range_end=b"l", target=pb.Compare.VERSION, result=pb.Compare.GREATER)
-    body = pb.TxnRequest(compare=[compare], success=[op_put(b"other", b"")]).SerializeToString()
+    request = pb.TxnRequest(compare=[compare], success=[op_put(b"other", b"")])
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
-
-        def propose(_result: object = None) -> None:
-            if not done.is_set():
-                inside.node.propose(requests.TXN, body, propose)
-
         fill(client)
-        done = threading.Event()
-        for _ in range(3):
-            inside.call(propose)
-        try:
+        with proposing(inside, requests.TXN, lambda: request, 3):
             client.grant(2, LEASE)
             client.compact(client.put(b"leased", b"", lease=LEASE).header.revision, physical=True)
             assert client.hash_kv().hash
             method = "etcdserverpb.Maintenance/Snapshot"
             assert list(client.stream(method, pb.SnapshotRequest(), pb.SnapshotResponse))
             wait_until(lambda: client.get(b"leased") is None)
-        finally:
-            done.set()
+
+
+def test_a_defragmentation_ends_beside_many_writes(tmp_path: Path) -> None:
+    puts = pb.TxnRequest(success=[op_put(b"%d" % number, b"") for number in range(128)])
+    with running_inside(tmp_path / "member") as inside, proposing(inside, requests.TXN, lambda: puts):
+        asyncio.run_coroutine_threadsafe(inside.node.background_jobs.defragmenter.run(), inside.loop).result(
+            120
+        )
+
+
+def test_a_compaction_ends_beside_many_later_ones(tmp_path: Path) -> None:
+    with (
+        running_inside(tmp_path / "member") as inside,
+        proposing(inside, requests.PUT, lambda: pb.PutRequest(key=b"k")),
+        proposing(inside, requests.COMPACTION, lambda: pb.CompactionRequest(revision=inside.node.revision)),
+    ):
+        wait_until(lambda: inside.node.store.compact_revision > 1000)
+        finished = threading.Event()
+        inside.call(lambda: inside.node.background_jobs.when_compacted(finished.set))
+        assert finished.wait(WAIT_SECONDS)
 
 
 def test_later_entries_and_snapshots_wait_for_a_long_entry(inside: Inside) -> None:

@@ -3,6 +3,7 @@
 Each job runs in short slices, so that the loop serves other requests in between.
 """
 
+from collections import deque
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Final, Protocol, TypeVar, final
@@ -16,6 +17,7 @@ from kvorum.mvcc.hash import HashKvResult as HashKvResult
 from kvorum.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.server.defragmentation import Defragmenter, database_sizes
 from kvorum.server.fair_lock import FairLock
+from kvorum.server.job_share import JobShare
 from kvorum.server.long_reads import LongReads
 from kvorum.server.options import NodeOptions
 from kvorum.timers import Timers, pause
@@ -114,7 +116,9 @@ class Hashes:
             began = self._timers.time()
             job = begin()
             try:
-                while not self._step(job):
+                share = JobShare(self._timers.time)
+                while not any(self._step(job) for _ in range(share.steps())):
+                    share.end_slice()
                     await pause(self._timers, 0)
                 seconds.observe(self._timers.time() - began)
                 return job.result
@@ -152,13 +156,12 @@ class CompactionTimes:
         self._compacted = 0
         """How many revisions the store had compacted when the running compaction began."""
 
-    def run(self, store: Store, clock: Callable[[], float], batch: int) -> bool:
+    def run(self, store: Store, clock: Callable[[], float], seconds: float, batch: int) -> bool:
         """Run one slice. Returns True if nothing is left to compact."""
         finished = store.finished_compact_revision
         began = clock()
         if self._began is None:
             self._began, self._compacted = began, store.compacted_revisions
-        seconds = limits.COMPACTION_SLICE_SECONDS
         done = store.compaction_step(seconds, clock, batch=batch)
         now = clock()
         self.slice_ms.observe((now - began) * 1000)
@@ -207,7 +210,10 @@ class BackgroundJobs:
         """Whether compactions make that pause. It is not needed before the member serves."""
         self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped)
         self.defragmenter: Final = Defragmenter(store, timers, run_or_stop_member, lambda: self._stopped, log)
-        self._compaction_waiters: list[Callable[[], None]] = []
+        self._compaction_waiters: Final[deque[tuple[int, Callable[[], None]]]] = deque()
+        """Callbacks, each with the revision of the compaction for which it waits."""
+        self._puts = 0
+        """How many puts the store had done at the last slice."""
         self._compacting = False
         self.compaction_times: Final = CompactionTimes(log)
         self._stopped = False
@@ -225,30 +231,47 @@ class BackgroundJobs:
         """Start removing compacted revisions, if there are any and that is not running already."""
         if self._store.compacting and not self._compacting:
             self._compacting = True
+            self._puts = self._store.puts
             self._timers.call_later(0, lambda: self._run_or_stop_member(self._compact))
 
     def when_compacted(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once the revisions of all applied compactions are durably removed."""
         if self._compacting or self._store.compacting:  # the second one while a compaction is being applied
-            self._compaction_waiters.append(callback)
+            self._compaction_waiters.append((self._store.compact_revision, callback))
         else:
             callback()
 
     def _compact(self) -> None:
         if self._stopped:
             return
-        done = self.compaction_times.run(self._store, self._timers.time, self._compaction_batch)
-        if not done:
+        store, waiters = self._store, self._compaction_waiters
+        done = self._compact_slice()
+        if done:
+            self._compacting = False
+        else:
             seconds = self._pause_seconds if self.is_throttled else 0.0
-            seconds = limits.HASH_POLL_SECONDS if self._store.paused else seconds
+            seconds = limits.HASH_POLL_SECONDS if store.paused else seconds
             self._timers.call_later(seconds, lambda: self._run_or_stop_member(self._compact))
-            return
-        self._compacting = False
+            if store.paused or not waiters or waiters[0][0] > store.finished_compact_revision:
+                return
         if failpoint.enabled:
             failpoint.hit("compactBeforeSetFinishedCompact")
-        self._store.commit()  # compacted revisions must not reappear after a crash
+        store.commit()  # compacted revisions must not reappear after a crash
         if failpoint.enabled:
             failpoint.hit("compactAfterSetFinishedCompact")
-        waiters, self._compaction_waiters = self._compaction_waiters, []
-        for callback in waiters:
-            call_back(self._log, callback)
+        while waiters and (done or waiters[0][0] <= store.finished_compact_revision):
+            call_back(self._log, waiters.popleft()[1])
+
+    def _compact_slice(self) -> bool:
+        """Run one slice, which may finish several small compactions. Returns True if none is left."""
+        store, clock = self._store, self._timers.time
+        to_keep_up = (store.puts - self._puts) * limits.COMPACTION_SECONDS_PER_PUT
+        self._puts = store.puts
+        end = clock() + min(
+            max(limits.COMPACTION_SLICE_SECONDS, to_keep_up), limits.LONGEST_JOB_SLICE_SECONDS
+        )
+        while True:
+            finished = store.finished_compact_revision
+            done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)
+            if done or store.finished_compact_revision == finished or clock() >= end:
+                return done

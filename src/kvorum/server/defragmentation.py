@@ -8,6 +8,7 @@ import asyncio
 import os
 import shutil
 import tempfile
+import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, final
@@ -18,9 +19,10 @@ from kvorum.golang import human_bytes
 from kvorum.logging import Logger
 from kvorum.metrics import Histogram, histogram
 from kvorum.mvcc.backend import Backend, BackendError
-from kvorum.mvcc.defragment import Change, DatabaseCopy, Defragmentation, ReplacedError
+from kvorum.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.mvcc.lmdb_files import FileIdentity
 from kvorum.mvcc.store import Store
+from kvorum.server.job_share import JobShare
 from kvorum.snapshot import process
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.snapshot.room import room_for_copy
@@ -28,6 +30,8 @@ from kvorum.timers import Timers, pause
 
 _MAX_ROUNDS: Final = 20
 """How often to write the changes to the copy before the last ones are written at once."""
+_TURN_SECONDS: Final = 0.001
+"""How long the loop runs at least between two shares of the thread."""
 
 
 def database_sizes(backend: Backend) -> dict[str, object]:
@@ -39,6 +43,30 @@ def database_sizes(backend: Backend) -> dict[str, object]:
         "current-db-size-in-use-bytes": in_use,
         "current-db-size-in-use": human_bytes(in_use),
     }
+
+
+async def _write(
+    copy: DatabaseCopy, changes: list[Change], thread: ThreadPoolExecutor, share: JobShare
+) -> None:
+    """Write changes to the copy in its thread.
+
+    Beside a busy loop, the thread waits for the interpreter's lock at each record, and clients write faster
+    than it copies. So for many changes, the loop stands still for the thread's share of the time.
+    """
+    ended = threading.Event()
+
+    def write() -> None:
+        try:
+            copy.write(changes)
+        finally:
+            ended.set()
+
+    writing = asyncio.get_running_loop().run_in_executor(thread, write)
+    while len(changes) >= AT_ONCE and not writing.done() and not ended.wait(share.seconds()):
+        share.end_slice()
+        await asyncio.wait([writing], timeout=_TURN_SECONDS)
+    share.end_slice()
+    await writing
 
 
 @final
@@ -174,13 +202,15 @@ class Defragmenter:
     async def _write_changes(
         self, work: Defragmentation, copy: DatabaseCopy, thread: ThreadPoolExecutor
     ) -> None:
-        """Write the changes so far to the copy."""
+        """Write changes to the copy, until one trip to the thread has had all of them."""
+        share = JobShare(self._timers.time)
         while True:
             await self._until_unpaused()
-            changes = work.take()
-            if not changes:
+            changes = [change for _ in range(share.steps()) for change in work.take()]
+            is_last = not work.waiting
+            await _write(copy, changes, thread, share)
+            if is_last:
                 return
-            await asyncio.get_running_loop().run_in_executor(thread, copy.write, changes)
 
     async def _until_unpaused(self) -> None:
         """Wait until no log entry is partly applied. Raises ERR_STOPPED."""

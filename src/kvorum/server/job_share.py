@@ -1,0 +1,33 @@
+"""The share of the event loop that a background job gets."""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from kvorum import limits
+
+_STEP_SECONDS: Final = 0.001
+"""The time of one step of a job, roughly."""
+
+
+@final
+class JobShare:
+    """Gives a job about as much time as other work has taken since its last slice.
+
+    With one step in each turn of the loop, the job would fall behind a client that writes a lot.
+    """
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock: Final = clock
+        self._ended = clock()
+
+    def seconds(self) -> float:
+        """Return the time for the slice that begins now, at least that of one step."""
+        return min(max(self._clock() - self._ended, _STEP_SECONDS), limits.LONGEST_JOB_SLICE_SECONDS)
+
+    def steps(self) -> int:
+        """Return the same as a number of steps."""
+        return round(self.seconds() / _STEP_SECONDS)
+
+    def end_slice(self) -> None:
+        """Note the end of a slice."""
+        self._ended = self._clock()
