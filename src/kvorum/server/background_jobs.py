@@ -117,7 +117,7 @@ class Hashes:
             job = begin()
             try:
                 share = JobShare(self._timers.time)
-                while not any(self._step(job) for _ in range(share.steps())):
+                while not any(self._step(job) for _ in share.steps()):
                     share.end_slice()
                     await pause(self._timers, 0)
                 seconds.observe(self._timers.time() - began)

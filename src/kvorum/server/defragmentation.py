@@ -206,7 +206,7 @@ class Defragmenter:
         share = JobShare(self._timers.time)
         while True:
             await self._until_unpaused()
-            changes = [change for _ in range(share.steps()) for change in work.take()]
+            changes = [change for _ in share.steps() for change in work.take()]
             is_last = not work.waiting
             await _write(copy, changes, thread, share)
             if is_last:

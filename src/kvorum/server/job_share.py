@@ -1,6 +1,6 @@
 """The share of the event loop that a background job gets."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, final
 
 from kvorum import limits
@@ -24,9 +24,14 @@ class JobShare:
         """Return the time for the slice that begins now, at least that of one step."""
         return min(max(self._clock() - self._ended, _STEP_SECONDS), limits.LONGEST_JOB_SLICE_SECONDS)
 
-    def steps(self) -> int:
-        """Return the same as a number of steps."""
-        return round(self.seconds() / _STEP_SECONDS)
+    def steps(self) -> Iterator[None]:
+        """Yield once for each step of a slice. Steps take half of the share, because some take long."""
+        seconds = self.seconds()
+        end = self._clock() + seconds / 2
+        for _ in range(round(seconds / _STEP_SECONDS)):
+            yield
+            if self._clock() >= end:
+                return
 
     def end_slice(self) -> None:
         """Note the end of a slice."""
