@@ -295,7 +295,7 @@ def test_keys_attached_during_a_time_to_live_request_need_permission(
     root.grant(3600, 77)
     leases = inside.node.leases
 
-    async def attach_first() -> bool:
+    async def attach_first(**_: bool) -> bool:
         leases.lessor.attach(b"secret-name", 77)
         return True
 

@@ -113,6 +113,9 @@ class Follower:
     def is_leader(self) -> bool:
         return self.leader == LOCAL
 
+    def may_change_lease(self, lease_id: int) -> bool:
+        return False
+
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return at once, as if a majority had confirmed the leader."""
 

@@ -472,6 +472,11 @@ class RawNode:
         """The lowest index in memory; after receiving a snapshot, the index following the snapshot."""
         return self._raft.log.first_index
 
+    def committed_after(self, index: int) -> list[Entry]:
+        """Return the committed entries after an index that are still in the log."""
+        start = max(index + 1, self.first_index)
+        return self._raft.log.slice(start, max(start, self.commit + 1))
+
     def status(self) -> Status:
         """Return a copy of the current state."""
         raft, log = self._raft, self._raft.log

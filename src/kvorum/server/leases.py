@@ -117,6 +117,9 @@ class LeaseHost(Protocol):
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
         """Append requests to the log if this member leads; never forward them to another leader."""
 
+    def may_change_lease(self, lease_id: int) -> bool:
+        """Return whether committed entries that are not applied may grant or revoke a lease."""
+
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return once a majority has confirmed the leader after this call. Raises EtcdError.
 
@@ -158,8 +161,6 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
-        self._unconfirmed: Final[dict[object, Sequence[int]]] = {}
-        """The leases of each renewal that waits for ``confirm_leadership``."""
         self.batches: Final = RenewalBudget()
         """Renewals that wait together for a majority or for another leader."""
         self._singles: Final = RenewalBudget()
@@ -179,11 +180,8 @@ class Leases:
         They are proposed only as leader. A deposed leader that was suspended would act on an old clock, and
         as a follower it would forward the revocation to the new leader, where the lease is still alive (etcd
         issue 15247). Each lease has at most one pending revocation. Otherwise, revocations would fill the
-        queue of a slow log. A lease does not expire while its renewal waits for that log.
+        queue of a slow log.
         """
-        for lease_ids in self._unconfirmed.values():
-            for lease_id in lease_ids:
-                self.lessor.prolong(lease_id, now)
         self.lessor.continue_election()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
         self._revoking.update(expired)
@@ -225,9 +223,13 @@ class Leases:
         Raises:
             NotPrimaryError: this member is not the leader, or no majority confirmed it.
         """
-        await self._require_confirmed_leader(lease_ids)
+        await self._require_confirmed_leader(applies=False)
         await self._reach_failpoint()
-        return [self._renew(lease_id) for lease_id in lease_ids]
+        return [None if self._is_in_doubt(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
+
+    def _is_in_doubt(self, lease_id: int) -> bool:
+        """Return whether another member may have answered a lease's grant or revocation before this one."""
+        return self._member.may_change_lease(lease_id) and not self.is_alone()
 
     async def _reach_failpoint(self) -> None:
         """Let fault tests delay a renewal. As in etcd, other requests continue, and may revoke the lease."""
@@ -235,31 +237,26 @@ class Leases:
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(None, failpoint.hit, "beforeCheckpointInLeaseRenew")
 
-    async def _require_confirmed_leader(self, renewed: Sequence[int] = ()) -> None:
-        """Check that this member is the confirmed leader and its lessor primary. Raises NotPrimaryError.
+    async def _require_confirmed_leader(self, *, applies: bool = True) -> None:
+        """Check that this member is the confirmed leader and its lessor primary. Raises NotPrimaryError."""
+        if not self.lessor.primary or not await self.confirm_leadership(applies=applies):
+            raise NotPrimaryError
 
-        The leases in ``renewed`` do not expire meanwhile.
-        """
-        self._unconfirmed[renewal := object()] = renewed
-        try:
-            if not self.lessor.primary or not await self.confirm_leadership():
-                raise NotPrimaryError
-        finally:
-            del self._unconfirmed[renewal]
-
-    async def confirm_leadership(self) -> bool:
+    async def confirm_leadership(self, *, applies: bool = True) -> bool:
         """Return whether this member is the leader, as confirmed by a majority after this call.
 
+        With ``applies``, it also waits until the entries that are committed now are applied.
+
         A confirmation that takes longer than an election timeout does not count: this process may have been
-        suspended meanwhile, and another member elected. Or many entries had to be applied first, so the
-        majority is asked once more, without waiting for entries. The only member of a cluster needs no
-        confirmation, so a slow disk does not delay its answer.
+        suspended meanwhile, and another member elected. If the entries may have taken that time, the majority
+        is asked once more. The only member of a cluster needs no confirmation, so a slow disk does not delay
+        its answer.
         """
         if self.is_alone():
             return self._member.is_leader
-        for is_again in (False, True):
+        for is_health_check in (False, True) if applies else (True,):
             started = self._timers.time()
-            if not await self._catch_up(is_health_check=is_again):
+            if not await self._catch_up(is_health_check=is_health_check):
                 break
             if self._timers.time() - started <= self._member.election_seconds:
                 return self._member.is_leader
@@ -362,8 +359,10 @@ class Leases:
             EtcdError: the errors of a refused proposal.
         """
         while True:
-            await self._require_confirmed_leader([lease_id])
+            await self._require_confirmed_leader(applies=False)
             await self._reach_failpoint()
+            if self._is_in_doubt(lease_id):
+                await self._require_confirmed_leader()
             ttl = self._renew(lease_id)
             if ttl is not None:
                 return ttl

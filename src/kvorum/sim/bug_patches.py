@@ -388,7 +388,7 @@ def renew_on_follower(original: Function) -> Function:
 def skip_leadership_check(_original: Function) -> Function:
     """Answer without asking the other members."""
 
-    async def confirm_leadership(leases: Any) -> bool:
+    async def confirm_leadership(leases: Any, **_: bool) -> bool:
         leads: bool = leases._member.is_leader
         return leads
 

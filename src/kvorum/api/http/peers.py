@@ -153,8 +153,6 @@ class PeerApi:
             lease_id = LeaseKeepAliveRequest.FromString(request.body).ID
         except DecodeError:
             return error_response(400, CANNOT_READ)
-        if not await self._caught_up():
-            return error_response(408, NOT_CAUGHT_UP)
         try:
             if failpoint.enabled:
                 failpoint.hit("beforeServeHTTPLeaseRenew")

@@ -1,0 +1,39 @@
+"""Renewals at a leader that has many entries to apply: prompt, and never against a faster member's answer."""
+
+import asyncio
+from contextlib import closing
+
+from kvorum import embed
+from kvorum.client import AsyncClient
+from kvorum.proto import rpc_pb2 as pb
+from tests.auth.users import Users
+
+
+def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None:
+    async def grant(client: AsyncClient, lease: int) -> None:
+        await client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=60), pb.LeaseGrantResponse)
+
+    def renew(member: embed.Member, lease: int) -> "asyncio.Future[int]":
+        def call() -> int:
+            with closing(Users(member.endpoint.removeprefix("http://"))) as users:
+                return users.anonymous.keep_alive(lease).TTL
+
+        return asyncio.ensure_future(asyncio.to_thread(call))
+
+    async def run(leader: embed.Member, follower: embed.Member) -> None:
+        async with leader.async_client() as here, follower.async_client() as there:
+            for lease in (1, 2):
+                await grant(here, lease)
+            leader.set_failpoint("beforeApplyOneEntryNormal", "50*sleep(100)")
+            await asyncio.gather(*(there.put("backlog", "") for _ in range(50)))
+            await there.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=2), pb.LeaseRevokeResponse)
+            await grant(there, 3)
+            revoked, granted = renew(leader, 2), renew(leader, 3)
+            assert [await renew(member, 1) for member in (leader, follower)] == [60, 60]
+            status = await here.maintenance.status()
+            assert status.raft_applied_index < status.raft_index
+            assert (await revoked, await granted) == (0, 60)
+
+    with embed.Cluster(3) as cluster:
+        leader = cluster.leader()
+        asyncio.run(run(leader, next(member for member in cluster.members if member is not leader)))
