@@ -112,8 +112,8 @@ class AsyncWatch:
         """What the reader waits for while there is no stream."""
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
-        self._has_answered = False
-        """Whether the member has sent a message on the current stream."""
+        self._patient_until: float | None = None
+        """When a member that has not answered on a new stream is left, if it is silent."""
         self._failures = 0
         self._failure: tuple[int, str] | None = None
         """The code and message of the last error."""
@@ -222,21 +222,26 @@ class AsyncWatch:
 
     async def _read(self, call: ClientStream) -> bytes | None:
         """Return the next message of a stream. Raises UnavailableError if its member hangs at first."""
-        while not self._has_answered and len(self._session.channel.addresses) > 1:
-            # Each failure adds time, so that the watch also begins over a very slow link.
-            seconds = patience_seconds(self._timeout_seconds) * (self._failures + 1)
+        while self._patient_until is not None:
             with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
+                async with asyncio.timeout_at(self._patient_until):
                     message = await call.read()
-                self._has_answered = True
+                self._patient_until = None
                 return message
-            if is_silent(call.connection, seconds):
+            if is_silent(call.connection, patience_seconds(self._timeout_seconds)):
                 raise error_of(UNAVAILABLE, _NOT_BEGUN)
+            self._be_patient()
         return await call.read()
 
+    def _be_patient(self) -> None:
+        """Give the member time to answer. Each failure adds some, for very slow links."""
+        seconds = patience_seconds(self._timeout_seconds) * (self._failures + 1)
+        has_others = len(self._session.channel.addresses) > 1
+        self._patient_until = asyncio.get_running_loop().time() + seconds if has_others else None
+
     async def _begin(self) -> None:
-        self._has_answered = False
         self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
+        self._be_patient()
         self._fragments.clear()
         self._create.start_revision = self._next
         self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
