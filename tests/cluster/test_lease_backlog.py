@@ -30,6 +30,7 @@ def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None
             await grant(there, 3)
             revoked, granted = renew(leader, 2), renew(leader, 3)
             assert [await renew(member, 1) for member in (leader, follower)] == [60, 60]
+            assert await renew(leader, 999) == 0
             status = await here.maintenance.status()
             assert status.raft_applied_index < status.raft_index
             assert (await revoked, await granted) == (0, 60)

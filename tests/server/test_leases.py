@@ -55,12 +55,14 @@ class Member:
         self.log += batch
 
     def may_change_lease(self, lease_id: int) -> bool:
-        return False
+        return self.backlog_seconds > 0
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         await asyncio.sleep(0)
         self.now += self.answer_seconds
-        self.now += 0 if is_health_check else self.backlog_seconds
+        for _ in range(0 if is_health_check else self.backlog_seconds):
+            self.now += 1
+            self.leases.propose_due(self.now)
         if self.deposed:
             raise errors.ERR_LEADER_CHANGED
 
@@ -127,6 +129,16 @@ def test_a_deposed_leader_renews_nothing() -> None:
         )
         member.now -= 1.1
         assert member.lessor.time_to_live(7, member.now).remaining == 5
+
+    run(scenario)
+
+
+def test_a_lease_does_not_expire_while_its_renewal_waits_for_a_revocation_that_is_refused() -> None:
+    async def scenario(member: Member) -> None:
+        member.lessor.grant(7, 5, member.now)
+        member.backlog_seconds = 8
+        assert await member.leases.renew_if_leader([7]) == [None]
+        assert await asyncio.wait_for(member.leases.renew(7), 5) == 5
 
     run(scenario)
 

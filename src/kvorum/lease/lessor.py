@@ -360,6 +360,13 @@ class Lessor:
         self.renewed += 1
         return ttl
 
+    def prolong(self, lease_id: int, now: float) -> None:
+        """Restart a lease's TTL while its renewal waits. Does nothing where ``renew`` would raise."""
+        name = name_of(lease_id)
+        ttl = self._ttl.get(name)
+        if self.primary and ttl is not None and now < self._expiry(name) < now + ttl:
+            self._deadlines.set(name, now + ttl)
+
     def when_ended(self, lease_id: int, callback: Callable[[bool], None]) -> None:
         """Call ``callback`` with True once an expired lease is revoked, or with False after ``demote``."""
         assert self.primary, "only a primary knows what has expired"

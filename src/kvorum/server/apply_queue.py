@@ -18,6 +18,7 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.server.durations import ApplyTimes
+from kvorum.server.lease_backlog import LeaseBacklog
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots import Snapshots
 from kvorum.server.step_pauses import StepPauses
@@ -62,6 +63,7 @@ class ApplyQueue:
         self._delayed: Entry | None = None
         """The last entry that a failpoint has delayed."""
         self._pauses: Final = StepPauses(node.timers)
+        self.lease_backlog: Final = LeaseBacklog(raft)
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""

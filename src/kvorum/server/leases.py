@@ -161,6 +161,8 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
+        self._in_doubt: Final[dict[object, int]] = {}
+        """The lease of each renewal that waits for an entry. That entry may be refused."""
         self.batches: Final = RenewalBudget()
         """Renewals that wait together for a majority or for another leader."""
         self._singles: Final = RenewalBudget()
@@ -180,8 +182,10 @@ class Leases:
         They are proposed only as leader. A deposed leader that was suspended would act on an old clock, and
         as a follower it would forward the revocation to the new leader, where the lease is still alive (etcd
         issue 15247). Each lease has at most one pending revocation. Otherwise, revocations would fill the
-        queue of a slow log.
+        queue of a slow log. A lease does not expire while its renewal waits for that log.
         """
+        for lease_id in self._in_doubt.values():
+            self.lessor.prolong(lease_id, now)
         self.lessor.continue_election()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
         self._revoking.update(expired)
@@ -362,7 +366,7 @@ class Leases:
             await self._require_confirmed_leader(applies=False)
             await self._reach_failpoint()
             if self._is_in_doubt(lease_id):
-                await self._require_confirmed_leader()
+                await self._wait_for_entries(lease_id)
             ttl = self._renew(lease_id)
             if ttl is not None:
                 return ttl
@@ -372,6 +376,14 @@ class Leases:
                 await self._reset_checkpoint(lease_id)
             else:
                 await self._wait_until_revoked(lease_id)
+
+    async def _wait_for_entries(self, lease_id: int) -> None:
+        """Wait until the entries that may change a lease are applied. Raises NotPrimaryError."""
+        self._in_doubt[renewal := object()] = lease_id
+        try:
+            await self._require_confirmed_leader()
+        finally:
+            del self._in_doubt[renewal]
 
     async def _reset_checkpoint(self, lease_id: int) -> None:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()

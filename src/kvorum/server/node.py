@@ -51,7 +51,6 @@ from kvorum.server.durations import NodeTimes
 from kvorum.server.forwarded import ForwardedRequests
 from kvorum.server.header import Header
 from kvorum.server.key_observers import KeyObservers
-from kvorum.server.lease_backlog import LeaseBacklog
 from kvorum.server.leases import LeaseClock, Leases
 from kvorum.server.options import NodeOptions as NodeOptions
 from kvorum.server.propose import Done, Proposals
@@ -153,7 +152,6 @@ class Node:
         )
         self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, timers.time, timeout)
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
-        self._lease_backlog: Final = LeaseBacklog(self._raft, lambda: self.applied_index)
         self.leases: Final = Leases(self.lessor, self, snapshots.is_alone, timers, ids.next, timeout)
         self.background_jobs: Final = BackgroundJobs(store, timers, loop.run_or_stop_member, log, options)
         self._apply_queue: Final = ApplyQueue(self, raft, self._applier, snapshots, loop, self.times.apply)
@@ -271,7 +269,7 @@ class Node:
 
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""
-        return self._lease_backlog.may_change(lease_id, exists=lease_id in self.lessor)
+        return self._apply_queue.lease_backlog.may_change(lease_id, self.applied_index)
 
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
         """Run a part of the member's own work, and stop the member if it raises."""
