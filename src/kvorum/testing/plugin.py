@@ -24,7 +24,7 @@ class _PlainImports:
     """Imports Kvorum's modules from the bytecode that pip has written.
 
     pytest rewrites the assertions in every module of a package that has a plugin. That compiles the client
-    again, and would delay the first test by half a second.
+    again, and would delay the first test.
     """
 
     @staticmethod
