@@ -1,13 +1,13 @@
 """A client that repeats a lock or campaign at another member neither loses its key nor leaves it behind."""
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
 from kvorum import embed
-from kvorum.client import AsyncClient, EtcdError, prefix
+from kvorum.client import AsyncClient, AsyncLease, EtcdError, prefix
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto import v3lock_pb2 as lpb
@@ -25,18 +25,26 @@ def lock(client: AsyncClient, lease: int) -> "asyncio.Future[lpb.LockResponse]":
     return asyncio.ensure_future(client.call("v3lockpb.Lock/Lock", request, lpb.LockResponse))
 
 
-def test_a_call_that_ends_while_it_puts_its_key_again_deletes_the_key(cluster: embed.Cluster) -> None:
+@asynccontextmanager
+async def two_members(
+    cluster: embed.Cluster,
+) -> AsyncIterator[tuple[AsyncClient, AsyncClient, embed.Member, AsyncLease, AsyncLease]]:
+    """Yield clients of the leader and of a follower, that follower, and two leases."""
     leader = cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
+    async with (
+        leader.async_client() as here,
+        follower.async_client() as there,
+        asyncio.timeout(20),
+        here.lease(60) as holder,
+        here.lease(60) as waiter,
+    ):
+        yield here, there, follower, holder, waiter
 
+
+def test_a_call_that_ends_while_it_puts_its_key_again_deletes_the_key(cluster: embed.Cluster) -> None:
     async def run() -> None:
-        async with (
-            leader.async_client() as here,
-            follower.async_client() as there,
-            asyncio.timeout(20),
-            here.lease(60) as holder,
-            here.lease(60) as waiter,
-        ):
+        async with two_members(cluster) as (here, there, follower, holder, waiter):
             await lock(here, holder.id)
             async with here.watch(prefix("l/")) as events:
                 first = lock(here, waiter.id)
@@ -91,17 +99,9 @@ def test_a_call_whose_key_another_member_has_put_gets_the_lock_on_a_full_databas
     cluster: embed.Cluster,
 ) -> None:
     """The repetition ends at a follower that is behind, and still sees the older key."""
-    leader = cluster.leader()
-    follower = next(member for member in cluster.members if member is not leader)
 
     async def run() -> None:
-        async with (
-            leader.async_client() as here,
-            follower.async_client() as there,
-            asyncio.timeout(30),
-            here.lease(60) as holder,
-            here.lease(60) as waiter,
-        ):
+        async with two_members(cluster) as (here, there, follower, holder, waiter):
             held = await lock(here, holder.id)
             async with here.watch(prefix("l/"), deletes=False) as puts:
                 first = lock(here, waiter.id)

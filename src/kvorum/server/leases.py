@@ -57,9 +57,10 @@ In etcd some time has always passed, so even the first answer is less than the w
 class LeaseClock:
     """The clock by which leases expire. It is paused while a log entry is applied in steps.
 
-    Renewals wait for such an entry, and fail if that takes longer than an election timeout. Leases that are
-    renewed in time must not expire meanwhile. But a client that sends such entries all the time must not keep
-    all leases alive. So a pause begins only after ``LEASE_PAUSE_AFTER_SECONDS``, and pauses have a budget.
+    A renewal waits for such an entry if its lease is in doubt (``lease_backlog.py``), and so do the later
+    renewals of its stream. Their leases must not expire meanwhile. But a client that sends such entries all
+    the time must not keep all leases alive. So a pause begins only after ``LEASE_PAUSE_AFTER_SECONDS``, and
+    pauses have a budget.
     """
 
     def __init__(self, timers: Timers) -> None:
@@ -233,7 +234,7 @@ class Leases:
 
     def _is_in_doubt(self, lease_id: int) -> bool:
         """Return whether another member may have answered a lease's grant or revocation before this one."""
-        return self._member.may_change_lease(lease_id) and not self.is_alone()
+        return not self.is_alone() and self._member.may_change_lease(lease_id)
 
     async def _reach_failpoint(self) -> None:
         """Let fault tests delay a renewal. As in etcd, other requests continue, and may revoke the lease."""

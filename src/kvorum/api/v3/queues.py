@@ -205,7 +205,7 @@ class Queues:
         return is_older and self.client.exists(*other)
 
     async def _oldest(self, prefix: bytes) -> CreatedKey | None:
-        """Return the oldest key with a prefix, or None if there is none or the member stops."""
+        """Return the oldest key with a prefix. Returns None if no key has it, or if the read fails."""
         with suppress(errors.EtcdError):
             _, kv = await self.client.first_created(None, prefix)
             if kv is not None:
