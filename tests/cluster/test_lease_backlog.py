@@ -3,8 +3,10 @@
 import asyncio
 from contextlib import closing
 
+import pytest
+
 from kvorum import embed
-from kvorum.client import AsyncClient
+from kvorum.client import AsyncClient, EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from tests.auth.users import Users
 
@@ -28,6 +30,8 @@ def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None
             await asyncio.gather(*(there.put("backlog", "") for _ in range(50)))
             await there.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=2), pb.LeaseRevokeResponse)
             await grant(there, 3)
+            with pytest.raises(EtcdError, match="already exists"):
+                await grant(there, 1)
             revoked, granted = renew(leader, 2), renew(leader, 3)
             assert [await renew(member, 1) for member in (leader, follower)] == [60, 60]
             assert await renew(leader, 999) == 0

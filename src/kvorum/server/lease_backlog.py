@@ -28,14 +28,15 @@ class LeaseBacklog:
     def __init__(self, raft: RawNode) -> None:
         self._raft: Final = raft
         self._read_index = 0
-        self._changed_at: Final[OrderedDict[int, int]] = OrderedDict()
-        """The index of the last grant or revocation of each lease, in the order of the log."""
+        self._changed_at: Final[OrderedDict[tuple[int, int], int]] = OrderedDict()
+        """By request number and lease: the index of the last such entry, in the order of the log."""
 
-    def may_change(self, lease_id: int, applied: int) -> bool:
-        """Return whether the committed entries after the index ``applied`` may grant or revoke a lease."""
+    def may_change(self, lease_id: int, applied: int, *, exists: bool) -> bool:
+        """Return whether entries after ``applied`` may revoke a lease that exists, or grant a missing one."""
         if max(applied, self._read_index) < self._raft.commit:
             self._read(applied)
-        return self._changed_at.get(lease_id, 0) > applied
+        number = requests.LEASE_REVOKE if exists else requests.LEASE_GRANT
+        return self._changed_at.get((number, lease_id), 0) > applied
 
     def _read(self, applied: int) -> None:
         """Note the changes in new entries, and forget those that are applied."""
@@ -47,7 +48,7 @@ class LeaseBacklog:
                 _, number, body, _ = requests.decode(entry.data)
                 if number in _REQUESTS:
                     with suppress(DecodeError):  # such an entry changes nothing
-                        lease_id = _REQUESTS[number].FromString(body).ID
-                        changed_at[lease_id] = entry.index
-                        changed_at.move_to_end(lease_id)
+                        change = number, _REQUESTS[number].FromString(body).ID
+                        changed_at[change] = entry.index
+                        changed_at.move_to_end(change)
         self._read_index = self._raft.commit

@@ -269,7 +269,8 @@ class Node:
 
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""
-        return self._apply_queue.lease_backlog.may_change(lease_id, self.applied_index)
+        backlog = self._apply_queue.lease_backlog
+        return backlog.may_change(lease_id, self.applied_index, exists=lease_id in self.lessor)
 
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
         """Run a part of the member's own work, and stop the member if it raises."""
