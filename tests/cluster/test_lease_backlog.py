@@ -1,8 +1,11 @@
 """Renewals at a leader that has many entries to apply: prompt, and never against a faster member's answer."""
 
 import asyncio
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
+import grpc
 import pytest
 
 from kvorum import embed
@@ -42,3 +45,53 @@ def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None
     with embed.Cluster(3) as cluster:
         leader = cluster.leader()
         asyncio.run(run(leader, next(member for member in cluster.members if member is not leader)))
+
+
+@pytest.fixture
+def with_users() -> Iterator[tuple[embed.Member, Users, Users]]:
+    """Yield a leader, its users, and the same at a follower. The user "guest" has no permissions."""
+    with embed.Cluster(3, bcrypt_cost=4) as cluster:
+        leader = cluster.leader()
+        follower = next(member for member in cluster.members if member is not leader)
+        with closing(Users(leader.endpoint.removeprefix("http://"))) as here:
+            here.add("root", "root")
+            here.add("guest")
+            here.enable()
+            here.log_in("root")
+            here.log_in("guest")
+            with closing(here.at(follower.endpoint.removeprefix("http://"))) as there:
+                yield leader, here, there
+
+
+def test_a_renewal_that_waited_for_the_grant_needs_the_permission_for_the_keys(
+    with_users: tuple[embed.Member, Users, Users],
+) -> None:
+    leader, here, there = with_users
+    root = there.log_in("root")
+    leader.set_failpoint("beforeApplyOneEntryNormal", "20*sleep(100)")
+    with ThreadPoolExecutor(20) as pool:
+        list(pool.map(lambda _: root.put(b"backlog", b""), range(20)))
+    root.grant(60, 7)
+    root.put(b"secret", b"", lease=7)
+    with pytest.raises(grpc.RpcError, match="permission denied"):
+        here.log_in("guest").keep_alive(7)
+
+
+def test_a_revocation_without_permission_does_not_enter_the_log(
+    with_users: tuple[embed.Member, Users, Users],
+) -> None:
+    """There it would make the owner's renewals wait."""
+    _, here, _ = with_users
+    root = here.log_in("root")
+
+    def status() -> pb.StatusResponse:
+        return root.call("etcdserverpb.Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+
+    root.grant(60, 7)
+    root.put(b"secret", b"", lease=7)
+    before = status().raftIndex
+    with pytest.raises(grpc.RpcError, match="permission denied"):
+        here.log_in("guest").call(
+            "etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse
+        )
+    assert status().raftIndex == before

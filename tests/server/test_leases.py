@@ -257,6 +257,23 @@ def test_a_checkpoint_is_reset_before_the_renewal() -> None:
     run(scenario)
 
 
+def test_a_lease_does_not_expire_while_its_checkpoint_is_reset() -> None:
+    async def scenario(member: Member) -> None:
+        member.lessor.grant(7, 305, member.now)
+        await member.forward(301)
+        member.leases.propose_due(member.now)
+        await member.apply()
+        renewal = asyncio.ensure_future(member.leases.renew(7))
+        await settle()
+        for _ in range(8):
+            await member.forward(1)
+            member.leases.propose_due(member.now)
+        await member.apply()
+        assert await renewal == 305
+
+    run(scenario)
+
+
 @pytest.mark.parametrize(("leader", "error"), [(0, errors.ERR_NO_LEADER()), (2, errors.ERR_TIMEOUT())])
 def test_waiting_for_a_leader_times_out(leader: int, error: errors.EtcdError) -> None:
     async def scenario(member: Member) -> None:

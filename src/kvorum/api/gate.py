@@ -29,6 +29,7 @@ from kvorum.logging import Logger
 from kvorum.rpc.grpc import StreamCall, UnaryCall
 from kvorum.server.auth import Auth
 from kvorum.server.node import Node
+from kvorum.server.requests import LEASE_REVOKE
 
 LENIENT_VERSIONS: Final = frozenset((None, "3.0.0", "3.4.0", "3.5.0", "3.6.0"))
 """Cluster versions with members of etcd that check less than Kvorum when they apply an entry.
@@ -300,9 +301,10 @@ class Gate:
     def must_check_entry(self, number: int, body: bytes, parsed: object, user: bytes) -> bool:
         """Return whether ``check_entry`` must allow an entry on the newest users before it is proposed.
 
-        Members of ``LENIENT_VERSIONS`` may execute an entry that this member will refuse.
+        Members of ``LENIENT_VERSIONS`` may execute an entry that this member will refuse. A revocation in
+        the log makes the renewals of its lease wait, even if it is refused later.
         """
-        if self._node.cluster.version not in LENIENT_VERSIONS:
+        if number != LEASE_REVOKE and self._node.cluster.version not in LENIENT_VERSIONS:
             return False
         is_newer = decode(user).revision > self.users.revision
         return is_newer or self._auth.applier.refusal(number, body, parsed, user) is not None

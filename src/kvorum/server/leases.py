@@ -13,7 +13,8 @@ an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar, final
 
@@ -162,8 +163,8 @@ class Leases:
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation is proposed but not answered yet."""
-        self._in_doubt: Final[dict[object, int]] = {}
-        """The lease of each renewal that waits for an entry. That entry may be refused."""
+        self._waiting_for_log: Final[dict[object, Sequence[int]]] = {}
+        """The leases of the renewals that wait for entries."""
         self.batches: Final = RenewalBudget()
         """Renewals that wait together for a majority or for another leader."""
         self._singles: Final = RenewalBudget()
@@ -185,8 +186,9 @@ class Leases:
         issue 15247). Each lease has at most one pending revocation. Otherwise, revocations would fill the
         queue of a slow log. A lease does not expire while its renewal waits for that log.
         """
-        for lease_id in self._in_doubt.values():
-            self.lessor.prolong(lease_id, now)
+        for lease_ids in self._waiting_for_log.values():
+            for lease_id in lease_ids:
+                self.lessor.prolong(lease_id, now)
         self.lessor.continue_election()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
         self._revoking.update(expired)
@@ -367,24 +369,35 @@ class Leases:
             await self._require_confirmed_leader(applies=False)
             await self._reach_failpoint()
             if self._is_in_doubt(lease_id):
-                await self._wait_for_entries(lease_id)
+                with self._kept_alive([lease_id]):
+                    await self._require_confirmed_leader()
             ttl = self._renew(lease_id)
             if ttl is not None:
                 return ttl
             if not self.lessor.primary:
                 raise NotPrimaryError
             if self.lessor.needs_reset(lease_id):
-                await self._reset_checkpoint(lease_id)
+                with self._kept_alive([lease_id]):
+                    await self._reset_checkpoint(lease_id)
             else:
                 await self._wait_until_revoked(lease_id)
 
-    async def _wait_for_entries(self, lease_id: int) -> None:
-        """Wait until the entries that may change a lease are applied. Raises NotPrimaryError."""
-        self._in_doubt[renewal := object()] = lease_id
+    async def wait_for_changes(self, lease_ids: Sequence[int]) -> bool:
+        """As leader, wait for entries that grant or revoke these leases. Returns whether there were any."""
+        if not self.lessor.primary or not any(map(self._is_in_doubt, lease_ids)):
+            return False
+        with self._kept_alive(lease_ids):
+            await self._catch_up()
+        return True
+
+    @contextmanager
+    def _kept_alive(self, lease_ids: Sequence[int]) -> Iterator[None]:
+        """Keep leases from expiring while their renewals wait for the log."""
+        self._waiting_for_log[renewal := object()] = lease_ids
         try:
-            await self._require_confirmed_leader()
+            yield
         finally:
-            del self._in_doubt[renewal]
+            del self._waiting_for_log[renewal]
 
     async def _reset_checkpoint(self, lease_id: int) -> None:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()

@@ -113,6 +113,9 @@ class LeaseService(V3Service):
             first = ttls.index(None)
             await _write(call, [*map(partial(_keep_alive_response, header), lease_ids[:first], ttls[:first])])
             del lease_ids[:first], ttls[:first]
+            if self.users.enabled and await leases.wait_for_changes(lease_ids):
+                refused = self.gate.check_renewal(call, lease_ids) or refused  # a new lease has its keys now
+                del ttls[len(lease_ids) :]
             left = [lease_id for lease_id, ttl in zip(lease_ids, ttls, strict=True) if ttl is None]
             renewed = iter(await leases.renew_all(left, call.connection))
             ttls = [next(renewed) if ttl is None else ttl for ttl in ttls]
