@@ -216,6 +216,24 @@ def test_older_releases_accept_deeply_nested_transactions(form: Form) -> None:
     assert cluster.client(cluster.members[0]).txn(failure=[nested]).succeeded
 
 
+def test_a_transaction_that_waits_for_a_leader_is_answered_as_the_client_sent_it(form: Form) -> None:
+    """Beside older releases, its entry has another form, which always succeeds and only counts old keys."""
+    cluster = form([process.kvorum_as("3.5.9")] * 2)
+    wait_version(cluster, "3.5.0")
+    client, other = cluster.client(cluster.members[0]), cluster.members[1]
+    revision = client.put(b"a", b"old").header.revision
+    other.kill()
+    wait_until(lambda: not client.status().leader, "no leader")
+    other.start(wait=False)
+    answer = client.txn(
+        compare=[pb.Compare(key=b"a", version=9)],
+        success=[pb.RequestOp(request_txn=pb.TxnRequest(success=[op_put(b"a", b"new")]))],
+        failure=[op_range(b"a", revision=revision)],
+    )
+    assert not answer.succeeded
+    assert [kv.value for kv in answer.responses[0].response_range.kvs] == [b"old"]
+
+
 def test_no_member_differs_while_one_has_never_run(tmp_path: Path) -> None:
     """Until then, the cluster version does not show that there are members of etcd 3.5."""
     with closing(Cluster(tmp_path, LOOSE)) as cluster:

@@ -248,7 +248,7 @@ class Applier:
     def apply(self, number: int, body: bytes, parsed: object = None, identity: bytes = b"") -> Result:
         """Apply the request ``body`` from field ``number`` of an InternalRaftRequest.
 
-        ``parsed`` is the request as parsed by the member that proposed it: a PutRequest, a ParsedTxn, or
+        ``parsed`` is the request of the member that proposed it: a PutRequest, a ParsedTxn or its bytes, or
         None. ``identity`` is the user's encoded ``Identity``.
 
         Raises:
@@ -417,7 +417,7 @@ class Applier:
         return self._write(lambda transaction: kv.delete_range(transaction, request))
 
     def _txn(self, body: bytes, parsed: object) -> LongAnswer:
-        parsed_txn = parsed if isinstance(parsed, txn.ParsedTxn) else txn.decode_txn(body)
+        parsed_txn = txn.txn_of_entry(body, parsed)
         self.alarms.refuse_corrupt()
         if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:
             raise errors.ERR_NO_SPACE

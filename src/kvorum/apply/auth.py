@@ -198,8 +198,7 @@ class AuthApplier:
         return refused
 
     def _txn(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        parsed_txn = parsed if isinstance(parsed, ParsedTxn) else txn.decode_txn(body)
-        return refuses_txn(self.store, self._leases, user, parsed_txn)
+        return refuses_txn(self.store, self._leases, user, txn.txn_of_entry(body, parsed))
 
     def _lease_revoke(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
         return refuses_lease(self.store, self._leases, user, LeaseRevokeRequest.FromString(body).ID)

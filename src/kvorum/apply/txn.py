@@ -213,6 +213,17 @@ def _parse_all(ops: Sequence[RequestOp], left: list[int]) -> list[Operation]:
     return operations
 
 
+def txn_of_entry(body: bytes, proposed: object) -> ParsedTxn:
+    """Return the transaction to apply for an entry. Raises as ``decode_txn``.
+
+    The member with the client passes the client's request as ``proposed``, parsed or serialized. The entry
+    has the same effect, but may have another response (``for_lenient_members``).
+    """
+    if isinstance(proposed, ParsedTxn):
+        return proposed
+    return decode_txn(proposed if isinstance(proposed, bytes) else body)
+
+
 def decode_txn(body: bytes) -> ParsedTxn:
     """Decode a serialized TxnRequest with any depth of nested transactions.
 

@@ -156,11 +156,11 @@ class KvService(V3Service):
                     self.gate.check_txn(call, opened)
                 raise errors.ERR_TOO_MANY_OPS
             body = known_fields(request)
+            # Thousands may wait for a leader. They are parsed again when they are applied.
+            parsed = opened if self.node.leader else body
             if self.node.cluster.version in LENIENT_VERSIONS:
                 txn.refuse_lost_keys(opened)
                 body = txn.for_lenient_members(body, opened)
-            # Thousands may wait for a leader. They are parsed again when they are applied.
-            parsed = opened if self.node.leader else None
             self.propose_body(call, requests.TXN, body, partial(self.answer, call), parsed)
         else:
             size = len(body) + opened.memory_bytes
