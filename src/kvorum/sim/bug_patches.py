@@ -685,3 +685,13 @@ def delete_the_oldest_key_too(original: Function) -> Function:
         original(client, key, conditions[:1], done)
 
     return delete
+
+
+def always_false(_original: Function) -> Function:
+    """Return False."""
+    return lambda *arguments: False
+
+
+def apply_the_logged_form(original: Function) -> Function:
+    """Ignore a client's transaction that is not parsed, and use its entry."""
+    return lambda body, proposed: original(body, None if isinstance(proposed, bytes) else proposed)

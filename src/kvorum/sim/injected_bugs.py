@@ -556,5 +556,18 @@ BUGS: Final[dict[str, Bug]] = {
         ((Queues, "must_put_again", bug_patches.never_put_again),),
         ("lock",), 40, _REPEATED_LOCKS,
     ),
+    "renew-before-applied": Bug(
+        "a leader that is behind answers renewals without the grants and revocations in its log",
+        ((Node, "may_change_lease", bug_patches.always_false),),
+        ("lease",), 10,
+        {**_LEASES, "faults": ("busy",), "fault_seconds": 1.0, "small_steps": True, "clients": 6},
+    ),
+    "answer-the-logged-form": Bug(
+        "a transaction that waited for a leader is answered in the form that it has for older releases",
+        ((txn, "txn_of_entry", bug_patches.apply_the_logged_form),),
+        ("linearizability",), 20,
+        {**_CRASHES, "faults": ("kill",), "leader_share": 1.0, "fault_seconds": 2.0, "readers": 0,
+         "clients": 8, "old_release": True, "mixed_share": 1.0},
+    ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

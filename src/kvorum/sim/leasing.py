@@ -1,7 +1,7 @@
 """Lease holders, and the check of their guarantee: a lease lives while it is renewed, and expires otherwise.
 
 A renewal guarantees the lease's TTL from the moment when a member acknowledges it, minus the clock drift. A
-member must not report an existing lease as missing.
+member must not report an existing lease as missing, or renew a lease after its revocation was answered.
 """
 
 import asyncio
@@ -79,7 +79,11 @@ class Holder:
             await asyncio.sleep(ttl / 6)
         if dice.random() < 0.3:
             self._revoked_itself.add(lease)
-            await client.do("revoke", LeaseRevokeRequest(ID=lease))
+            outcome = await client.do("revoke", LeaseRevokeRequest(ID=lease))
+            if outcome.decided and not (outcome.refused or outcome.error):
+                outcome, _ = await self._renew(lease)
+                if outcome.body:
+                    raise ViolationError(CHECKER, f"lease {lease} was renewed after its revocation")
 
     async def _renew(self, lease: int) -> tuple[Outcome, float]:
         """Ask members until one is the leader.

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, cast, final
 
-from kvorum import ETCD_VERSION
 from kvorum.config import Config
 from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.mvcc.store import Store
@@ -24,6 +23,7 @@ from kvorum.server import requests
 from kvorum.server.node import Node, NodeOptions
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots import SnapshotOptions, Snapshots
+from kvorum.server.versions import LOCAL_VERSION
 from kvorum.sim import programs
 from kvorum.sim.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
 from kvorum.sim.parts import (
@@ -238,7 +238,7 @@ class SimulatedMember:
             wall_clock=lambda: int(self.machine.wall_seconds() * 1e9),
         )
         # No leader asks for versions here. After a snapshot, the member knows none, as in a new cluster.
-        parts.cluster.version = f"{ETCD_VERSION.rpartition('.')[0]}.0"
+        parts.cluster.version = "3.5.0" if cluster.profile.old_release else str(LOCAL_VERSION.of_cluster)
         observed = ObservedNode(
             node,
             lambda entry: cluster.applied(self, entry),

@@ -31,6 +31,7 @@ class Nemesis:
             "power_cut": self._power_cut,
             "blackout": self._blackout,
             "pause": self._pause,
+            "busy": self._busy,
             "isolate": self._isolate,
             "split": self._split,
             "one_way": self._one_way,
@@ -91,8 +92,10 @@ class Nemesis:
             machine.fail_next_commit = ""
             machine.disk.fail_at = -1
             machine.disk.capacity_bytes = 1 << 40
-            if member.running is not None and member.running.process.paused:
-                member.running.process.resume()
+            if member.running is not None:
+                member.running.process.busy_seconds = 0.0
+                if member.running.process.paused:
+                    member.running.process.resume()
             self._restart(member)
 
     def _after(self, seconds: float, end: Callable[[], None]) -> None:
@@ -167,6 +170,19 @@ class Nemesis:
                 process.resume()
 
         self._after(seconds, resume)
+
+    def _busy(self) -> None:
+        """Slow down work that takes several turns. With small steps, committed entries pile up."""
+        member = self._random_member()
+        if member is not None:
+            process = member.require().process
+            process.busy_seconds = self._dice.choice((0.01, 0.05, 0.2))
+            self._cluster.trace.note(f"{member.name}'s turns take {process.busy_seconds}")
+
+            def heal() -> None:
+                process.busy_seconds = 0.0
+
+            self._after(2 * self._duration(), heal)
 
     def _transfer(self) -> None:
         leader = self._cluster.leader()

@@ -59,6 +59,8 @@ class Process(asyncio.BaseEventLoop):
         self._loop: Final = loop
         self._rate: Final = rate
         self._turn_seconds: Final = turn_seconds
+        self.busy_seconds = 0.0
+        """How much longer each turn takes at the moment, as if the member had other work."""
         self._after: Final = after
         self._environment: Final = environment
         self._started: Final = loop.now
@@ -86,7 +88,8 @@ class Process(asyncio.BaseEventLoop):
         """Call ``callback`` after ``delay`` seconds of this process's clock."""
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
         if self.alive:
-            self._loop.call_later((delay or self._turn_seconds) / self._rate, self._do, handle)
+            seconds = delay or self._turn_seconds + self.busy_seconds
+            self._loop.call_later(seconds / self._rate, self._do, handle)
         return handle
 
     def call_at(
