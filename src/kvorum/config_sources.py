@@ -18,7 +18,7 @@ from kvorum.flag_table import FLAGS, RENAMED_FLAGS
 from kvorum.flags import IGNORED, Value, parse_command_line
 from kvorum.golang import quote
 from kvorum.logging import Logger
-from kvorum.redaction import HIDDEN, SECRET_FLAGS
+from kvorum.redaction import HIDDEN, shown_value
 from kvorum.regular_files import read_file
 from kvorum.urls import Url
 
@@ -97,7 +97,7 @@ def _from_environment(
             continue
         log.info(
             "recognized and used environment variable",
-            {"variable-name": variable, "variable-value": HIDDEN if name in SECRET_FLAGS else text},
+            {"variable-name": variable, "variable-value": shown_value(name, text)},
         )
     shadowing = {FLAGS[name].environment for name in line}
     for variable in environment:

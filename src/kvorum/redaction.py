@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 HIDDEN: Final = "<hidden>"
-SECRET_FLAGS: Final = frozenset({"discovery-user", "discovery-password"})
+_SECRET_FLAGS: Final = frozenset({"discovery-user", "discovery-password"})
 """Flags whose values are secret."""
+_ADDRESS_FLAGS: Final = frozenset({"discovery-proxy", "discovery-endpoints"})
+"""Flags whose values are URLs that need no scheme."""
 
 _CREDENTIALS: Final = re.compile(r".*@(?=[\w\[])", re.DOTALL)
 """Matches everything up to the last ``@`` that a host follows."""
@@ -28,16 +30,23 @@ def _hidden(part: str) -> str:
     return part if found is None else f"xxxxx@{part[found.end() :]}"
 
 
+def shown_value(flag: str, text: str) -> str:
+    """Return the value of a flag as it may be logged."""
+    if flag in _SECRET_FLAGS:
+        return HIDDEN
+    return without_credentials(f"://{text}")[3:] if flag in _ADDRESS_FLAGS else without_credentials(text)
+
+
 def without_secrets(arguments: Sequence[str]) -> list[str]:
     """Return a copy of a command line that may be logged or shown to clients."""
     shown: list[str] = []
-    hide_next = False
+    flag_before = ""
     for argument in arguments:
-        name, equals, _ = argument.partition("=")
-        is_secret = not hide_next and name.startswith("-") and name.lstrip("-") in SECRET_FLAGS
-        if hide_next:
-            shown.append(HIDDEN)
+        name, equals, value = argument.partition("=")
+        flag = name.lstrip("-") if name.startswith("-") and not flag_before else ""
+        if flag and equals:
+            shown.append(name + equals + shown_value(flag, value))
         else:
-            shown.append(name + equals + HIDDEN if is_secret and equals else without_credentials(argument))
-        hide_next = is_secret and not equals
+            shown.append(shown_value(flag_before, argument))
+        flag_before = flag if flag in _SECRET_FLAGS | _ADDRESS_FLAGS and not equals else ""
     return shown

@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,7 @@ from tests.support.process import Member
         (["--discovery-user", "--discovery-password"], ["--discovery-user", "<hidden>"]),
         (["--auth-token=jwt,priv-key=k.pem"], ["--auth-token=jwt,priv-key=k.pem"]),
         (["--discovery-proxy", "http://u:p@host:1"], ["--discovery-proxy", "http://xxxxx@host:1"]),
+        (["--discovery-proxy", "u:p@host:1"], ["--discovery-proxy", "xxxxx@host:1"]),
     ],
 )
 def test_secrets_are_hidden(given: list[str], shown: list[str]) -> None:
@@ -96,3 +98,26 @@ def test_a_refused_setting_is_shown_without_its_secret(url: str) -> None:
         assert done.returncode
         assert "invalid value" in done.stderr
         assert "s3cret" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("variables", "last_line"),
+    [
+        ({"DISCOVERY": "http://u:s3cret@127.0.0.1:1/t"}, "retry connecting"),
+        (
+            {"DISCOVERY": "http://127.0.0.1:1/t", "DISCOVERY_PROXY": "u:s3cret@127.0.0.1:1"},
+            "retry connecting",
+        ),
+        ({"DISCOVERY": "http://127.0.0.1:1/t", "DISCOVERY_PROXY": "u:s3cret@host:port"}, "do not reuse"),
+        ({"DISCOVERY_TOKEN": "t", "DISCOVERY_ENDPOINTS": "http://u:s3cret@127.0.0.1:1"}, "discovery failed"),
+        ({"DISCOVERY_TOKEN": "t", "DISCOVERY_ENDPOINTS": "u:s3cret@127.0.0.1:1"}, "discovery failed"),
+    ],
+)
+def test_a_failed_discovery_reveals_no_secret(
+    tmp_path: Path, variables: dict[str, str], last_line: str
+) -> None:
+    environment = {f"ETCD_{name}": value for name, value in variables.items()}
+    with closing(Member(process.kvorum(), tmp_path / "x.etcd", env=environment)) as member:
+        member.initial_cluster = ""
+        member.start(wait=False).wait_log(last_line)
+        assert not [line for line in member.log_lines if "s3cret" in line]

@@ -159,6 +159,11 @@ def test_a_proxy_does_not_register() -> None:
         ((size("2"), Reply("{}")), BadEndpointError),
         ((size("2"), Reply('{"node":{"nodes":[1]}}')), BadEndpointError),
         ((*NONE_YET, Reply("{}", 201)), BadEndpointError),
+        ((Reply("[" * 100_000),), BadEndpointError),
+        ((*NONE_YET, Reply('{"node":{"createdIndex":Infinity}}', 201)), BadEndpointError),
+        ((size("2"), Reply('{"node":{"nodes":[{"key":"a","createdIndex":1e999}]}}')), BadEndpointError),
+        ((size("2"), Reply('{"node":{"nodes":[{"key":"a","createdIndex":1,"value":5}]}}')), BadEndpointError),
+        ((size("2"), listing(("0b", "\ud800=http://b:1", 3))), BadEndpointError),
         ((size("2"), refused(300)), DiscoveryError),
         ((*NONE_YET, refused(105, 412)), DuplicateIdError),
         ((*NONE_YET, Reply(status=503)), DiscoveryError),
@@ -199,7 +204,12 @@ def test_redirects_are_followed() -> None:
                 answer = await HttpClient().request("PUT", here.url + "/a", form="b=c", timeout_seconds=5)
             assert (answer.status, here.lines, there.lines) == (404, ["PUT /a", "PUT /y"], ["PUT /x"])
             assert there.asked[0].body == "b=c"
-        for reply in (Reply(status=307), Reply(status=307, headers=(("Location", "ftp://a/b"),))):
+        for reply in (
+            Reply(status=307),
+            Reply(status=307, headers=(("Location", "ftp://a/b"),)),
+            Reply(status=307, headers=(("Location", "http://["),)),
+            Reply(status=101, headers=(("Connection", "upgrade"), ("Upgrade", "other"))),
+        ):
             async with serving([reply]) as here:
                 with pytest.raises(UnavailableError):
                     await HttpClient().request("GET", here.url, timeout_seconds=5)

@@ -53,6 +53,8 @@ def parse_address(endpoint: str) -> Address:
     secured = scheme in ("https", "unixs") if scheme else None
     if scheme.startswith("unix"):
         return Address("", 0, rest, secured)
+    if "@" in rest:
+        raise ValueError("an endpoint cannot contain a user or a password")
     rest = rest.rstrip("/")
     if ":" not in rest.rpartition("]")[2]:
         rest = f"{rest}:{DEFAULT_PORT}"

@@ -20,6 +20,7 @@ from kvorum import limits
 from kvorum.client.security import trusting
 from kvorum.discovery.errors import UnavailableError
 from kvorum.golang import quote
+from kvorum.redaction import shown_value
 
 _FORM: Final = "application/x-www-form-urlencoded"
 _PORTS: Final = {"http": 80, "https": 443}
@@ -51,7 +52,7 @@ def parse_proxy(text: str) -> SplitResult | None:
     except ValueError:
         known = False
     if not known or not proxy.hostname or proxy.scheme not in _PORTS:
-        raise ValueError(f"invalid proxy address {quote(text)}")
+        raise ValueError(f"invalid proxy address {quote(shown_value('discovery-proxy', text))}")
     return proxy
 
 
@@ -95,7 +96,10 @@ class HttpClient:
                 location = answer.headers.get("location")
                 if not location:
                     raise UnavailableError("location header not set")
-                url = urljoin(url, location)
+                try:
+                    url = urljoin(url, location)
+                except ValueError:
+                    raise UnavailableError(f"location header not valid URL: {location}") from None
         raise UnavailableError("too many redirects")
 
     async def _exchange(self, method: str, url: SplitResult, form: str) -> HttpAnswer:
@@ -104,12 +108,11 @@ class HttpClient:
         try:
             reader, writer = await self._connect(url)
         except (OSError, ValueError) as error:
-            through = self._proxy or url
-            raise UnavailableError(f"dial tcp {through.netloc}: {_reason(error)}") from None
+            raise UnavailableError(f"dial tcp {_address(self._proxy or url)}: {_reason(error)}") from None
         try:
             writer.write(self._head(method, url, form) + form.encode())
             return await _read(reader)
-        except (OSError, httptools.HttpParserError) as error:
+        except (OSError, httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise UnavailableError(f"{method} {url.geturl()}: {_reason(error)}") from None
         finally:
             writer.close()
@@ -137,10 +140,15 @@ class HttpClient:
         target = url._replace(scheme="", netloc="", fragment="").geturl() or "/"
         if self._proxy is not None and url.scheme == "http":
             target = url._replace(fragment="").geturl()
-        lines = [f"{method} {target} HTTP/1.1", f"Host: {url.netloc.rpartition('@')[2]}", "Connection: close"]
+        lines = [f"{method} {target} HTTP/1.1", f"Host: {_address(url)}", "Connection: close"]
         if form:
             lines += [f"Content-Type: {_FORM}", f"Content-Length: {len(form.encode())}"]
         return ("\r\n".join(lines) + "\r\n\r\n").encode("latin-1", "replace")
+
+
+def _address(url: SplitResult) -> str:
+    """Return the host and port of a URL, without its user and password."""
+    return url.netloc.rpartition("@")[2]
 
 
 def _port(url: SplitResult) -> int:

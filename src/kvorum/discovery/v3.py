@@ -29,6 +29,7 @@ from kvorum.golang import MAX_INT64
 from kvorum.key_range import prefix_end
 from kvorum.logging import Logger, hex_id
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.redaction import shown_value
 from kvorum.urls import parse_cluster
 
 PREFIX: Final = "/_etcd/registry"
@@ -75,8 +76,8 @@ async def join(config: Config, member_id: int, log: Logger) -> str:
         DiscoveryError: The members cannot be found, or the cluster does not accept this one.
         ConfigError: The TLS flags are invalid.
     """
-    log_fields = {"discovery-token": config.discovery_token,
-            "discovery-endpoints": ",".join(config.discovery_endpoints)}  # fmt: skip
+    endpoints = shown_value("discovery-endpoints", ",".join(config.discovery_endpoints))
+    log_fields = {"discovery-token": config.discovery_token, "discovery-endpoints": endpoints}
     try:
         async with RegistryClient(config) as service:
             discovery = V3Discovery(service, config.discovery_token, member_id, log, log_fields)

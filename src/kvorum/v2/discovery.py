@@ -168,7 +168,7 @@ class V2Discovery:
             raise DiscoveryError(_unavailable(error)) from None
         except TimeoutError:
             raise DiscoveryError("context deadline exceeded") from None
-        except (KeyError, TypeError, ValueError):
+        except (KeyError, TypeError, ValueError, OverflowError):
             raise BadEndpointError from None
         await self._wait(created, path)  # until the queried server has applied the key, too
 
@@ -209,13 +209,11 @@ class V2Discovery:
         """Return the first ``size`` members in a listing of the token. Raises DiscoveryError."""
         try:
             members = [
-                Registration(
-                    posixpath.basename(node["key"]), node.get("value", ""), int(node["createdIndex"])
-                )
+                _registration(node)
                 for node in _fields(answer["node"]).get("nodes") or ()
                 if posixpath.basename(node["key"]) != _CONFIG
             ]
-        except (KeyError, TypeError, ValueError, AttributeError):
+        except (KeyError, TypeError, ValueError, AttributeError, OverflowError):
             raise BadEndpointError from None
         members.sort(key=lambda member: member.created_index)
         first = tuple(members[:size])
@@ -246,7 +244,7 @@ class V2Discovery:
         try:
             fields = json.loads(answer.body)
             index = int(answer.headers.get("x-etcd-index") or 0)
-        except ValueError:
+        except (ValueError, RecursionError):
             raise BadEndpointError from None
         if not isinstance(fields, dict):
             raise BadEndpointError
@@ -296,6 +294,12 @@ class V2Discovery:
                 "retry connecting to discovery service", url=self._server, reason=step, backoff=seconds
             )
         )
+
+
+def _registration(node: dict[str, Any]) -> Registration:
+    """Return a member's node. JSON may hold other types, or a text that UTF-8 cannot encode; these raise."""
+    value = node.get("value", "").encode().decode()
+    return Registration(posixpath.basename(node["key"]), value, int(node["createdIndex"]))
 
 
 def _fields(value: object) -> dict[str, Any]:
