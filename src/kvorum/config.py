@@ -24,7 +24,7 @@ from kvorum.flags import FlagError, Value
 from kvorum.golang import MAX_INT64, quote
 from kvorum.log_outputs import RotationConfig, open_outputs
 from kvorum.logging import Logger, parse_format, parse_level
-from kvorum.tls.info import TlsError
+from kvorum.tls.info import TlsError, TlsInfo
 from kvorum.tls.names import check_versions
 from kvorum.urls import Url, check_bind_urls, check_host_urls, format_cluster, parse_cluster
 
@@ -312,6 +312,42 @@ class Config:
         except ValueError as error:
             raise ConfigError(str(error)) from None
         return Logger(outputs, level=level, format=form)
+
+    @property
+    def client_tls(self) -> TlsInfo:
+        """The TLS options of the client ports."""
+        return TlsInfo(
+            cert_file=self.cert_file,
+            key_file=self.key_file,
+            client_cert_file=self.client_cert_file,
+            client_key_file=self.client_key_file,
+            trusted_ca_file=self.trusted_ca_file,
+            client_cert_auth=self.client_cert_auth,
+            crl_file=self.client_crl_file,
+            allowed_hostnames=self.client_cert_allowed_hostname,
+            cipher_suites=self.cipher_suites,
+            min_version=self.tls_min_version,
+            max_version=self.tls_max_version,
+        )
+
+    @property
+    def peer_tls(self) -> TlsInfo:
+        """The TLS options of the peer port, and of connections to other members."""
+        return TlsInfo(
+            cert_file=self.peer_cert_file,
+            key_file=self.peer_key_file,
+            client_cert_file=self.peer_client_cert_file,
+            client_key_file=self.peer_client_key_file,
+            trusted_ca_file=self.peer_trusted_ca_file,
+            client_cert_auth=self.peer_client_cert_auth,
+            crl_file=self.peer_crl_file,
+            allowed_cns=self.peer_cert_allowed_cn,
+            allowed_hostnames=self.peer_cert_allowed_hostname,
+            skip_client_san_verify=self.peer_skip_client_san_verification,
+            cipher_suites=self.cipher_suites,
+            min_version=self.tls_min_version,
+            max_version=self.tls_max_version,
+        )
 
     def validate(self) -> None:
         """Check the values against each other, in etcd's order.

@@ -1,6 +1,7 @@
 """Go's command line syntax, and the table of flags compared with the facts."""
 
 import csv
+import inspect
 import re
 from dataclasses import fields
 from pathlib import Path
@@ -124,6 +125,8 @@ def obeyed() -> set[str]:
     """Return the flags whose fields are used by some package."""
     modules = [path for path in SOURCE.rglob("*.py") if not path.name.startswith(("config", "flag"))]
     text = "\n".join(path.read_text() for path in modules)
+    for options in (Config.client_tls, Config.peer_tls):
+        text += inspect.getsource(options.fget).replace("self.", "config.")  # type: ignore[attr-defined]
     names = [field.name for field in fields(Config) if field.name not in ("values", "given")]
     return {flag_of(name) for name in names if re.search(rf"config\.{READ_THROUGH.get(name, name)}\b", text)}
 

@@ -91,6 +91,25 @@ def test_members_with_tls(members: Members, tmp_path: Path) -> None:
         check_cluster(cluster)
 
 
+@pytest.mark.parametrize("name", ["example.test", "localhost"])
+def test_without_an_authority_file_certificates_must_be_for_the_domain(
+    members: Members, tmp_path: Path, name: str
+) -> None:
+    """Otherwise a forged record could name any host with a public certificate."""
+    authority = Authority(tmp_path / "tls")
+    pair = authority.issue("peer", hosts=(name,))
+    flags = ("--discovery-srv=example.test", f"--peer-cert-file={pair.cert}", f"--peer-key-file={pair.key}")
+    cluster = [members.make(process.kvorum(), f"k{n}", *flags, peer_scheme="https") for n in (1, 2)]
+    with DnsServer(zone("_etcd-server-ssl._tcp.example.test.", cluster)) as server:
+        for member in cluster:
+            member.env.update(server.environment, SSL_CERT_FILE=str(authority.path))
+            member.start(wait=False)
+        if name == "example.test":
+            check_cluster(cluster)
+        else:
+            cluster[0].wait_log("rejected connection on peer endpoint")
+
+
 def failure(member: Member) -> str:
     assert member.wait_exit() == 1
     (record,) = (item for item in member.log_records() if item["level"] == "fatal")

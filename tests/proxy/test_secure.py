@@ -215,3 +215,31 @@ def test_a_certificate_of_its_own(tmp_path: Path) -> None:
                 == "OK\n"
             )
             assert (tmp_path / "auto/fixtures/proxy/cert.pem").exists()
+
+
+def test_the_v2_proxy_serves_only_the_allowed_versions(authority: Authority, tmp_path: Path) -> None:
+    files, port = authority.directory, free_port()
+    flags = (
+        f"--cert-file={files / 'server.pem'}", f"--key-file={files / 'server-key.pem'}",
+        f"--listen-client-urls=https://127.0.0.1:{port}", "--tls-min-version=TLS1.3",
+    )  # fmt: skip
+    context = authority.context()
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    with (
+        Member(kvorum(), tmp_path / "plain.etcd") as member,
+        http_proxy(kvorum(), tmp_path, f"default={member.peer_url}", *flags),
+        socket.create_connection(("127.0.0.1", port), 20) as raw,
+        pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"),
+    ):
+        context.wrap_socket(raw, server_hostname="localhost")
+
+
+@pytest.mark.parametrize("flag", ["--tls-min-version=TLS13", "--listen-cipher-suites=x"])
+def test_the_v3_proxy_refuses_an_unknown_option(authority: Authority, tmp_path: Path, flag: str) -> None:
+    files = authority.directory
+    command = [
+        *kvorum().command, "grpc-proxy", "start", "--listen-addr=127.0.0.1:0", flag,
+        f"--cert-file={files / 'server.pem'}", f"--key-file={files / 'server-key.pem'}",
+    ]  # fmt: skip
+    done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path)
+    assert (done.returncode, done.stderr.splitlines()[-1][:14]) == (1, "unexpected TLS")

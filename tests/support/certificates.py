@@ -37,17 +37,18 @@ class Pair:
 
 @final
 class Authority:
-    """A CA. All its files are in one directory."""
+    """A CA. All its files are in one directory. With a ``parent``, it is an intermediate one."""
 
-    def __init__(self, directory: Path, name: str = "authority") -> None:
+    def __init__(self, directory: Path, name: str = "authority", parent: "Authority | None" = None) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory: Final = directory
-        self._key: Final = ec.generate_private_key(ec.SECP256R1())
-        self._name: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+        self._key: Final[ec.EllipticCurvePrivateKey] = ec.generate_private_key(ec.SECP256R1())
+        self._name: Final[x509.Name] = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+        signer = parent or self
         self.certificate: Final = (
-            _builder(self._name, self._name, self._key.public_key(), -DAY, 30 * DAY)
+            _builder(self._name, signer._name, self._key.public_key(), -DAY, 30 * DAY)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-            .sign(self._key, hashes.SHA256())
+            .sign(signer._key, hashes.SHA256())
         )
         self.path: Final = directory / f"{name}.pem"
         self.path.write_bytes(self.certificate.public_bytes(Encoding.PEM))
@@ -85,7 +86,7 @@ class Authority:
         )
         return Pair(cert_path, key_path, certificate)
 
-    def revoke(self, pairs: Sequence[Pair], encoding: Encoding, name: str) -> Path:
+    def revoke(self, pairs: "Sequence[Pair | Authority]", encoding: Encoding, name: str) -> Path:
         """Return a revocation list with these certificates."""
         now = datetime.datetime.now(datetime.UTC)
         builder = (

@@ -58,7 +58,7 @@ def trio(
     with forming(
         tmp_path_factory.mktemp("trio"),
         [process.kvorum()] * 3,
-        (*LOOSE, *flags(authority, member_pair, dialling), "--peer-cert-allowed-cn=member-to-member"),
+        (*LOOSE, *flags(authority, member_pair, dialling), "--peer-cert-allowed-cn=member,member-to-member"),
         credentials=authority.credentials(client_pair),
         ctl_flags=authority.ctl_flags(client_pair),
     ) as cluster:

@@ -23,7 +23,7 @@ from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.rpc.listener import Listener
 from kvorum.tls import ServerTls, TlsInfo, common_name
 from kvorum.tls.channel import Channel
-from kvorum.tls.dial import ClientTls
+from kvorum.tls.dial import ClientTls, HandshakeError
 from kvorum.urls import Url, parse_url
 from tests.http.serving import HOST, Serving, read_all, serving
 from tests.support.certificates import Authority, Pair
@@ -237,6 +237,38 @@ def test_an_expired_certificate_ends_session_resumption(authority: Authority, se
         refusals(server, "x509: certificate has expired")
 
 
+def test_a_refused_session_cannot_be_resumed(authority: Authority, server_pair: Pair, tmp_path: Path) -> None:
+    """The revocation list is checked after the handshake. A ticket of TLS 1.2 would lack the intermediate."""
+    intermediate = Authority(tmp_path, "intermediate", authority)
+    pair = intermediate.issue("client")
+    pair.cert.write_bytes(pair.cert.read_bytes() + intermediate.path.read_bytes())
+    revoked = authority.revoke([intermediate], Encoding.DER, "intermediate.crl")
+    tls = ServerTls.load(info(authority, server_pair, crl_file=str(revoked)), Logger([]))
+    with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
+        context = authority.context(pair)
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+        session = None
+        for attempt in (1, 2):
+            with context.wrap_socket(
+                server.connect(), server_hostname="localhost", session=session
+            ) as client:
+                session = client.session
+                refusals(server, " revoked", attempt)
+
+
+def test_a_further_certificate_that_cannot_be_parsed(authority: Authority, server_pair: Pair) -> None:
+    der = authority.issue("c").certificate.public_bytes(Encoding.DER)
+    name_as_bit_string = der.replace(b"\x55\x04\x03\x0c\x01c", b"\x55\x04\x03\x03\x01\0")
+    pair = authority.issue("with-another")
+    pair.cert.write_text(pair.cert.read_text() + ssl.DER_cert_to_PEM_cert(name_as_bit_string))
+    tls = ServerTls.load(info(authority, server_pair), Logger([]))
+    with (
+        serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server,
+        secure(server, authority.context(pair)),
+    ):
+        refusals(server, "x509: malformed certificate")
+
+
 def test_of_too_many_handshakes_the_oldest_is_dropped(server: Serving, authority: Authority) -> None:
     """The oldest handshake is dropped, because honest clients finish before they are the oldest."""
     hello, *_ = client_hello(authority.context())
@@ -402,19 +434,35 @@ def test_keys_are_checked_before_anything_runs(authority: Authority, tmp_path: P
         ServerTls.load(TlsInfo(cert_file=str(pair.cert), key_file=str(encrypted)), Logger([]))
 
 
-def test_a_server_name_with_a_final_dot(server: Serving, authority: Authority) -> None:
-    """Such a name is not looked up in search domains. Certificates contain it without the dot."""
-
-    async def dial() -> None:
-        handshake = await ClientTls.of(authority.context()).new_handshake("localhost.")
-        port = int(server.urls[0].port)
-        loop = asyncio.get_running_loop()
-        transport, _ = await loop.create_connection(lambda: handshake, "127.0.0.1", port)
+async def dial(server: Serving, tls: ClientTls, server_name: str) -> None:
+    """Make a handshake as a member does. Raises HandshakeError."""
+    handshake = await tls.new_handshake(server_name)
+    loop = asyncio.get_running_loop()
+    transport, _ = await loop.create_connection(lambda: handshake, "127.0.0.1", int(server.urls[0].port))
+    try:
         await handshake.secured(asyncio.Protocol())
+    finally:
         transport.abort()
         await asyncio.sleep(0)  # the transport closes in the next turn
 
-    asyncio.run(dial())
+
+def test_a_server_name_with_a_final_dot(server: Serving, authority: Authority) -> None:
+    """Such a name is not looked up in search domains. Certificates contain it without the dot."""
+    asyncio.run(dial(server, ClientTls.of(authority.context()), "localhost."))
+
+
+@pytest.mark.parametrize(("option", "name"), [("allowed_cns", "server"), ("allowed_hostnames", "localhost")])
+def test_allowed_names_apply_to_outgoing_connections(
+    server: Serving, authority: Authority, client_pair: Pair, option: str, name: str
+) -> None:
+    """A member reads Raft's messages from the connections that it opens."""
+
+    def allowing(allowed: str) -> ClientTls:
+        return ClientTls.load(info(authority, client_pair, **{option: (allowed,)}), Logger([]))
+
+    asyncio.run(dial(server, allowing(name), "localhost"))
+    with pytest.raises(HandshakeError, match="client certificate authentication failed"):
+        asyncio.run(dial(server, allowing("another"), "localhost"))
 
 
 def test_a_unix_socket_has_no_address(

@@ -225,3 +225,13 @@ def test_an_empty_authority_file(tmp_path: Path) -> None:
     assert server_context(info).cert_store_stats()["x509"] == 0
     with pytest.raises(TlsError, match="x509: malformed certificate"):
         server_context(TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=str(tmp_path / "broken")))
+
+
+def test_only_the_first_extensions_of_a_hello_are_read() -> None:
+    """A thousand refused connections with 4,000 extensions each would block the loop for seconds."""
+
+    def name_after(others: int) -> str:
+        extensions = b"\xff\xff\0\0" * others + b"\0\0\0\x06\0\x04\0\0\x01a"
+        return parse(bytes(5 + 4 + 34 + 4) + len(extensions).to_bytes(2, "big") + extensions).server_name
+
+    assert (name_after(40), name_after(4000)) == ("a", "")

@@ -251,3 +251,13 @@ class TestSource:
             assert await source.fresh() == "22"
 
         asyncio.run(run())
+
+
+def test_revoked_during_a_half_done_renewal(
+    member: Member, authority: Authority, client_pair: Pair, server: Pair
+) -> None:
+    context = authority.context(client_pair)
+    server.key.write_bytes(authority.issue("other").key.read_bytes())
+    authority.revoke([client_pair], Encoding.PEM, "revoked")
+    wait_until(lambda: shown(member, context) is None, "a refusal")
+    member.wait_log(f"transport: certificate serial {client_pair.serial_hex} revoked")

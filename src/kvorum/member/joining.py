@@ -194,6 +194,8 @@ async def find_cluster(
         DiscoveryError: the other members were not found.
     """
     config = await resolve_cluster.prepare_initial_cluster(config, log)
+    if config.discovery_srv and "https://" in config.initial_cluster and not config.peer_trusted_ca_file:
+        tls.domain = config.discovery_srv  # a forged record could name any host with a public certificate
     existing = config.initial_cluster_state == "existing"
     if existing:
         config.verify_join_existing()

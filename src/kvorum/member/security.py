@@ -5,7 +5,6 @@ The order of checks, the texts and the exit codes are etcd's: ``server/embed/etc
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Final, final
 
@@ -53,9 +52,9 @@ class Security:
             check_cipher_suites(config.cipher_suites)
         except TlsError as error:
             raise SecurityError("discovery failed", error) from None
-        peer_info = self._with_certificate("peer", _peer_info(config), config.listen_peer_urls)
+        peer_info = self._with_certificate("peer", config.peer_tls, config.listen_peer_urls)
         self._serve_peers(peer_info)
-        self.client_info: Final = self._with_certificate("client", _client_info(config), config.client_ports)
+        self.client_info: Final = self._with_certificate("client", config.client_tls, config.client_ports)
         self._serve_clients(self.client_info)
 
     def log_client_tls(self) -> None:
@@ -158,42 +157,3 @@ def _require_certificate(info: TlsInfo, urls: Sequence[Url]) -> None:
             raise ListenError(
                 f"cannot listen on TLS for {url.address}: KeyFile and CertFile are not presented"
             )
-
-
-def _client_info(config: Config) -> TlsInfo:
-    info = TlsInfo(
-        cert_file=config.cert_file,
-        key_file=config.key_file,
-        client_cert_file=config.client_cert_file,
-        client_key_file=config.client_key_file,
-        trusted_ca_file=config.trusted_ca_file,
-        client_cert_auth=config.client_cert_auth,
-        crl_file=config.client_crl_file,
-        allowed_hostnames=config.client_cert_allowed_hostname,
-    )
-    return _with_common_settings(info, config)
-
-
-def _peer_info(config: Config) -> TlsInfo:
-    info = TlsInfo(
-        cert_file=config.peer_cert_file,
-        key_file=config.peer_key_file,
-        client_cert_file=config.peer_client_cert_file,
-        client_key_file=config.peer_client_key_file,
-        trusted_ca_file=config.peer_trusted_ca_file,
-        client_cert_auth=config.peer_client_cert_auth,
-        crl_file=config.peer_crl_file,
-        allowed_cns=config.peer_cert_allowed_cn,
-        allowed_hostnames=config.peer_cert_allowed_hostname,
-        skip_client_san_verify=config.peer_skip_client_san_verification,
-    )
-    return _with_common_settings(info, config)
-
-
-def _with_common_settings(info: TlsInfo, config: Config) -> TlsInfo:
-    return replace(
-        info,
-        cipher_suites=config.cipher_suites,
-        min_version=config.tls_min_version,
-        max_version=config.tls_max_version,
-    )

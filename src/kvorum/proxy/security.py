@@ -18,8 +18,8 @@ _PRIVATE: Final = 0o700
 
 def member_tls(config: Config, log: Logger) -> tuple[ClientTls, ClientTls]:
     """Return the v2 proxy's TLS for connections to client URLs, and to peer URLs. Raises TlsError."""
-    peers = _peer_info(config)
-    clients = _client_info(config)
+    peers = config.peer_tls
+    clients = config.client_tls
     if clients.empty:  # older etcd proxies used one certificate for both
         clients = peers
     clients = replace(clients, self_signed=config.auto_tls)
@@ -36,7 +36,7 @@ def serving_tls(config: Config, directory: Path, log: Logger) -> ServerTls | Non
     """
     if not any(url.secure for url in config.listen_client_urls):
         return None
-    info = _client_info(config)
+    info = config.client_tls
     if config.auto_tls and info.empty:
         hosts = [url.host for url in (*config.listen_client_urls, *config.advertise_client_urls)]
         info = own_certificate(info, directory / "clientCerts", hosts, config.self_signed_cert_validity, log)
@@ -49,26 +49,3 @@ def own_certificate(info: TlsInfo, directory: Path, hosts: list[str], years: int
 
     directory.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
     return self_signed(info, directory, hosts, years, log)
-
-
-def _client_info(config: Config) -> TlsInfo:
-    return TlsInfo(
-        cert_file=config.cert_file,
-        key_file=config.key_file,
-        client_cert_file=config.client_cert_file,
-        client_key_file=config.client_key_file,
-        trusted_ca_file=config.trusted_ca_file,
-        client_cert_auth=config.client_cert_auth,
-        crl_file=config.client_crl_file,
-        allowed_hostnames=config.client_cert_allowed_hostname,
-    )
-
-
-def _peer_info(config: Config) -> TlsInfo:
-    return TlsInfo(
-        cert_file=config.peer_cert_file,
-        key_file=config.peer_key_file,
-        client_cert_file=config.peer_client_cert_file,
-        client_key_file=config.peer_client_key_file,
-        trusted_ca_file=config.peer_trusted_ca_file,
-    )

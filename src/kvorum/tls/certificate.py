@@ -31,7 +31,7 @@ class Certificate:
         """Parse a DER certificate. Raises ValueError, as ``cryptography`` is stricter than OpenSSL."""
         try:
             return Certificate._parse(der)
-        except (x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
+        except Exception as error:  # cryptography raises many kinds, even TypeError
             raise ValueError(str(error)) from None
 
     @staticmethod

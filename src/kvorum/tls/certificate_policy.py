@@ -16,6 +16,8 @@ from kvorum.host_names import addresses, look_up
 from kvorum.tls.certificate import Certificate, go_strings
 from kvorum.tls.info import TlsInfo
 
+NAME_NOT_ALLOWED: Final = "client certificate authentication failed"
+"""etcd has this text for the certificate of a server, too."""
 _DER: Final = 2
 """``_ssl.ENCODING_DER``."""
 
@@ -23,7 +25,8 @@ _DER: Final = 2
 def shown_certificates(session: ssl.SSLObject) -> tuple[Certificate, ...]:
     """Return the certificates that a peer has sent, its own first. Empty only if none was requested.
 
-    A resumed session contains only the peer's own certificate. Raises ValueError.
+    Raises:
+        ValueError: a certificate cannot be parsed, or is missing.
     """
     if session.context.verify_mode == ssl.CERT_NONE:
         return ()
@@ -47,7 +50,7 @@ def name_refusal(info: TlsInfo, certificate: Certificate) -> str:
         allowed = certificate.common_name in info.allowed_cns
     elif info.allowed_hostnames:
         allowed = any(certificate.is_for(host) for host in info.allowed_hostnames)
-    return "" if allowed else "client certificate authentication failed"
+    return "" if allowed else NAME_NOT_ALLOWED
 
 
 async def address_refusal(certificate: Certificate, host: str) -> str:

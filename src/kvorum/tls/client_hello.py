@@ -13,6 +13,8 @@ _HANDSHAKE: Final = 22
 _ALERT: Final = 21
 _HEADER_BYTES: Final = 5
 _MAX_RECORD_BYTES: Final = 16 * 1024 + 2048
+_MAX_EXTENSIONS: Final = 64
+"""Later ones are not read, because refusing a connection must be quick. Browsers send about twenty."""
 _HTTP: Final = (b"GET /", b"HEAD ", b"POST ", b"PUT /", b"OPTIO", b"DELET", b"PATCH", b"CONNE", b"PRI *")
 HTTP_REFUSAL: Final = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
 """The answer of Go's servers to a client that uses HTTP on an HTTPS port."""
@@ -59,7 +61,7 @@ def parse(data: bytes) -> ClientHello:
     try:
         legacy, extensions = _extensions(data)
         versions = (legacy,)
-        for kind, content in extensions:
+        for kind, content in extensions.items():
             if kind == 0:
                 size = int.from_bytes(content[3:5], "big")
                 name = content[5 : 5 + size].decode("ascii", "replace")
@@ -70,8 +72,8 @@ def parse(data: bytes) -> ClientHello:
     return ClientHello(name, versions)
 
 
-def _extensions(data: bytes) -> tuple[int, list[tuple[int, bytes]]]:
-    """Return the legacy version and the extensions. Raises struct.error or IndexError."""
+def _extensions(data: bytes) -> tuple[int, dict[int, bytes]]:
+    """Return the legacy version and the extensions by kind. Raises struct.error or IndexError."""
     body = data[_HEADER_BYTES + 4 :]
     (legacy,) = struct.unpack_from(">H", body)
     at = 2 + 32
@@ -80,9 +82,11 @@ def _extensions(data: bytes) -> tuple[int, list[tuple[int, bytes]]]:
     at += 1 + body[at]  # compression
     end = at + 2 + struct.unpack_from(">H", body, at)[0]
     at += 2
-    found: list[tuple[int, bytes]] = []
-    while at < min(end, len(body)):
+    found: dict[int, bytes] = {}
+    for _ in range(_MAX_EXTENSIONS):
+        if at >= min(end, len(body)):
+            break
         kind, size = struct.unpack_from(">HH", body, at)
-        found.append((kind, body[at + 4 : at + 4 + size]))
+        found[kind] = body[at + 4 : at + 4 + size]
         at += 4 + size
     return legacy, found

@@ -3,9 +3,10 @@
 A context trusts every certificate in the authority file, root or not, as Go's certificate pools do.
 
 Clients cannot resume TLS 1.3 sessions. A resumed session would admit a client without verifying its
-certificate again, and etcd's clients keep their connections open anyway. In TLS 1.2, Python cannot switch
-resumption off. But a client's session ticket is valid only for the context that issued it, and every change
-of a file creates a new context. The certificate's dates are checked again when a session is resumed.
+certificate again, and etcd's clients keep their connections open anyway. In TLS 1.2, clients get no
+tickets, because a ticket lacks the intermediate certificates, which may be revoked. Python cannot switch off
+resumption by session ID. But such a session keeps all certificates, and is valid only for the context that
+made it. Every change of a file creates a new context. The certificate's dates are checked again, too.
 
 Source: etcd ``client/pkg/transport/listener.go``, ``client/pkg/tlsutil``; Go ``crypto/tls.X509KeyPair``.
 """
@@ -19,7 +20,7 @@ from kvorum import regular_files
 from kvorum.tls.certificate import go_strings
 from kvorum.tls.info import TlsError, TlsInfo
 from kvorum.tls.lazy_x509 import x509
-from kvorum.tls.names import set_cipher_suites, set_versions
+from kvorum.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
 
 ALPN: Final = ("http/1.1", "h2")
 """In order of preference. Clients that support both (curl, browsers) want the HTTP API; gRPC clients offer
@@ -45,7 +46,7 @@ def server_context(info: TlsInfo) -> ServerContext:
     context.names_users = info.client_cert_auth
     _prepare(context, info)
     load_pair(context, info.cert_file, info.key_file)
-    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE | ssl.OP_NO_TICKET
     context.num_tickets = 0
     context.set_alpn_protocols(list(ALPN))
     if info.asks_for_certificates:
@@ -167,6 +168,8 @@ _PAIR_ERRORS: Final = {
 
 
 def _prepare(context: ssl.SSLContext, info: TlsInfo) -> None:
+    check_cipher_suites(info.cipher_suites)
+    check_versions(info.min_version, info.max_version, info.cipher_suites)
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     set_versions(context, info.min_version, info.max_version)
     if info.cipher_suites:

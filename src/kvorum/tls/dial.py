@@ -7,6 +7,7 @@ from typing import Final, cast, final
 
 from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
+from kvorum.tls.certificate_policy import NAME_NOT_ALLOWED, name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
 from kvorum.tls.contexts import check_pairs, client_context
 from kvorum.tls.go_error_texts import explain
@@ -22,7 +23,10 @@ class HandshakeError(ConnectionError):
 class ClientTls:
     """The certificate and authorities for outgoing connections. `load` creates one from files."""
 
-    def __init__(self, source: Callable[[], FileSource[ssl.SSLContext]]) -> None:
+    def __init__(self, info: TlsInfo, source: Callable[[], FileSource[ssl.SSLContext]]) -> None:
+        self._info: Final = info
+        self.domain = ""
+        """If not empty, every server's certificate must be for this name, instead of its host."""
         self._make: Final = source
         self._source: FileSource[ssl.SSLContext] | None = None
 
@@ -36,7 +40,7 @@ class ClientTls:
                      error=error)  # fmt: skip
 
         files = (cert_file, key_file, info.trusted_ca_file)
-        tls = ClientTls(lambda: FileSource(files, lambda: client_context(info), failed))
+        tls = ClientTls(info, lambda: FileSource(files, lambda: client_context(info), failed))
         if not info.empty:
             check_pairs(info)
         if any(files):
@@ -46,7 +50,7 @@ class ClientTls:
     @staticmethod
     def of(context: ssl.SSLContext) -> "ClientTls":
         """Return a ClientTls for a fixed context, without files."""
-        return ClientTls(lambda: FileSource((), lambda: context, lambda error: None))
+        return ClientTls(TlsInfo(), lambda: FileSource((), lambda: context, lambda error: None))
 
     def source(self) -> FileSource[ssl.SSLContext]:
         """Return the source of contexts. Raises TlsError if files cannot be used."""
@@ -56,16 +60,17 @@ class ClientTls:
 
     async def new_handshake(self, server_name: str) -> "ClientHandshake":
         """Return the protocol for a new connection. ``server_name`` is the server's host name or address."""
-        return ClientHandshake(await self.source().fresh(), server_name)
+        return ClientHandshake(await self.source().fresh(), self.domain or server_name, self._info)
 
 
 @final
 class ClientHandshake(asyncio.Protocol):
     """A connection during its handshake: connect it, then await `secured`."""
 
-    def __init__(self, context: ssl.SSLContext, server_name: str) -> None:
+    def __init__(self, context: ssl.SSLContext, server_name: str, info: TlsInfo) -> None:
         """Raises ValueError for an invalid server name. A dot at its end is ignored, as in Go."""
         name = server_name.removesuffix(".")
+        self._info: Final = info
         self._channel: Final = Channel(context, server_side=False, server_name=name)
         self._transport: asyncio.Transport | None = None
         self._done: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
@@ -114,9 +119,26 @@ class ClientHandshake(asyncio.Protocol):
         output = channel.take_output()
         if output:
             self._transport.write(output)
-        if is_done:
+        if not is_done:
+            return
+        if refusal := self._name_refusal():
+            self._fail(refusal)
+        else:
             self._transport.pause_reading()  # until `secured` has set the protocol
             self._done.set_result(None)
+
+    def _name_refusal(self) -> str:
+        """Return why the names in the server's certificate are not allowed, or "" if they are.
+
+        As in etcd, the names in a certificate that was not verified are never allowed.
+        """
+        if not self._info.allowed_cns and not self._info.allowed_hostnames:
+            return ""
+        try:
+            shown = shown_certificates(self._channel.session)
+        except ValueError:
+            return "x509: malformed certificate"
+        return name_refusal(self._info, shown[0]) if shown else NAME_NOT_ALLOWED
 
     def _fail(self, reason: str) -> None:
         if not self._done.done():

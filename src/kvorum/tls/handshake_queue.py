@@ -20,6 +20,7 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from typing import Final, cast, final
 
 from kvorum import limits
@@ -39,50 +40,44 @@ from kvorum.urls import UNIX_CLIENT, format_remote_address, split_host_port
 
 _BYTES_PER_STEP: Final = 4096
 """A client that has sent so much more counts as another one: reading its certificates takes long."""
-
-
-@final
-class HandshakeContext:
-    """The context and revocation list for one handshake, from the files as they were at one moment."""
-
-    __slots__ = ("revoked", "ssl_context")
-
-    def __init__(self, ssl_context: ssl.SSLContext, revoked: RevocationList | None = None) -> None:
-        self.ssl_context: Final = ssl_context
-        self.revoked: Final = revoked
+_TIMEOUTS_PER_TURN: Final = 32
+"""Refusing so many connections takes a few milliseconds, with their lines in the log."""
 
 
 @final
 class ServerTls:
-    """The certificate and rules of a listener. `load` creates one from files."""
+    """The certificate and rules of a listener. `load` creates one from files.
 
-    def __init__(self, info: TlsInfo, source: FileSource[HandshakeContext], *, check_addresses: bool) -> None:
+    The revocation list is reloaded on its own, so that it also changes while a renewal is half done.
+    """
+
+    def __init__(self, info: TlsInfo, context: FileSource[ssl.SSLContext], *, check_addresses: bool) -> None:
         self.info: Final = info
-        self.source: Final = source
+        self.context: Final = context
+        self.revoked: Final = FileSource((info.crl_file,), self._load_revoked, lambda error: None)
         self.check_addresses: Final = check_addresses
         """Whether a client's certificate must be valid for the client's address (on the peer port)."""
+
+    def _load_revoked(self) -> RevocationList:
+        return RevocationList.load(self.info.crl_file) if self.info.crl_file else RevocationList(frozenset())
 
     @staticmethod
     def load(info: TlsInfo, log: Logger, *, check_addresses: bool = False) -> "ServerTls":
         """Load the files, and reload them when they change. Raises TlsError if they cannot be used."""
         check_pairs(info)
 
-        def load() -> HandshakeContext:
-            revoked = RevocationList.load(info.crl_file) if info.crl_file else None
-            return HandshakeContext(server_context(info), revoked)
-
         def failed(error: Exception) -> None:
             log.warn("failed to create peer certificate", cert_file=info.cert_file, key_file=info.key_file,
                      error=error)  # fmt: skip
 
-        files = (info.cert_file, info.key_file, info.trusted_ca_file, info.crl_file)
+        files = (info.cert_file, info.key_file, info.trusted_ca_file)
         check = check_addresses and not info.skip_client_san_verify
-        return ServerTls(info, FileSource(files, load, failed), check_addresses=check)
+        return ServerTls(info, FileSource(files, lambda: server_context(info), failed), check_addresses=check)
 
     @staticmethod
     def of(context: ssl.SSLContext) -> "ServerTls":
         """Return a ServerTls for a fixed context, without files."""
-        source = FileSource((), lambda: HandshakeContext(context), lambda error: None)
+        source = FileSource((), lambda: context, lambda error: None)
         return ServerTls(TlsInfo(), source, check_addresses=False)
 
 
@@ -164,35 +159,32 @@ class HandshakeQueue:
 
     def _turn(self) -> None:
         """Proceed with a few handshakes. If the certificate files are due for a check, do that first."""
-        if self.tls.source.is_due:
+        if self.tls.context.is_due or self.tls.revoked.is_due:
             self.spawn(asyncio.get_running_loop().create_task(self._reload_files()))
             return
         self._turn_is_due = False
-        context = self.tls.source.latest
         steps = 0
         while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN:
             handshake = self._ready.popleft()
             if handshake in self.pending:
                 steps += 1 + handshake.received_bytes // _BYTES_PER_STEP
-                handshake.proceed(context)
+                handshake.proceed()
         if self._ready:
             self._turn_soon()
 
     async def _reload_files(self) -> None:
-        await self.tls.source.fresh()
+        await asyncio.gather(self.tls.context.fresh(), self.tls.revoked.fresh())
         self._turn()
 
     def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
         """Refuse the connections whose time is over, and schedule the next sweep."""
         self._sweeper = None
         now = loop.time()
-        while self.pending:
-            oldest = next(iter(self.pending))
-            due = oldest.since + self._seconds
-            if due > now:
-                self._sweeper = loop.call_at(due, self._sweep, loop)
-                return
-            oldest.refuse(f"read tcp {oldest.endpoints()}: i/o timeout")
+        for oldest in list(islice(self.pending, _TIMEOUTS_PER_TURN)):
+            if oldest.since + self._seconds <= now:
+                oldest.refuse(f"read tcp {oldest.endpoints()}: i/o timeout")
+        if self.pending:
+            self._sweeper = loop.call_at(next(iter(self.pending)).since + self._seconds, self._sweep, loop)
 
 
 @final
@@ -200,7 +192,7 @@ class PendingHandshake(asyncio.Protocol):
     """A connection whose handshake is not complete."""
 
     __slots__ = (
-        "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel", "_context",
+        "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
         "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
         "received_bytes", "setting_up", "since",
     )  # fmt: skip
@@ -231,7 +223,6 @@ class PendingHandshake(asyncio.Protocol):
         self._buffer = b""
         self._hello = b""
         self._hello_complete = False
-        self._context: HandshakeContext | None = None
         self._channel: Channel | None = None
         self._certificates: tuple[Certificate, ...] = ()
         self._address_check: asyncio.Task[None] | None = None
@@ -283,11 +274,10 @@ class PendingHandshake(asyncio.Protocol):
 
     # --- what the queue calls -------------------------------------------------------------------------
 
-    def proceed(self, context: HandshakeContext) -> None:
-        """Begin or continue the TLS handshake. ``context`` is for a new one."""
+    def proceed(self) -> None:
+        """Begin or continue the TLS handshake."""
         if self._channel is None:
-            self._context = context
-            self._channel = Channel(context.ssl_context, server_side=True)
+            self._channel = Channel(self._queue.tls.context.latest, server_side=True)
             self._hello = self._buffer
         data, self._buffer = self._buffer, b""
         if self._transport is not None and not self._transport.is_closing():
@@ -400,17 +390,16 @@ class PendingHandshake(asyncio.Protocol):
 
     def _accept(self) -> None:
         """Accept the connection, unless its certificate is revoked."""
-        channel, transport, context = self._channel, self._transport, self._context
+        channel, transport = self._channel, self._transport
         assert channel is not None
         assert transport is not None
-        assert context is not None
-        if context.revoked is not None and self._certificates:
-            refusal = context.revoked.refusal(self._certificates)
+        if self._certificates:
+            refusal = self._queue.tls.revoked.latest.refusal(self._certificates)
             if refusal:
                 self.refuse(refusal)
                 return
         self._leave()
-        ssl_context = context.ssl_context
+        ssl_context = channel.session.context
         known: dict[str, object] = {EXTRA_INFO: None}
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
