@@ -1,10 +1,11 @@
 """A leader's snapshot arrives while a member still applies entries that the snapshot contains."""
 
 import asyncio
+from contextlib import closing
 from pathlib import Path
 
 from kvorum.cluster.conf_changes import Change, adding, removing
-from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from kvorum.proto.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_SNAP, Message
 from kvorum.server import requests
@@ -22,6 +23,23 @@ async def change_members(member: SimulatedMember, change: Change) -> None:
     applied: asyncio.Future[object] = asyncio.get_running_loop().create_future()
     member.require().node.reconfigure.propose(change, applied.set_result)
     assert await applied is None
+
+
+async def install_snapshot(leader: SimulatedMember, follower: SimulatedMember) -> None:
+    """Give the leader's snapshot to a follower that is cut off."""
+    leading, following = leader.require(), follower.require()
+    term = leading.parts.raft.term
+    sent = await leading.process.result_of(leading.peers.peering.source.open_for_member)
+    database = [piece async for piece in sent.pieces()]
+    sent.close()
+    message = Message(MSG_SNAP, to=follower.id, from_=leader.id, term=term, snapshot=sent.snapshot)
+    peers = following.peers
+    assert isinstance(peers, MessagePeers)
+    assert await following.process.result_of(
+        lambda: peers.receive_snapshot(encode_message(message), database)
+    )
+    await asyncio.sleep(1.0)
+    assert following.node.applied_index == sent.snapshot.metadata.index
 
 
 def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
@@ -59,18 +77,26 @@ def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
         following.node.receive(append)
         await written.wait()
         assert following.node.store.paused
-        sent = await leading.process.result_of(leading.peers.peering.source.open_for_member)
-        database = [piece async for piece in sent.pieces()]
-        sent.close()
-        message = Message(MSG_SNAP, to=follower.id, from_=leader.id, term=append.term, snapshot=sent.snapshot)
-        peers = following.peers
-        assert isinstance(peers, MessagePeers)
-        assert await following.process.result_of(
-            lambda: peers.receive_snapshot(encode_message(message), database)
-        )
-        await asyncio.sleep(1.0)
-        assert following.node.applied_index == sent.snapshot.metadata.index
+        await install_snapshot(leader, follower)
         configurations = [member.require().parts.raft.status().conf_state for member in (leader, follower)]
         assert configurations[0] == configurations[1]
+
+    simulate(scenario, tmp_path)
+
+
+def test_a_compaction_that_the_leader_had_not_finished(tmp_path: Path) -> None:
+    """The follower finishes it, even if no entry follows the snapshot."""
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        follower = next(member for member in cluster.members if member is not leader)
+        cluster.network.cuts |= {(leader.id, follower.id), (follower.id, leader.id)}
+        for _ in range(3):
+            await propose(leader, requests.PUT, PutRequest(key=b"often"))
+        store = leader.require().node.store
+        with closing(store.hash_kv_job(0)):  # a running hash delays the compaction
+            await propose(leader, requests.COMPACTION, CompactionRequest(revision=store.revision))
+            await install_snapshot(leader, follower)
+        assert follower.require().node.store.finished_compact_revision == store.revision
 
     simulate(scenario, tmp_path)

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -121,6 +122,26 @@ async def sent(member: SnapshotMember) -> tuple[Message, bytes]:
     content = await content_of(outgoing)
     outgoing.close()
     return message_of(outgoing), content
+
+
+def test_an_export_of_small_records_needs_more_room_than_the_database(
+    members: Callable[[], SnapshotMember], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member = members()
+    member.fill(1)
+    with member.store.write() as txn:
+        for _ in range(30_000):
+            txn.put(b"k", b"")
+
+    async def test() -> None:
+        _, content = await sent(member)
+        usage = shutil.disk_usage(member.directory)
+        # A small copy needs room for itself, and as much for other writes.
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=len(content) * 18 // 10))
+        with pytest.raises(OSError, match="a copy needs"):
+            await sent(member)
+
+    run(test())
 
 
 def test_very_many_leases_are_installed_in_a_moment(members: Callable[[], SnapshotMember]) -> None:
