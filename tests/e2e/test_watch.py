@@ -281,6 +281,42 @@ def test_a_slow_client_costs_only_its_queue_and_delays_nobody_else(member: Membe
         assert stalled.events(1)[0].kv.value == b"last"
 
 
+def test_a_compaction_just_after_a_large_revision_ends_no_watch(client: Client) -> None:
+    """Such a revision is delivered in steps, and the watchers then read on in the history."""
+    for first in range(0, 20_000, 125):
+        client.txn(success=[op_put(b"large/%d" % n, b"old") for n in range(first, first + 125)])
+    client.put(b"after large", b"0")
+    with WatchCall(client) as quiet, WatchCall(client) as affected:
+        quiet.create(b"after large", prev_kv=True)
+        affected.create(b"large/", b"large0", prev_kv=True)
+        client.delete(b"large/", b"large0")
+        for value in (b"1", b"2", b"3"):
+            revision = client.put(b"after large", value).header.revision
+        client.compact(revision, physical=True)
+        assert [event.prev_kv.value for event in quiet.events(3)] == [b"0", b"1", b"2"]
+        assert {event.prev_kv.value for event in affected.events(20_000)} == {b"old"}
+
+
+def test_large_revisions_that_clients_do_not_read_are_bounded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A queue takes a whole revision of any size. Its fragments do not reach the connection."""
+    monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 30 << 20)
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
+        for number in range(16):
+            client.put(b"%d" % number, bytes(1 << 20))
+        revision = client.delete(b"\0", b"\0").header.revision
+        create = pb.WatchCreateRequest(
+            key=b"\0", range_end=b"\0", start_revision=revision, prev_kv=True, fragment=True
+        )
+        for _ in range(6):
+            raw = stack.enter_context(RawClient(int(inside.endpoint.rpartition(":")[2])))
+            request = pb.WatchRequest(create_request=create).SerializeToString()
+            raw.request("/etcdserverpb.Watch/Watch", prefixed(request), ended=False)
+        hub = inside.node.watch_hub
+        wait_until(lambda: hub.events == 6 * 16 and hub.streams <= 3, "the end of some streams")
+
+
 def test_a_stopping_member_ends_its_watches(tmp_path: Path) -> None:
     member = Member(process.kvorum(), tmp_path / "m.etcd")
     with member, Client(member.endpoint) as client, WatchCall(client) as watch:

@@ -20,16 +20,12 @@ class Change(NamedTuple):
     prev_value: bytes | None
 
 
-class RangeKvs(NamedTuple):
-    kvs: list[bytes]
-
-
 class MemoryHistory:
     """Keeps all records in order. A compaction removes the same records as etcd's, immediately."""
 
     def __init__(self) -> None:
         self.revision = 1
-        self.compact_revision = -1
+        self.compact_revision = self.intact_revision = -1
         self.packed: list[bytes] = []
         self.stored: list[bytes] = []
         self.past: dict[bytes, list[tuple[int, bytes | None, bytes, int, int]]] = {}
@@ -75,7 +71,7 @@ class MemoryHistory:
         return found[-1] if found and found[-1][1] is not None else None
 
     def compact(self, main: int) -> None:
-        self.compact_revision = main
+        self.compact_revision = self.intact_revision = main
         last: dict[bytes, bytes] = {}
         for packed, stored in zip(self.packed, self.stored, strict=True):
             if main_of(packed) <= main:
@@ -95,11 +91,10 @@ class MemoryHistory:
             self.reads += 1
             yield self.packed[at], self.stored[at]
 
-    def range(self, key: bytes, range_end: bytes = b"", *, revision: int = 0) -> RangeKvs:
-        assert not range_end
-        assert revision >= self.compact_revision, "compacted"
+    def kv_at(self, key: bytes, revision: int) -> bytes | None:
+        assert revision >= self.intact_revision, "compacted"
         found = self._at(key, revision)
         if not found or not found[1]:
-            return RangeKvs([])
+            return None
         self.previous_bytes += len(found[1])
-        return RangeKvs([found[1]])
+        return found[1]

@@ -635,24 +635,29 @@ def test_new_watchers_of_old_revisions_do_not_hold_up_a_returning_one() -> None:
     setup.catch_up()
 
 
-def test_large_old_revisions_do_not_delay_a_recent_one() -> None:
+def test_new_watchers_near_the_head_do_not_hold_up_a_nearer_one() -> None:
     setup = HubWithStore(steps=10)
-    old = setup.put(*(b"old%d" % number for number in range(1000)))
-    for _ in range(20):
-        setup.put(b"other")
-    past, live = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
-    watch(live, b"k")
-    responses_of(live)
-    for _ in range(50):
-        watch(past, b"unused", start_revision=old)
+    for _ in range(8):
+        head = setup.put(*(b"%d" % number for number in range(10)))
+    past, near = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
+    watch(near, b"0", start_revision=head)
+    for _ in range(30):
+        watch(past, b"unused", start_revision=2)
         setup.hub.catch_up()
-    setup.put(*(b"k%d" % number for number in range(30)))
-    setup.put(b"k")
-    for _ in range(20):
-        setup.hub.catch_up()
-    assert keys(responses_of(live)) == [b"k"]
-    assert len(setup.hub.large) == 2, "the first watch, and all others together"
-    setup.catch_up()
+    assert keys(responses_of(near)) == [b"0"]
+
+
+def test_all_watches_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first watch of a stream is not refused, so that one client cannot exclude all others."""
+    monkeypatch.setattr("kvorum.watch.stream.TOTAL_WATCHER_BYTES", 4000)
+    setup = HubWithStore()
+    one, other = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
+    assert [watch(one, b"k" * 1000) for _ in range(3)] == [0, 1, -1]
+    assert [watch(other, b"k" * 1000) for _ in range(2)] == [0, -1]
+    one.close()
+    assert watch(other, b"k" * 1000) == 1
+    other.close()
+    assert setup.hub.watcher_bytes == 0
 
 
 def test_long_keys_of_all_watches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

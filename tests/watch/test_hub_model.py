@@ -157,7 +157,9 @@ class RandomSteps:
 
 
 @pytest.mark.parametrize("seed", range(48))
-def test_long_programs(seed: int) -> None:
+def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    if seed % 2:  # large revisions give way to others as early as possible
+        monkeypatch.setattr("kvorum.watch.large_revisions._SECTIONS_IN_A_TURN", 0)
     chance = RandomSteps(seed)
     choose = chance.random.choice
     simulation = HubSimulation(choose(QUEUES), choose(STEPS), choose(MATCHES))

@@ -91,6 +91,7 @@ class Store:
         "finished_compact_revision",
         "generation",
         "index",
+        "intact_revision",
         "is_awaited",
         "paused",
         "pinned_revisions",
@@ -121,6 +122,8 @@ class Store:
         self.compaction_hashes: Final[dict[int, HashKvResult]] = {}
         """The hashes of the last compactions by their revisions, each from before it deleted anything. Their
         ``compact_revision`` is that of the compaction before."""
+        self.intact_revision = _NO_COMPACTION
+        """The last revision whose compaction has begun. Watchers that catch up can read on from it."""
         self.finished_compact_revision = _NO_COMPACTION
         """The last revision whose compaction is complete."""
         self.restored_leases: dict[bytes, int] = {}
@@ -221,7 +224,7 @@ class Store:
         self._consistent_written = (self.consistent_index, self.term, self.conf_state)
         self.finished_compact_revision = self._marker(FINISHED_COMPACT)
         scheduled = self._marker(SCHEDULED_COMPACT)
-        self.compact_revision = max(self.finished_compact_revision, scheduled)
+        self.compact_revision = self.intact_revision = max(self.finished_compact_revision, scheduled)
         # The newest records may all have been tombstones that a compaction removed.
         self.revision = max(1, self.compact_revision, newest_revision)
         if scheduled > self.finished_compact_revision:
@@ -454,6 +457,12 @@ class Store:
         cursor = self.backend.txn.cursor(self.backend.key_db)
         return cursor.iternext() if cursor.set_range(start) else iter(())
 
+    def kv_at(self, key: bytes, revision: int) -> bytes | None:
+        """Return a key's KeyValue at a revision, not before ``intact_revision``; None if it has none."""
+        self.ranges += 1
+        packed = self.index.get_at(key, revision)
+        return None if packed is None else self.fetch([packed])[0]
+
     def fetch(self, revisions: list[bytes]) -> list[bytes]:
         """Return the KeyValues of packed revisions that exist."""
         if len(revisions) < 2:
@@ -519,6 +528,7 @@ class Store:
         job = self._compactions[0]
         if self.compactions_held or any(revision < job.revision for revision in self.pinned_revisions):
             return False
+        self.intact_revision = job.revision
         if job.step(clock() + budget_seconds, clock, batch):
             self._meta.put(FINISHED_COMPACT, _marker_bytes(job.revision))
             self.finished_compact_revision = job.revision
@@ -603,7 +613,8 @@ class Store:
 
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring; reads the whole store."""
-        assert _NO_COMPACTION <= self.finished_compact_revision <= self.compact_revision <= self.revision
+        assert _NO_COMPACTION <= self.finished_compact_revision <= self.intact_revision
+        assert self.intact_revision <= self.compact_revision <= self.revision
         self.index.check_invariants()
         indexed: dict[bytes, bytes] = {}
         for key, history in self.index.history():

@@ -21,6 +21,10 @@ from kvorum.server.job_share import JobShare
 from kvorum.server.long_reads import LongReads
 from kvorum.server.options import NodeOptions
 from kvorum.timers import Timers, pause
+from kvorum.watch.hub import WatchHub
+
+_WAIT_FOR_WATCHERS_SECONDS: Final = 3.0
+"""How long a compaction waits for watchers that catch up. After a large revision, that is all of them."""
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -194,12 +198,14 @@ class BackgroundJobs:
     def __init__(
         self,
         store: Store,
+        hub: WatchHub,
         timers: Timers,
         run_or_stop_member: Callable[[Callable[[], None]], None],
         log: Logger,
         options: NodeOptions,
     ) -> None:
         self._store: Final = store
+        self._hub: Final = hub
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
         self._log: Final = log
@@ -215,6 +221,8 @@ class BackgroundJobs:
         self._puts = 0
         """How many puts the store had done at the last slice."""
         self._compacting = False
+        self._waits_until = 0.0
+        """Until when the compaction waits for watchers."""
         self.compaction_times: Final = CompactionTimes(log)
         self._stopped = False
         self.reads: Final = LongReads(timers)
@@ -232,6 +240,7 @@ class BackgroundJobs:
         if self._store.compacting and not self._compacting:
             self._compacting = True
             self._puts = self._store.puts
+            self._waits_until = self._timers.time() + _WAIT_FOR_WATCHERS_SECONDS
             self._timers.call_later(0, lambda: self._run_or_stop_member(self._compact))
 
     def when_compacted(self, callback: Callable[[], None]) -> None:
@@ -245,6 +254,9 @@ class BackgroundJobs:
         if self._stopped:
             return
         store, waiters = self._store, self._compaction_waiters
+        if self._timers.time() < self._waits_until and self._hub.is_reading_before(store.compact_revision):
+            self._timers.call_later(limits.HASH_POLL_SECONDS, lambda: self._run_or_stop_member(self._compact))
+            return
         done = self._compact_slice()
         if done:
             self._compacting = False

@@ -119,7 +119,7 @@ class Node:
             max_response_bytes=options.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,
             progress_interval_seconds=options.watch_progress_seconds,
         )
-        self._watch_driver: Final = WatchDriver(self.watch_hub, timers, loop.run_or_stop_member)
+        self._watch_driver: Final = WatchDriver(self.watch_hub, timers, run := loop.run_or_stop_member)
         self.key_observers: Final = KeyObservers(log)
         self.v2: Final = V2Server(self, store, cluster, wall_clock, lambda: store.consistent_index)
         self.auth: Final = Auth(self, store, self.lessor, timers, log, options)
@@ -153,7 +153,7 @@ class Node:
         self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, timers.time, timeout)
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
         self.leases: Final = Leases(self.lessor, self, snapshots.is_alone, timers, ids.next, timeout)
-        self.background_jobs: Final = BackgroundJobs(store, timers, loop.run_or_stop_member, log, options)
+        self.background_jobs: Final = BackgroundJobs(store, self.watch_hub, timers, run, log, options)
         self._apply_queue: Final = ApplyQueue(self, raft, self._applier, snapshots, loop, self.times.apply)
         self._stopped = self._is_removed = self._warned_of_slow_disk = False
         self._removed: Final = removed

@@ -9,26 +9,22 @@ from kvorum.mvcc.revision import main_of, pack_revision
 from kvorum.mvcc.scan import CompactedError
 
 
-class RangeKvs(Protocol):
-    """The result of a range."""
-
-    @property
-    def kvs(self) -> list[bytes]:
-        """Serialized KeyValues."""
-
-
 class History(Protocol):
     """The part of ``mvcc.store.Store`` that watches use."""
 
     @property
     def compact_revision(self) -> int:
-        """Revisions below it may have been removed; -1 before the first compaction."""
+        """No watch can begin below it; -1 before the first compaction."""
+
+    @property
+    def intact_revision(self) -> int:
+        """Revisions below it may have been removed. It follows ``compact_revision``, often at once."""
 
     def records(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Iterate over (packed revision, KeyValue as stored) from a packed revision on."""
 
-    def range(self, key: bytes, range_end: bytes = b"", *, revision: int = 0) -> RangeKvs:
-        """Return a key as of a revision that is not compacted."""
+    def kv_at(self, key: bytes, revision: int) -> bytes | None:
+        """Return the KeyValue of a key as of an intact revision, or None."""
 
 
 def read_changes(
@@ -38,11 +34,11 @@ def read_changes(
 
     A change is (revision, key, KeyValue as an event carries it). The read stops after the revision that
     reaches ``limit`` changes or WATCH_CATCH_UP_BYTES. It also stops before a revision with more than
-    ``at_once`` changes. If that is ``start`` itself, no changes are returned, and the revision to continue
-    with is ``start``.
+    ``at_once`` changes, or with several and twice these bytes. If that is ``start`` itself, no changes are
+    returned, and the revision to continue with is ``start``.
     """
     changes: list[tuple[int, bytes, bytes]] = []
-    size = whole = 0
+    size = whole = whole_size = 0
     revision = 0
     for packed, kv in history.records(pack_revision(start, 0)):
         main = main_of(packed)
@@ -51,8 +47,8 @@ def read_changes(
                 break
             if len(changes) >= limit or size >= WATCH_CATCH_UP_BYTES:
                 return changes, main
-            revision, whole = main, len(changes)
-        elif len(changes) - whole >= at_once:
+            revision, whole, whole_size = main, len(changes), size
+        elif len(changes) - whole >= at_once or size - whole_size > 2 * WATCH_CATCH_UP_BYTES:
             del changes[whole:]
             return changes, main
         size += len(kv)
@@ -78,7 +74,7 @@ def read_large(history: History, revision: int, limit: int) -> Iterator[list[tup
                 break
             size += len(kv)
             changes.append(_change(revision, packed, kv))
-        if revision < history.compact_revision:
+        if revision < history.intact_revision:
             raise CompactedError
         position = after
         yield changes

@@ -20,8 +20,8 @@ wait if the queue is full.
 
 A revision with very many changes is delivered in steps (``large_revisions.py``). So is a smaller one if very
 many ranges match its keys. The watchers that need it form a separate cohort. Each one leaves when it has got
-its events, and then catches up. Recent revisions do not wait for older ones. Otherwise, clients that read old
-ones again and again could delay the events of all other watchers.
+its events, and then catches up. New revisions do not wait for recent ones of the history, nor those for older
+ones. Otherwise, clients that read old ones again and again could delay the events of all other watchers.
 
 Events for very many watchers are also delivered in steps (``long_delivery.py``), but the watchers stay where
 they are. The next revision waits for the last step, and so does the answer to a progress request.
@@ -94,6 +94,7 @@ class WatchHub:
     __slots__ = (
         "_catch_up_steps",
         "_history",
+        "_large_new",
         "_large_old",
         "_large_recent",
         "_matches_at_once",
@@ -117,6 +118,7 @@ class WatchHub:
         "synced",
         "unsynced",
         "waiting_for_delivery",
+        "watcher_bytes",
         "watchers",
         "with_room",
     )
@@ -147,6 +149,8 @@ class WatchHub:
         """The last revision passed to ``notify``."""
         self.synced = WatcherGroup()
         self.unsynced: Final = UnsyncedWatchers()
+        self._large_new: Final = LargeRevisions()
+        """Large revisions for watchers that were synced. The next two are for those that read the history."""
         self._large_recent: Final = LargeRevisions()
         self._large_old: Final = LargeRevisions()
         self.delivery: LongDelivery | None = None
@@ -164,6 +168,8 @@ class WatchHub:
         """Number of events in these queues."""
         self.long_keys = 0
         """Size of the long keys of all watches."""
+        self.watcher_bytes = 0
+        """Memory of all watches, roughly."""
         self.streams = self.watchers = self.slow_watchers = 0
         """How many there are. Slow watchers are blocked or catching up."""
         self.events = 0
@@ -331,21 +337,20 @@ class WatchHub:
         """Deliver a revision with very many or long changes to the synced watchers in steps."""
         cohort, self.synced = self.synced, WatcherGroup()
         self._mark_all_slow(cohort)
-        self._add_large(revision, cohort, in_parts(revision, changes, self._catch_up_steps))
-
-    def _add_large(
-        self, revision: int, cohort: WatcherGroup, parts: Iterable[list[tuple[int, bytes, bytes]]]
-    ) -> None:
-        """Deliver a revision in steps to a cohort."""
-        large = LargeRevision(revision, cohort, parts, self, self._catch_up_steps)
-        is_recent = revision >= self._first_recent
+        parts = in_parts(revision, changes, self._catch_up_steps)
+        self._large_new.add(LargeRevision(revision, cohort, parts, self, self._catch_up_steps))
         self.on_unsynced()
-        (self._large_recent if is_recent else self._large_old).add(large)
+
+    def _read_in_steps(self, revision: int, cohort: WatcherGroup) -> None:
+        """Deliver a large revision of the history to a cohort."""
+        parts = read_large(self._history, revision, self._catch_up_steps)
+        large = LargeRevision(revision, cohort, parts, self, self._catch_up_steps)
+        (self._large_recent if revision >= self._first_recent else self._large_old).add(large)
 
     @property
     def large(self) -> list[LargeRevision]:
         """The revisions with very many changes that are not delivered yet."""
-        return [*self._large_recent, *self._large_old]
+        return [*self._large_new, *self._large_recent, *self._large_old]
 
     @property
     def _first_recent(self) -> int:
@@ -503,8 +508,8 @@ class WatchHub:
         if failpoint.enabled:
             failpoint.hit("beforeSyncWatchers")
         self._continue_delivery()
-        self._advance_large(self._large_recent)
-        self._advance_large(self._large_old)
+        for revisions in (self._large_new, self._large_recent, self._large_old):
+            self._advance_large(revisions)
         self._unblock_some()
         unsynced = self.unsynced
         steps = self._catch_up_steps
@@ -522,6 +527,14 @@ class WatchHub:
         """Whether there is work for ``catch_up``."""
         return bool(self.unsynced or self.large or self.with_room or self.delivery or self.partly_read)
 
+    def is_reading_before(self, revision: int) -> bool:
+        """Return whether watchers that catch up, and are not blocked, need an earlier revision."""
+        return (
+            self.unsynced.next_cursor(0, revision) < revision
+            or any(large.revision < revision for large in self.large)
+            or (self.partly_read is not None and self.partly_read[0].next_revision < revision)
+        )
+
     def _advance_large(self, revisions: LargeRevisions) -> None:
         """Do a slice of a revision with very many changes, if there is one."""
         current = revisions.current()
@@ -535,6 +548,9 @@ class WatchHub:
             return
         except StopIteration:
             self.events_built += large.events_built
+            for cohort in large.cohorts:
+                if cohort.size:  # the revision has given way to others
+                    self._read_in_steps(large.revision, cohort)
         except CompactedError:
             for cohort in large.cohorts:
                 self.unsynced.add_cohort(cohort, large.revision, left)  # which ends them
@@ -544,7 +560,7 @@ class WatchHub:
         """Move a cohort forward; return the number of steps used."""
         if not cohort.size:
             return 0
-        if cursor < self._history.compact_revision:
+        if cursor < self._history.intact_revision:
             return self._end_compacted_cohort(cursor, cohort, steps)
         if cursor > self.revision:
             return self._join_synced(cursor, cohort, steps)
@@ -565,7 +581,7 @@ class WatchHub:
             reached = too_long
             matched = self._match_events(cohort, [change for change in changes if change[0] < reached])
         if reached == cursor:
-            self._add_large(cursor, cohort, read_large(self._history, cursor, self._catch_up_steps))
+            self._read_in_steps(cursor, cohort)
             return steps  # thousands of changes may have been read
         size += sum(len(kv) for _, _, kv in changes)
         used = len(changes)
@@ -637,10 +653,7 @@ class WatchHub:
 
     def previous(self, key: bytes, revision: int) -> bytes | None:
         """Return the KeyValue of a key as of a revision (``response.PreviousValues``)."""
-        if revision < self._history.compact_revision:
-            return None
-        kvs = self._history.range(key, revision=revision).kvs
-        return kvs[0] if kvs else None
+        return None if revision < self._history.intact_revision else self._history.kv_at(key, revision)
 
     # --- queues -------------------------------------------------------------------------------------------
 

@@ -5,11 +5,12 @@ revisions may be applied. No watcher is added to the cohort after the first step
 
 The changes are sorted by key, so a watcher receives a *section* of them. This takes two numbers per range,
 even if very many ranges overlap. Watchers leave the cohort as soon as they are served, those with the fewest
-events first. So they do not wait for a client that watches very many ranges.
+events first. So they do not wait for a client that watches very many ranges. If such a client needs long, the
+revision gives way to others that wait, and the hub delivers it to the remaining watchers later.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from operator import itemgetter
 from typing import Final, Protocol, final
@@ -26,10 +27,17 @@ Section = tuple[int, int]
 """A section of the changes in the order of their keys: the first, and the one after the last."""
 
 _key_of: Final = itemgetter(1)
+_SECTIONS_IN_A_TURN: Final = 4
+"""A revision gives way after sections with so many times its changes. To read and sort it again takes about
+as long as one section with all of them."""
+_FREED_AT_ONCE: Final = 10
+"""How many objects are freed in the time that is needed to create an event."""
 
 
 class Delivery(PreviousValues, Protocol):
     """The parts of the hub that deliver the events."""
+
+    max_response_bytes: int
 
     def current_header(self) -> bytes:
         """Return the header of a response that is sent now."""
@@ -68,8 +76,8 @@ class LargeRevision:
         self._delivery: Final = delivery
         self._at_once: Final = at_once
 
-    def steps(self) -> Steps:
-        """Deliver the revision, one step per ``next``."""
+    def steps(self, others_wait: Callable[[], bool]) -> Steps:
+        """Deliver the revision, one step per ``next``. If it gives way, watchers remain in ``cohorts``."""
         changes: list[Change] = []
         sorter: Sorter[tuple[int, bytes]] = Sorter(_key_of, descending=False, limit=0)
         for part in self._parts:
@@ -83,13 +91,28 @@ class LargeRevision:
         sections: dict[Section, list[list[Watcher]]] = {}
         yield from self._match(by_key, sections)
         events: list[Event | None] = [None] * len(changes)
+        left = _SECTIONS_IN_A_TURN * len(changes)
         for section in sorted(sections, key=lambda section: section[1] - section[0]):
+            if left < 0 and others_wait():
+                break
+            left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)
+        while changes:  # freeing a million of each at once would take 0.4 s
+            rest = max(len(changes) - _FREED_AT_ONCE * self._at_once // 3, 0)
+            del events[rest:], by_key[rest:], changes[rest:]
+            yield self._at_once
 
     def _match(self, by_key: list[tuple[int, bytes]], sections: dict[Section, list[list[Watcher]]]) -> Steps:
-        """Add each subscriber list to its section, or serve it if no change matches."""
+        """Add each subscriber list to its section, or serve it if no change matches.
+
+        Watchers that begin at a later revision are served, too. They must not end if this one is compacted.
+        """
         for subscribers in chain.from_iterable(cohort.subscriber_lists() for cohort in self.cohorts):
             yield 1
+            later = [watcher for watcher in subscribers if watcher.next_revision > self.revision]
+            for at in range(0, len(later), self._at_once):
+                self._delivery.serve(later[at : at + self._at_once], None, self.revision)
+                yield self._at_once
             if not subscribers:  # all of them were cancelled
                 continue
             section = _section(by_key, subscribers[0])
@@ -123,11 +146,14 @@ class LargeRevision:
                     event = events[place] = Event(*changes[place])
                     self.events_built += 1
                 received.append(event)
-            yield len(places)
+            yield len(places) or self._at_once  # no places while they are sorted
         batch = EventBatch(self._delivery.current_header(), received, self._delivery)
         for subscribers in subscriber_lists:
             for variant in {watcher.variant for watcher in subscribers}:
                 yield from batch.build(variant, self._at_once)
+            for variant, id_field in _fragmented(subscribers):
+                for _ in batch.build_fragments(variant, id_field, self._delivery.max_response_bytes):
+                    yield self._at_once
             yield from self._serve(subscribers, batch)
 
     def _serve(self, subscribers: list[Watcher], batch: EventBatch | None) -> Steps:
@@ -135,6 +161,12 @@ class LargeRevision:
             watchers = subscribers[-self._at_once :]
             self._delivery.serve(watchers, batch, self.revision)
             yield len(watchers)
+
+
+def _fragmented(watchers: list[Watcher]) -> list[tuple[int, bytes]]:
+    """Return a variant and an ID for each way to fragment. It depends only on the length of the ID."""
+    ways = {(one.variant, len(one.id_field)): one.id_field for one in watchers if one.fragment}
+    return [(variant, id_field) for (variant, _), id_field in ways.items()]
 
 
 def _section(by_key: list[tuple[int, bytes]], watcher: Watcher) -> Section:
@@ -190,7 +222,7 @@ class LargeRevisions:
             if not self._waiting:
                 return None
             self._current = self._waiting.pop(next(iter(self._waiting)))
-            self._steps = self._current.steps()
+            self._steps = self._current.steps(lambda: bool(self._waiting))
         return self._current, self._steps
 
     def end_current(self) -> None:

@@ -30,8 +30,6 @@ _PREV_KV_TAG: Final = b"\x1a"
 
 _COPIED_BYTES: Final = 16 * 1024
 """Events up to this size are copied for each watch ID. It is also the size of a frame of HTTP/2."""
-_UNMEASURED_EVENTS: Final = 8
-"""Number of events whose previous values are read before their size is checked."""
 
 
 @final
@@ -155,13 +153,11 @@ class EventBatch:
         """Return the events that pass a variant's filters, as fields of a response."""
         fields = self._fields[variant]
         if fields is None:
-            fields = self._fields[variant] = self._make_fields(variant, self.events)
+            unwanted, with_prev = _options_of(variant)
+            fields = self._fields[variant] = [
+                event.field(with_prev, self._past) for event in self.events if not unwanted[event.deleted]
+            ]
         return fields
-
-    def _make_fields(self, variant: int, events: list[Event]) -> list[bytes]:
-        unwanted = bool(variant & NO_PUT), bool(variant & NO_DELETE)
-        with_prev = bool(variant & PREV_KV)
-        return [event.field(with_prev, self._past) for event in events if not unwanted[event.deleted]]
 
     def build(self, variant: int, at_once: int) -> Iterator[int]:
         """Prepare the responses to a variant in steps. Yield the work of each step, up to ``at_once``."""
@@ -169,17 +165,18 @@ class EventBatch:
             return
         fields: list[bytes] = []
         body: list[bytes] = []
+        unwanted, with_prev = _options_of(variant)
         done = 0
         while done < len(self.events):
             until = min(done + at_once, len(self.events))
             some: list[bytes] = []
             size = 0
             while done < until and size < WATCH_CATCH_UP_BYTES:
-                end = min(done + _UNMEASURED_EVENTS, until)
-                few = self._make_fields(variant, self.events[done:end])
-                done = end
-                size += sum(map(len, few))
-                some += few
+                event = self.events[done]
+                done += 1
+                if not unwanted[event.deleted]:
+                    some.append(event.field(with_prev, self._past))
+                    size += len(some[-1])
             fields += some
             body += _in_pieces(some)
             yield at_once
@@ -197,12 +194,28 @@ class EventBatch:
         messages = self.messages(variant)
         message = messages.get(id_field)
         if message is None:
-            body = self._bodies[variant]
-            if body is None:
-                body = self._bodies[variant] = _in_pieces(self.fields(variant))
+            body = self._body(variant)
             assert body, "a response without events is a progress notification"
             message = messages[id_field] = _response(self.header + id_field, body)
         return message
+
+    def _body(self, variant: int) -> list[bytes]:
+        body = self._bodies[variant]
+        if body is None:
+            body = self._bodies[variant] = _in_pieces(self.fields(variant))
+        return body
+
+    def build_fragments(self, variant: int, id_field: bytes, max_bytes: int) -> Iterator[None]:
+        """Prepare the result of ``fragments``, one fragment in each step."""
+        room = max_bytes - len(self.header) - len(id_field)
+        if (variant, room) in self._fragments:
+            return
+        parts: list[tuple[list[bytes], int]] = []
+        if sum(map(len, self._body(variant))) >= room:
+            for part in _split(self.fields(variant), room - len(_FRAGMENT)):
+                parts.append((_in_pieces(part), len(part)))
+                yield
+        self._fragments[variant, room] = parts
 
     def fragments(self, variant: int, id_field: bytes, max_bytes: int) -> list[tuple[Response, int]]:
         """Split the response into parts smaller than ``max_bytes``; return each with its number of events.
@@ -211,31 +224,30 @@ class EventBatch:
         (``v3rpc/watch.go``: sendFragments).
         """
         head = self.header + id_field
-        room = max_bytes - len(head)
-        parts = self._fragments.get((variant, room))
-        if parts is None:
-            parts = self._fragments[variant, room] = _split(self.fields(variant), room)
-        if len(parts) == 1:
-            return [(self.message(variant, id_field), parts[0][1])]
+        for _ in self.build_fragments(variant, id_field, max_bytes):
+            pass
+        parts = self._fragments[variant, max_bytes - len(head)]
+        if len(parts) <= 1:
+            return [(self.message(variant, id_field), len(self.fields(variant)))]
         fragments = [(_response(head + _FRAGMENT, body), count) for body, count in parts[:-1]]
         body, count = parts[-1]
         return [*fragments, (_response(head, body), count)]
 
 
-def _split(fields: list[bytes], room: int) -> list[tuple[list[bytes], int]]:
-    """Divide events among fragments with ``room`` bytes. Return the pieces of each, and how many it has."""
-    if len(fields) < 2 or sum(map(len, fields)) < room:
-        return [([], len(fields))]
-    room -= len(_FRAGMENT)
-    parts: list[list[bytes]] = [[]]
-    size = 0
-    for field in fields:
-        if parts[-1] and size + len(field) >= room:
-            parts.append([])
-            size = 0
-        parts[-1].append(field)
+def _options_of(variant: int) -> tuple[tuple[bool, bool], bool]:
+    """Return whether a variant drops puts and deletions, and whether it has previous values."""
+    return (bool(variant & NO_PUT), bool(variant & NO_DELETE)), bool(variant & PREV_KV)
+
+
+def _split(fields: list[bytes], room: int) -> Iterator[list[bytes]]:
+    """Yield the events of each fragment, which has ``room`` bytes."""
+    begin = size = 0
+    for end, field in enumerate(fields):
+        if end > begin and size + len(field) >= room:
+            yield fields[begin:end]
+            begin, size = end, 0
         size += len(field)
-    return [(_in_pieces(part), len(part)) for part in parts]
+    yield fields[begin:]
 
 
 @final

@@ -13,7 +13,12 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import errors, failpoint
-from kvorum.limits import MAX_WATCHERS_PER_STREAM, WATCH_LONG_KEY_BYTES, WATCH_RESPONSE_OVERHEAD_BYTES
+from kvorum.limits import (
+    MAX_WATCHERS_PER_STREAM,
+    TOTAL_WATCHER_BYTES,
+    WATCH_LONG_KEY_BYTES,
+    WATCH_RESPONSE_OVERHEAD_BYTES,
+)
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.watch import response
 from kvorum.watch.response import LongResponse, Response
@@ -30,6 +35,9 @@ DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
 _PREFIX_BYTES: Final = 5
 """Size of gRPC's length prefix before each message."""
+
+_WATCHER_BYTES: Final = 512
+"""Memory that a watcher needs besides its key and range end."""
 
 _FILTERS: Final[dict[int, int]] = {
     int(WatchCreateRequest.FilterType.NOPUT): NO_PUT,
@@ -107,9 +115,7 @@ class WatchStream:
         if watch_id and encode_id(watch_id) in self.watchers:
             return self.refuse(DUPLICATE_ID)
         hub = self._hub
-        long_key = long_size(key, end)
-        has_room = not long_key or hub.long_keys + long_key <= WATCH_LONG_KEY_BYTES
-        if len(self.watchers) >= MAX_WATCHERS_PER_STREAM or not has_room:
+        if not self._may_add(key, end):
             return self.refuse(errors.ERR_REQUEST_TOO_MANY_REQUESTS.message)
         if not watch_id:
             watch_id = self._free_id()
@@ -129,6 +135,7 @@ class WatchStream:
             next_revision=start_revision or hub.revision + 1,
         )
         hub.long_keys += watcher.long_key
+        hub.watcher_bytes += _memory_of(watcher.key, watcher.end)
         self.watchers[watcher.id_field] = watcher
         if start_revision > hub.revision + 1:
             self.later[watcher.id_field] = watcher
@@ -138,6 +145,15 @@ class WatchStream:
         self.push(response.created(hub.header(hub.revision), watch_id))
         hub.start(watcher)
         return watch_id
+
+    def _may_add(self, key: bytes, end: bytes) -> bool:
+        """Return whether the limits allow another watch."""
+        hub, long_key = self._hub, long_size(key, end)
+        return (
+            len(self.watchers) < MAX_WATCHERS_PER_STREAM
+            and (not long_key or hub.long_keys + long_key <= WATCH_LONG_KEY_BYTES)
+            and (not self.watchers or hub.watcher_bytes + _memory_of(key, end) <= TOTAL_WATCHER_BYTES)
+        )
 
     def _free_id(self) -> int:
         while encode_id(self._next_id) in self.watchers:
@@ -212,6 +228,7 @@ class WatchStream:
         self.reporting.pop(watcher.id_field, None)
         self.later.pop(watcher.id_field, None)
         self._hub.long_keys -= watcher.long_key
+        self._hub.watcher_bytes -= _memory_of(watcher.key, watcher.end)
         self._hub.stop(watcher)
 
     def close(self) -> None:
@@ -286,3 +303,7 @@ class WatchStream:
     def backlogged(self) -> bool:
         """Whether further requests should wait until the client has read responses."""
         return self.queued_bytes >= self._hub.queue_bytes
+
+
+def _memory_of(key: bytes, end: bytes | None) -> int:
+    return _WATCHER_BYTES + len(key) + len(end or b"")

@@ -8,7 +8,7 @@ revision to the head, for up to 512 watchers at a time: ``server/mvcc/watchable_
 Turns go from the oldest cohort towards the head, and then begin again. So a cohort takes others along, which
 needs the least work in total, and new watchers of old revisions cannot hold up those that came before. But a
 watcher that is nearly up to date must not wait for one that reads a year's history. So every other turn goes
-to the oldest cohort near the head.
+to a cohort near the head, in the same way.
 
 To move ten thousand watchers takes a fraction of a second. So a large cohort joins another one in steps, and
 they read on when it is complete.
@@ -27,7 +27,7 @@ from kvorum.watch.watcher import Watcher, WatcherGroup
 class UnsyncedWatchers:
     """Cohorts by cursor. A cohort may be empty after its watchers were cancelled."""
 
-    __slots__ = ("_cohorts", "_cursors", "_joining", "_near_turn", "_position")
+    __slots__ = ("_cohorts", "_cursors", "_joining", "_near_position", "_near_turn", "_position")
 
     def __init__(self) -> None:
         self._cohorts: dict[int, WatcherGroup] = {}
@@ -37,6 +37,8 @@ class UnsyncedWatchers:
         self._near_turn = False
         self._position = 0
         """The cursor of the last turn, apart from those near the head."""
+        self._near_position = 0
+        """The cursor of the last turn near the head."""
 
     def __bool__(self) -> bool:
         return bool(self._cursors)
@@ -93,8 +95,11 @@ class UnsyncedWatchers:
     def pop(self, near: int) -> tuple[int, WatcherGroup]:
         """Remove and return the cohort whose turn it is; ``near`` is the first cursor near the head."""
         first_near = bisect_left(self._cursors, near)
-        if self._near_turn:
-            at = first_near if first_near < len(self._cursors) else 0
+        if self._near_turn and first_near < len(self._cursors):
+            at = bisect_right(self._cursors, self._near_position, first_near)
+            if at == len(self._cursors):
+                at = first_near
+            self._near_position = self._cursors[at]
         else:
             at = bisect_right(self._cursors, self._position)
             if at >= first_near:

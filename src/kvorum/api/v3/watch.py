@@ -21,8 +21,10 @@ from kvorum import failpoint, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
-from kvorum.errors import INTERNAL
+from kvorum.errors import INTERNAL, UNAVAILABLE
+from kvorum.limits import TOTAL_UNSENT_BYTES
 from kvorum.proto.rpc_pb2 import WatchRequest
+from kvorum.rpc.buffer_limit import BufferLimit
 from kvorum.rpc.grpc import StreamCall
 from kvorum.server.node import Node
 from kvorum.watch.response import LongResponse
@@ -49,6 +51,10 @@ class _Feed:
         self.blocked = False
         self.backlog_cleared: asyncio.Future[None] | None = None
 
+    def abort(self) -> None:
+        """End the call, which frees its queue. The client can resume its watches."""
+        self.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
+
 
 @final
 class WatchService(V3Service):
@@ -66,6 +72,8 @@ class WatchService(V3Service):
         self._ready: Final[deque[WatchStream]] = deque()
         self._closing: Final[deque[WatchStream]] = deque()
         """Closed streams whose watches are being ended. Their queues are no longer read."""
+        self._overfull: Final = BufferLimit(TOTAL_UNSENT_BYTES)
+        """What the queues hold beyond their limit. A revision is queued as a whole, whatever its size."""
         self._scheduled = False
         self._hub.on_ready = self._flush_soon
 
@@ -87,6 +95,7 @@ class WatchService(V3Service):
                 await asyncio.get_running_loop().create_future()  # wait until the call is cancelled
             finally:
                 del self._feeds[stream]
+                self._overfull.forget(feed)
                 self._close(stream)
 
     def _close(self, stream: WatchStream) -> None:
@@ -154,7 +163,10 @@ class WatchService(V3Service):
         writes = size = 0
         while ready and writes < limits.WATCH_WRITES_PER_TURN and size < limits.WATCH_BYTES_PER_TURN:
             feed = feeds.get(ready.popleft())
-            if feed is None or feed.blocked:
+            if feed is None:
+                continue
+            if feed.blocked:
+                self._note_queue(feed)
                 continue
             connection = feed.call.connection
             before = connection.call_counters.sent_bytes
@@ -187,9 +199,14 @@ class WatchService(V3Service):
             backlog_cleared, feed.backlog_cleared = feed.backlog_cleared, None
             if not backlog_cleared.done():
                 backlog_cleared.set_result(None)
+        if feed.blocked or self._overfull.total:
+            self._note_queue(feed)
         if writes:
             self.node.times.watches.observe(time.perf_counter() - began, writes)
         return writes
+
+    def _note_queue(self, feed: _Feed) -> None:
+        self._overfull.note(feed, max(feed.stream.queued_bytes - self._hub.queue_bytes, 0))
 
     def _unblock(self, feed: _Feed) -> None:
         feed.blocked = False

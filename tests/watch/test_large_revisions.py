@@ -1,0 +1,102 @@
+"""Revisions with very many or long changes: short steps, and no wait for those of other clients."""
+
+import gc
+import time
+from itertools import pairwise
+
+import pytest
+
+from kvorum.proto.kv_pb2 import KeyValue
+from kvorum.proto.rpc_pb2 import WatchCreateRequest
+from kvorum.watch.hub import WatchHub
+from tests.watch.history import MemoryHistory
+from tests.watch.reader import header
+from tests.watch.test_hub import HubWithStore, keys, responses_of, watch
+
+
+def test_large_old_revisions_do_not_delay_a_recent_one() -> None:
+    setup = HubWithStore(steps=10)
+    old = setup.put(*(b"old%d" % number for number in range(1000)))
+    for _ in range(20):
+        setup.put(b"other")
+    past, live = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
+    watch(live, b"k")
+    responses_of(live)
+    for _ in range(50):
+        watch(past, b"unused", start_revision=old)
+        setup.hub.catch_up()
+    setup.put(*(b"k%d" % number for number in range(30)))
+    setup.put(b"k")
+    for _ in range(20):
+        setup.hub.catch_up()
+    assert keys(responses_of(live)) == [b"k"]
+    assert len(setup.hub.large) == 2, "the first watch, and all others together"
+    setup.catch_up()
+
+
+@pytest.mark.parametrize("is_synced", [False, True])
+def test_many_overlapping_ranges_do_not_delay_the_next_large_revision(is_synced: bool) -> None:
+    """Each range needs work for each of its changes, even if a filter drops them."""
+    setup = HubWithStore(steps=10)
+    greedy, live = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
+    names = [b"a%03d" % number for number in range(200)]
+    if not is_synced:
+        setup.put(*names)
+    for name in names:
+        watch(greedy, name, range_end=b"b", start_revision=2, filters=[WatchCreateRequest.NOPUT])
+    if is_synced:
+        setup.put(*names)
+    for _ in range(300):
+        setup.hub.catch_up()
+    watch(live, b"k")
+    setup.put(*(b"k%d" % number for number in range(30)))
+    setup.put(b"k")
+    for _ in range(300):
+        setup.hub.catch_up()
+    assert keys(responses_of(live)) == [b"k"]
+    setup.catch_up()
+    setup.hub.check_invariants([greedy, live])
+    assert setup.hub.slow_watchers == 0
+
+
+def test_a_later_watch_does_not_end_with_a_large_revision_that_has_given_way() -> None:
+    setup = HubWithStore(steps=10)
+    greedy, future, other = (setup.hub.open_stream(0.0) for _ in range(3))
+    names = [b"a%03d" % number for number in range(100)]
+    for name in names[1:]:
+        watch(greedy, name, range_end=b"b", filters=[WatchCreateRequest.NOPUT])
+    watch(future, b"a", range_end=b"b", start_revision=4)
+    setup.put(*names)
+    watch(other, b"k")
+    setup.history.compact(setup.put(*(b"k%d" % number for number in range(30))))
+    setup.catch_up()
+    setup.put(b"a")
+    assert responses_of(greedy)[-1].compact_revision == 3
+    assert keys(responses_of(future)) == [b"a"]
+
+
+def test_a_revision_with_few_long_values_is_read_in_steps() -> None:
+    setup = HubWithStore()
+    revision = setup.put(*(b"%d" % number for number in range(20)), value=bytes(1 << 20))
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"\0", range_end=b"\0", start_revision=revision)
+    more = True
+    while more:
+        before = setup.history.reads
+        more = setup.hub.catch_up()
+        assert setup.history.reads - before <= 4
+    assert len(keys(responses_of(stream))) == 20
+
+
+def test_no_slice_of_a_large_revision_takes_much_of_its_time() -> None:
+    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0, max_response_bytes=20_000)
+    watch(hub.open_stream(0.0), b"a", range_end=b"b", fragment=True)
+    hub.notify(2, [KeyValue(key=b"a%06d" % n, mod_revision=2).SerializeToString() for n in range(100_000)])
+    times = [time.thread_time()]
+    gc.disable()
+    try:
+        while hub.catch_up():
+            times.append(time.thread_time())
+    finally:
+        gc.enable()
+    assert max(after - before for before, after in pairwise(times)) < (times[-1] - times[0]) / 20
