@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import grpc
 import pytest
@@ -12,6 +12,7 @@ from kvorum import embed
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from tests.auth.users import Users
+from tests.support.client import Client
 
 
 def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None:
@@ -95,3 +96,21 @@ def test_a_revocation_without_permission_does_not_enter_the_log(
             "etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=7), pb.LeaseRevokeResponse
         )
     assert status().raftIndex == before
+
+
+def test_a_follower_does_not_join_an_old_ttl_with_newer_keys() -> None:
+    """It asks the leader for the TTL, and then waits for its own keys."""
+    with embed.Cluster(3) as cluster, ExitStack() as stack:
+        leader = cluster.leader()
+        follower = next(member for member in cluster.members if member is not leader)
+        here, there = (
+            stack.enter_context(Client(member.endpoint.removeprefix("http://")))
+            for member in (leader, follower)
+        )
+        pool = stack.enter_context(ThreadPoolExecutor())
+        for lease in range(1, 151):
+            here.grant(60, lease)
+            here.put(b"k", b"", lease=lease)
+            asking = pool.submit(there.time_to_live, lease, keys=True)
+            here.revoke(lease)
+            assert (asking.result().TTL > 0) == bool(asking.result().keys)

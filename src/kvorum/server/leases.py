@@ -235,8 +235,8 @@ class Leases:
         return [None if self._is_in_doubt(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
 
     def _is_in_doubt(self, lease_id: int) -> bool:
-        """Return whether another member may have answered a lease's grant or revocation before this one."""
-        return not self.is_alone() and self._member.may_change_lease(lease_id)
+        """Return whether a client may have seen a grant or revocation that this member has not finished."""
+        return self._member.may_change_lease(lease_id)
 
     async def _reach_failpoint(self) -> None:
         """Let fault tests delay a renewal. As in etcd, other requests continue, and may revoke the lease."""
@@ -260,7 +260,7 @@ class Leases:
         its answer.
         """
         if self.is_alone():
-            return self._member.is_leader
+            return (not applies or await self._catch_up()) and self._member.is_leader
         for is_health_check in (False, True) if applies else (True,):
             started = self._timers.time()
             if not await self._catch_up(is_health_check=is_health_check):

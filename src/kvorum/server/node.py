@@ -171,6 +171,11 @@ class Node:
         return self.store.revision
 
     @property
+    def is_finishing_write(self) -> bool:
+        """Whether a long entry's revision may be visible, while the leases have not followed it yet."""
+        return self.store.paused and self.store.head >= 0
+
+    @property
     def election_seconds(self) -> float:
         """The election timeout."""
         return self._options.election_seconds

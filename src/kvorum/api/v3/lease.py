@@ -16,6 +16,7 @@ from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.apply.alarms import LEASE_COST_BYTES
 from kvorum.apply.range import STEP_KEYS, Sorter
+from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL
 from kvorum.errors import EtcdError
 from kvorum.keyset import number_of
 from kvorum.proto.rpc_pb2 import (
@@ -133,7 +134,7 @@ class LeaseService(V3Service):
         lessor = self.node.lessor
         if lessor.primary and request.keys and self._leases.has_long_answer(request.ID):
             self.node.reads.wait(partial(self._answer_in_steps, call, request.ID))
-        elif lessor.primary and self._leases.is_alone():
+        elif lessor.primary and self._leases.is_alone() and not self.node.is_finishing_write:
             self._reply_ttl(call, self._leases.describe(request.ID, request.keys))
         else:
             answer = partial(self._answer_for_leader, call, request, self.users.revision)
@@ -158,12 +159,18 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: the leader or the permissions changed while the call waited for its turn.
         """
+        yield from self._wait_for_keys()
         if not self.node.lessor.primary:
             raise errors.ERR_LEADER_CHANGED
         if self.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
         revision = self.node.revision
         return revision, (yield from self._leases.describe_in_steps(lease_id))
+
+    def _wait_for_keys(self) -> Steps[None]:
+        """Wait until the leases have the keys of the store's revision."""
+        while self.node.is_finishing_write:
+            yield
 
     async def _ttl_from_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> bytes:
         """Return the leader's answer, without header and keys. Raises EtcdError."""
@@ -189,11 +196,16 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: the user may not read all of the keys, or permissions have changed.
         """
+        yield from self._wait_for_keys()
         if self.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
             if self.users.revision != users_revision:
                 raise errors.ERR_AUTH_OLD_REVISION
         revision = self.node.revision
+        if lease_id not in self.node.lessor or not LeaseTimeToLiveResponse.FromString(described).grantedTTL:
+            # The lease did not exist at some moment of the call. The TTL and the keys may not fit together.
+            missing = LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
+            return revision, [missing.SerializeToString()]
         return revision, [described, *(yield from self._leases.keys_in_steps(lease_id))]
 
     def leases(self, call: UnaryCall, body: bytes) -> None:
