@@ -104,9 +104,11 @@ class Scenario:
         )
         self._tasks: Final[list[asyncio.Task[None]]] = []
 
-    async def watch(self, call: SimulatedCall) -> None:
+    async def watch(self, call: SimulatedCall, start_revision: int = 0) -> None:
         """Let a client create its watch, and wait for the response."""
-        create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
+        create = pb.WatchRequest(
+            create_request=pb.WatchCreateRequest(key=b"k", start_revision=start_revision)
+        )
         self._tasks.append(asyncio.create_task(self.proxy.watch(cast(StreamCall, call))))
         call.requests.put_nowait(create.SerializeToString())
         await call.answered.wait()
@@ -155,5 +157,19 @@ def test_a_user_without_permission_ends_no_watch_of_others() -> None:
         assert [one.canceled for one in alice.responses] == [False, True]
         for call in (bob, bobs_friend):
             assert [one.canceled for one in call.responses] == [False, False, True]
+
+    asyncio.run(run())
+
+
+def test_a_watch_from_now_does_not_join_one_of_a_future_revision() -> None:
+    async def run() -> None:
+        future, now = SimulatedCall(), SimulatedCall()
+        async with Scenario() as scenario:
+            await scenario.watch(future, start_revision=1 << 62)
+            await scenario.watch(now)
+            *_, newest = cast(Any, scenario.proxy)._broadcasts
+            scenario.proxy.handle_response(newest, event_response(6))
+        assert [(one.created, one.header.revision) for one in now.responses] == [(True, 5), (False, 6)]
+        assert len(future.responses) == 1
 
     asyncio.run(run())

@@ -74,7 +74,7 @@ class ClientWatcher:
 class WatchBroadcast:
     """One watch at a member, and its watchers. ``id`` is the watch's ID at the member."""
 
-    __slots__ = ("end", "id", "key", "next_revision", "token", "watchers")
+    __slots__ = ("_begins_later", "end", "id", "key", "next_revision", "token", "watchers")
 
     def __init__(self, watch_id: int, first: ClientWatcher) -> None:
         self.id: Final = watch_id
@@ -83,7 +83,13 @@ class WatchBroadcast:
         self.token: Final = first.token
         """The token of the first watcher, with which the watch was created."""
         self.next_revision = first.next_revision
+        self._begins_later: Final = first.begins_later
         self.watchers: Final[dict[ClientWatcher, None]] = {}
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the revisions before ``next_revision`` are known to exist."""
+        return self.next_revision > self._begins_later
 
 
 @final
@@ -106,20 +112,22 @@ class WatchBroadcasts:
         return self.watchers - sum(len(group) for group in self._by_interval.values())
 
     def next_revision(self, key: bytes, end: bytes) -> int:
-        """Return the highest next revision of an interval's broadcasts; 1 without one."""
+        """Return the highest next revision of an interval's broadcasts that have begun; 1 without one."""
         group = self._by_interval.get((key, end), ())
-        return max((broadcast.next_revision for broadcast in group), default=1)
+        return max((broadcast.next_revision for broadcast in group if broadcast.has_begun), default=1)
 
     def add(self, watcher: ClientWatcher, *, from_now: bool = False) -> WatchBroadcast | None:
         """Assign a watcher to a broadcast. Return the broadcast if it is new and must be opened, else None.
 
         ``from_now`` means that the client gave no start revision, so its watch may start at any revision from
-        now on. Then every broadcast of the interval is suitable, even one that has already delivered newer
-        revisions than the watcher's.
+        now on. Then every broadcast of the interval that has begun is suitable, even one that has already
+        delivered newer revisions than the watcher's.
         """
         group = self._by_interval.setdefault((watcher.key, watcher.end), [])
         fitting = [
-            broadcast for broadcast in group if from_now or broadcast.next_revision <= watcher.next_revision
+            broadcast
+            for broadcast in group
+            if (from_now and broadcast.has_begun) or broadcast.next_revision <= watcher.next_revision
         ]
         self.watchers += 1
         if fitting:

@@ -86,8 +86,7 @@ class WatchProxy:
 
         Retries while no member answers. Raises EtcdError if the read is refused.
         """
-        if not key:  # all keys, as the client library requests them
-            key, end = _FROM_KEY, _FROM_KEY
+        key = key or _FROM_KEY  # only a watch may have an empty key
         request = rpc_pb2.RangeRequest(key=key, range_end=end, serializable=True, count_only=True, limit=1)
         message = request.SerializeToString()
         while True:
