@@ -152,3 +152,18 @@ def test_two_members_with_one_name() -> None:
 )
 def test_errors(size: str | None, value: str, error: type[Exception]) -> None:
     assert type(alone(Keys(), size, value)[0]) is error
+
+
+def test_a_service_that_reports_changes_without_any_is_not_asked_at_once_again() -> None:
+    class Restless(Keys):
+        async def changed(self, prefix: bytes, revision: int) -> None:
+            assert revision < 1 << 63
+            self.revision = (1 << 63) - 1
+            if len(slept) == 2:
+                self.pairs[prefix + b"/2"] = (b"b=http://b:1", 9)
+            calls.append(revision)
+            assert len(calls) <= 3
+
+    keys, slept, calls = Restless(), list[float](), list[int]()
+    keys.put("/_etcd/registry/t/_config/size", "2")
+    assert asyncio.run(discovery(keys, 1, slept).join("a=http://a:1")) == "a=http://a:1,b=http://b:1"

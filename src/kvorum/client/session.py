@@ -277,7 +277,10 @@ class ClientSession:
                 raise
             self._token = b""
         else:
-            self._token = encode_fields([("token", decode(pb.AuthenticateResponse, answer).token)])
+            token = decode(pb.AuthenticateResponse, answer).token
+            if not (token.isascii() and token.isprintable()):
+                raise EtcdError(INTERNAL, "grpc: the member's token is not printable ASCII")
+            self._token = encode_fields([("token", token)])
         return self._token
 
     def forget_login(self) -> bool:

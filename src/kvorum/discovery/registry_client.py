@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 from kvorum.client.address import parse_endpoints
 from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import KEEPALIVE_SECONDS
-from kvorum.client.session import ClientSession, ClientSettings
+from kvorum.client.session import ClientSession, ClientSettings, decode
 from kvorum.config import Config, ConfigError
 from kvorum.discovery.errors import UnavailableError
 from kvorum.errors import EtcdError
@@ -64,7 +64,7 @@ class RegistryClient:
             try:
                 stream.write(pb.WatchRequest(create_request=create).SerializeToString())
                 while (message := await stream.read()) is not None:
-                    answer = pb.WatchResponse.FromString(message)
+                    answer = decode(pb.WatchResponse, message)
                     if answer.events or answer.compact_revision:
                         return
                     if answer.canceled:

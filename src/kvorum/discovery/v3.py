@@ -123,8 +123,10 @@ class V3Discovery:
         while len(found.members) < found.size:
             counts = {"clusterSize": found.size, "found-peers": len(found.members)}
             self._log.info("waiting for peers from discovery service", {**self._log_fields, **counts})
-            await self._wait(found.revision + 1)
-            found = await self._read_registry()
+            has_changed = await self._wait(min(found.revision + 1, MAX_INT64))
+            before, found = found, await self._read_registry()
+            if has_changed and found.members == before.members:
+                await self._back_off("waiting for peers")
         counts = {"clusterSize": found.size, "found-peers": len(found.members)}
         self._log.info("found all needed peers from discovery service", {**self._log_fields, **counts})
         cluster = ",".join(member.value for member in found.members)
@@ -200,12 +202,15 @@ class V3Discovery:
                 self._log.info("register member itself successfully", {**self._log_fields, **fields})
                 return
 
-    async def _wait(self, revision: int) -> None:
+    async def _wait(self, revision: int) -> bool:
+        """Wait until the service reports a change. After an error, pause and return False."""
         try:
             await self._service.changed(self._members.encode(), revision)
         except UnavailableError as error:
             self._warn("error while waiting for peers", error)
             await self._back_off("waiting for peers")
+            return False
+        return True
 
     def _log_member(self, member: RegisteredMember) -> None:
         if member.key in self._logged:
