@@ -33,6 +33,7 @@ def client(authority: Authority) -> Pair:
 
 
 METRICS_PORT = free_port()
+KVORUMCTL = str(Path(sys.executable).parent / "kvorumctl")
 
 
 @pytest.fixture(scope="module")
@@ -70,19 +71,42 @@ def test_etcdctl_prints_the_reason_of_a_refusal(member: Member, authority: Autho
     member.wait_log("tls: client didn't provide a certificate")
 
 
+def kvorumctl(*arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [KVORUMCTL, *arguments]
+    return subprocess.run(
+        command, env=clean_environment(), capture_output=True, text=True, timeout=60, check=False
+    )
+
+
 def test_kvorumctl(member: Member, authority: Authority, client: Pair) -> None:
-    command = [str(Path(sys.executable).parent / "kvorumctl"), f"--endpoints={member.url}"]
     flags = authority.ctl_flags(client)
     unverified = [flag for flag in flags if "cacert" not in flag]
     for arguments, printed in (
         (("put", "k", "v", *flags), "OK\n"),
         (("get", "k", "--insecure-skip-tls-verify", *unverified), "k\nv\n"),
     ):
-        done = subprocess.run(
-            [*command, *arguments], env=clean_environment(), capture_output=True, text=True,
-            timeout=60, check=False,
-        )  # fmt: skip
+        done = kvorumctl(f"--endpoints={member.url}", *arguments)
         assert (done.stdout, done.returncode) == (printed, 0), done.stderr
+
+
+def test_kvorumctl_checks_certificates_as_etcdctl_does(authority: Authority, tmp_path: Path) -> None:
+    """An intermediate may be trusted alone. A common name is no host name. A mirror has flags of its own."""
+    intermediate = Authority(tmp_path, "intermediate", authority)
+    server = intermediate.issue("localhost", hosts=["127.0.0.1"])
+    flags = [f"--cert-file={server.cert}", f"--key-file={server.key}"]
+    with Member(process.kvorum(), tmp_path / "data", flags=flags, client_scheme="https") as member:
+        put = ("put", "k", "v", "--dial-timeout=1s", "--command-timeout=1s")
+        unverified = (f"--endpoints={member.endpoint}", "--insecure-skip-tls-verify")
+        assert kvorumctl(*put, f"--endpoints={member.url}", *intermediate.ctl_flags()).stdout == "OK\n"
+        assert kvorumctl(*put, *unverified).stdout == "OK\n", "this flag turns TLS on"
+        mirror = [KVORUMCTL, "make-mirror", member.url, f"--dest-cacert={authority.path}", *unverified]
+        with subprocess.Popen(mirror, env=clean_environment()) as copying:
+            try:
+                member.wait_log("rejected connection", 20)
+            finally:
+                copying.kill()
+        by_name = kvorumctl(*put, f"--endpoints=localhost:{member.client_port}", *intermediate.ctl_flags())
+        assert by_name.returncode == 1
 
 
 def test_grpc(member: Member, authority: Authority, client: Pair) -> None:

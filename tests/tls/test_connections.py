@@ -22,7 +22,7 @@ from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.rpc.listener import Listener
 from kvorum.tls import ServerTls, TlsInfo, common_name
-from kvorum.tls.channel import Channel
+from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
 from kvorum.tls.dial import ClientTls, HandshakeError
 from kvorum.urls import Url, parse_url
 from tests.http.serving import HOST, Serving, read_all, serving
@@ -254,6 +254,18 @@ def test_a_refused_session_cannot_be_resumed(authority: Authority, server_pair: 
             ) as client:
                 session = client.session
                 refusals(server, " revoked", attempt)
+
+
+def test_few_sessions_are_cached(authority: Authority, server_pair: Pair, client_pair: Pair) -> None:
+    """A client of TLS 1.2 without tickets could fill OpenSSL's cache with 3 GiB of certificates."""
+    context = authority.context(client_pair)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.options |= ssl.OP_NO_TICKET
+    tls = ServerTls.load(info(authority, server_pair), Logger([]))
+    with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
+        for _ in range(MAX_CACHED_SESSIONS + 50):
+            assert who(server, context) == b"None"
+        assert tls.context.latest.session_stats()["number"] < MAX_CACHED_SESSIONS + 10
 
 
 def test_a_further_certificate_that_cannot_be_parsed(authority: Authority, server_pair: Pair) -> None:

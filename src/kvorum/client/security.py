@@ -76,8 +76,11 @@ def trusting(ca: str = "") -> ssl.SSLContext:
     """Return a client's context that trusts the authorities in a file, or those of this machine.
 
     Python 3.13 began to refuse certificates without a key identifier of their authority. Clients written in
-    Go accept them, and many clusters have such certificates.
+    Go accept them, and many clusters have such certificates. Also as in Go, an authority need not be a root,
+    and a common name is no host name.
     """
     context = ssl.create_default_context(cafile=ca or None)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
+    context.hostname_checks_common_name = False
     return context

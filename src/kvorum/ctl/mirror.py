@@ -72,6 +72,7 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
         key=params["dest_key"],
         cacert=params["dest_cacert"],
         insecure_transport=params["dest_insecure_transport"],
+        insecure_skip_tls_verify=False,
         user=user,
         password=password,
         auth_jwt_token="",

@@ -51,7 +51,8 @@ class Settings:
     @property
     def wants_tls(self) -> bool:
         """Whether to use TLS for endpoints without a scheme."""
-        return bool(self.cert or self.key or self.cacert) or not self.insecure_transport
+        has_flags = self.cert or self.key or self.cacert or self.server_name or self.insecure_skip_tls_verify
+        return bool(has_flags) or not self.insecure_transport
 
 
 def global_options() -> list[Option]:

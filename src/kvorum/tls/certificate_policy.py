@@ -16,8 +16,6 @@ from kvorum.host_names import addresses, look_up
 from kvorum.tls.certificate import Certificate, go_strings
 from kvorum.tls.info import TlsInfo
 
-NAME_NOT_ALLOWED: Final = "client certificate authentication failed"
-"""etcd has this text for the certificate of a server, too."""
 _DER: Final = 2
 """``_ssl.ENCODING_DER``."""
 
@@ -50,7 +48,7 @@ def name_refusal(info: TlsInfo, certificate: Certificate) -> str:
         allowed = certificate.common_name in info.allowed_cns
     elif info.allowed_hostnames:
         allowed = any(certificate.is_for(host) for host in info.allowed_hostnames)
-    return "" if allowed else NAME_NOT_ALLOWED
+    return "" if allowed else "client certificate authentication failed"
 
 
 async def address_refusal(certificate: Certificate, host: str) -> str:

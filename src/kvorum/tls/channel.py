@@ -16,6 +16,8 @@ _HEADER_BYTES: Final = 5
 """A record's type and version, then the length of the rest in two bytes."""
 
 _COUNTED_RECORDS: Final = 1000
+MAX_CACHED_SESSIONS: Final = 256
+"""Ended sessions of TLS 1.2 that a listener keeps, of up to 155 KiB each. OpenSSL would keep 20,480."""
 
 
 class _TooManyRecordsError(ssl.SSLError):
@@ -141,9 +143,16 @@ class Channel:
         assert sent == len(data), "a buffer in memory has no size limit"
 
     def send_close_notify(self) -> None:
-        """Tell the peer that no more data follows."""
+        """Tell the peer that no more data follows.
+
+        OpenSSL drops a session from its cache if it ends without this notice. Python has no other way to do
+        that, so a server of TLS 1.2 sends none while its cache is full.
+        """
+        session = self.session
+        if session.version() == "TLSv1.2" and session.context.session_stats()["number"] > MAX_CACHED_SESSIONS:
+            return
         try:
-            self.session.unwrap()
+            session.unwrap()
         except ssl.SSLError:
             pass  # the session is broken, or the peer has not answered; as in Go, its answer is not awaited
 

@@ -7,7 +7,7 @@ from typing import Final, cast, final
 
 from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
-from kvorum.tls.certificate_policy import NAME_NOT_ALLOWED, name_refusal, shown_certificates
+from kvorum.tls.certificate_policy import name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
 from kvorum.tls.contexts import check_pairs, client_context
 from kvorum.tls.go_error_texts import explain
@@ -130,7 +130,7 @@ class ClientHandshake(asyncio.Protocol):
     def _name_refusal(self) -> str:
         """Return why the names in the server's certificate are not allowed, or "" if they are.
 
-        As in etcd, the names in a certificate that was not verified are never allowed.
+        With ``--peer-auto-tls`` no certificate is verified, and no name is checked, as in etcd.
         """
         if not self._info.allowed_cns and not self._info.allowed_hostnames:
             return ""
@@ -138,7 +138,7 @@ class ClientHandshake(asyncio.Protocol):
             shown = shown_certificates(self._channel.session)
         except ValueError:
             return "x509: malformed certificate"
-        return name_refusal(self._info, shown[0]) if shown else NAME_NOT_ALLOWED
+        return name_refusal(self._info, shown[0]) if shown else ""
 
     def _fail(self, reason: str) -> None:
         if not self._done.done():
