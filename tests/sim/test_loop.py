@@ -35,6 +35,18 @@ def test_a_deadlock_is_an_error() -> None:
     loop.close()
 
 
+def test_work_that_takes_no_time_and_never_ends_is_an_error() -> None:
+    async def spin() -> None:
+        for _ in range(1_000_000):
+            await asyncio.sleep(0)
+
+    loop = SimulatedLoop(lambda error: None)
+    with pytest.raises(DeadlockError, match="the clock has not advanced"):
+        loop.run_until_complete(spin())
+    loop.cancel_tasks()
+    loop.close()
+
+
 def test_an_error_in_a_callback_is_reported() -> None:
     errors: list[BaseException] = []
     loop = SimulatedLoop(errors.append)

@@ -10,10 +10,12 @@ from collections.abc import Callable
 from typing import Any, Final, final
 
 RESOLUTION_SECONDS: Final = 1e-9
+_TURNS_WITHOUT_TIME: Final = 100_000
+"""So many turns in a row at the same time are taken for a loop without an end."""
 
 
 class DeadlockError(Exception):
-    """No callback is scheduled, but a task still waits."""
+    """A task still waits, but no callback is scheduled, or the clock no longer advances."""
 
 
 @final
@@ -22,6 +24,7 @@ class _InstantSelector:
 
     def __init__(self, loop: "SimulatedLoop") -> None:
         self._loop: Final = loop
+        self._turns = 0
 
     def select(self, timeout: float | None) -> list[Any]:
         """Advance the clock by ``timeout`` seconds."""
@@ -29,6 +32,10 @@ class _InstantSelector:
             raise DeadlockError
         if timeout > 0:
             self._loop.now += timeout
+        self._turns = 0 if timeout > RESOLUTION_SECONDS else self._turns + 1
+        if self._turns > _TURNS_WITHOUT_TIME:
+            self._turns = 0
+            raise DeadlockError("the clock has not advanced for very many turns")
         return []
 
 

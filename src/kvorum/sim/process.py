@@ -20,6 +20,8 @@ from kvorum.sim.loop import SimulatedLoop
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
+_SHORTEST_DELAY_SECONDS: Final = 1e-6
+"""A real clock advances during any delay. Code that waits for the rest of a rounded time depends on that."""
 UNWINDING_STEPS: Final = 100_000
 """More steps than the tasks of a killed process need to end."""
 
@@ -88,7 +90,8 @@ class Process(asyncio.BaseEventLoop):
         """Call ``callback`` after ``delay`` seconds of this process's clock."""
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
         if self.alive:
-            seconds = delay or self._turn_seconds + self.busy_seconds
+            turn_seconds = self._turn_seconds + self.busy_seconds
+            seconds = max(delay, _SHORTEST_DELAY_SECONDS) if delay > 0 else delay or turn_seconds
             self._loop.call_later(seconds / self._rate, self._do, handle)
         return handle
 
