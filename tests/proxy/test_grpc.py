@@ -361,6 +361,9 @@ def test_keep_alives_are_merged(kvorums: Cluster, tmp_path: Path) -> None:
         assert renewals() - before < 20
         gone = next(iter(method(iter([pb.LeaseKeepAliveRequest(ID=4711).SerializeToString()]), timeout=20)))
         assert pb.LeaseKeepAliveResponse.FromString(gone).TTL == 0
+        assert pb.LeaseKeepAliveResponse.FromString(next(method(iter([request]), timeout=20))).TTL
+        client.revoke(lease)
+        assert not pb.LeaseKeepAliveResponse.FromString(next(method(iter([request]), timeout=20))).TTL
 
 
 def test_thousands_of_clients_renew_a_lease_each(kvorums: Cluster, tmp_path: Path) -> None:
@@ -420,7 +423,9 @@ def test_serializable_reads_come_from_the_cache(kvorums: Cluster, tmp_path: Path
         page = ask(f"http://{address}/proxy/metrics")[1].decode()
         assert "etcd_grpc_proxy_cache_hits_total 5\n" in page
         assert "etcd_grpc_proxy_cache_misses_total 0\n" in page
+        assert client.get(b"kept", serializable=True, revision=-1) == b"1"
         client.txn(success=[op_put(b"kept", b"2")])
+        assert client.get(b"kept", serializable=True, revision=-1) == b"2"
         assert client.get(b"kept", serializable=True) == b"2"
         client.delete(b"ke", b"kf")
         assert client.get(b"kept", serializable=True) is None
@@ -532,10 +537,16 @@ def test_wrong_flags_are_reported(tmp_path: Path) -> None:
         assert said[0] == said[1]
 
 
-def test_a_transaction_with_very_many_operations_does_not_block_the_proxy(
-    kvorums: Cluster, tmp_path: Path
-) -> None:
-    with grpc_proxy(kvorum(), tmp_path, endpoints(kvorums)) as address, Client(address, 2) as client:
+@pytest.mark.parametrize("flag", ["--namespace=", "--namespace=n/"])
+def test_very_large_requests_do_not_block_the_proxy(kvorums: Cluster, tmp_path: Path, flag: str) -> None:
+    with grpc_proxy(kvorum(), tmp_path, endpoints(kvorums), flag) as address, Client(address, 2) as client:
+        with WatchCall(client) as watch:
+            assert watch.create(bytes(500_000)).cancel_reason == errors.ERR_REQUEST_TOO_LARGE.message
+        many_filters = pb.WatchRequest(
+            create_request=pb.WatchCreateRequest(key=b"a", filters=[0] * 1_000_000)
+        )
+        with refused_with(errors.ERR_REQUEST_TOO_LARGE()):
+            next(client.channel.stream_stream(WATCH)(iter([many_filters.SerializeToString()]), timeout=20))
         client.put(b"a", b"1")
         with refused_with(errors.ERR_TOO_MANY_OPS()):
             client.txn(success=[pb.RequestOp()] * 700_000)

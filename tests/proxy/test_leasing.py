@@ -18,6 +18,7 @@ from tests.proxy.support import PROGRAMS, grpc_proxy
 from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member, Program, kvorum
+from tests.support.waiting import wait_until
 
 PREFIX = "--experimental-leasing-prefix=owners/"
 NAMES = [program.name for program in PROGRAMS]
@@ -175,3 +176,15 @@ def test_the_key_of_a_lock_is_seen(member: Member, tmp_path: Path) -> None:
         request = v3lock_pb2.LockRequest(name=b"lock", lease=lease)
         assert client.call("v3lockpb.Lock/Lock", request, v3lock_pb2.LockResponse).key == key
         assert client.range(key).count == 1
+
+
+def test_a_key_is_no_longer_owned_after_its_leasing_key_was_deleted(member: Member, tmp_path: Path) -> None:
+    with (
+        grpc_proxy(kvorum(), tmp_path, member.endpoint, PREFIX) as address,
+        Client(address) as client,
+        Client(member.endpoint) as direct,
+    ):
+        client.put(b"k", b"old")
+        owned(client, direct, b"k")
+        direct.delete(b"\0", b"\0")
+        wait_until(lambda: client.get(b"k") is None, "the deletion", 10)

@@ -5,6 +5,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final, cast
 
+import pytest
+
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.grpc.cache import Cache
@@ -118,6 +120,10 @@ class Scenario:
         (broadcast,) = cast(Any, self.proxy)._broadcasts
         self.proxy.handle_response(broadcast, response)
 
+    def respond_to(self, number: int, response: pb.WatchResponse) -> None:
+        """Pass a response of the member to one of the broadcasts, counted in the order of their creation."""
+        self.proxy.handle_response([*cast(Any, self.proxy)._broadcasts][number], response)
+
     async def __aenter__(self) -> "Scenario":
         return self
 
@@ -167,9 +173,41 @@ def test_a_watch_from_now_does_not_join_one_of_a_future_revision() -> None:
         async with Scenario() as scenario:
             await scenario.watch(future, start_revision=1 << 62)
             await scenario.watch(now)
-            *_, newest = cast(Any, scenario.proxy)._broadcasts
-            scenario.proxy.handle_response(newest, event_response(6))
+            scenario.respond_to(1, event_response(6))
         assert [(one.created, one.header.revision) for one in now.responses] == [(True, 5), (False, 6)]
         assert len(future.responses) == 1
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_watch_of_the_past_does_not_hold_up_one_from_now(is_first: bool) -> None:
+    async def run() -> None:
+        past, now = SimulatedCall(), SimulatedCall()
+        async with Scenario() as scenario:
+            for call in (past, now) if is_first else (now, past):
+                await scenario.watch(call, start_revision=int(call is past))
+            for revision in (6, 7):
+                scenario.respond_to(int(is_first), event_response(revision))
+            assert [one.header.revision for one in now.responses] == [5, 6, 7]
+            scenario.respond_to(int(not is_first), event_response(7))
+            scenario.respond(event_response(8))  # there is only one broadcast now
+        assert [call.responses[-1].header.revision for call in (past, now)] == [8, 8]
+
+    asyncio.run(run())
+
+
+def test_progress_is_not_behind_the_start_of_a_watch() -> None:
+    """A client continues at that revision after a reconnect."""
+
+    async def run() -> None:
+        older, newer = SimulatedCall(), SimulatedCall()
+        async with Scenario() as scenario:
+            await scenario.watch(older, start_revision=1)
+            await scenario.watch(newer, start_revision=4)
+            newer.answered.clear()
+            newer.requests.put_nowait(pb.WatchRequest(progress_request={}).SerializeToString())
+            await newer.answered.wait()
+        assert newer.responses[-1].header.revision == 3
 
     asyncio.run(run())

@@ -44,7 +44,7 @@ class CacheEntry:
         self.name: Final = name
         self.key: Final = request.key
         self.end: Final = request.range_end
-        self.fixed: Final = request.revision
+        self.fixed: Final = max(request.revision, 0)
         """The requested revision, or 0 for the newest."""
         self.is_stale = False
         self.answer = b""

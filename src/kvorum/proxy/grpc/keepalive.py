@@ -19,7 +19,8 @@ from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
-from kvorum.proxy.grpc.upstream import CREDENTIALS, Upstream
+from kvorum.proxy.grpc.passthrough import SendRequest
+from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream
 from kvorum.proxy.limits import PROXY_RENEWAL_SHARE_SECONDS, PROXY_RENEWALS, PROXY_STREAM_RETRY_SECONDS
 from kvorum.rpc.connection import StreamHandler
 from kvorum.rpc.stream_call import StreamCall
@@ -85,6 +86,14 @@ class KeepAlive:
             for lease in stream.leases:
                 del self._pending[lease][stream]
 
+    async def revoke(self, message: bytes, send: SendRequest, _: Metadata) -> bytes:
+        """Handle Lease.LeaseRevoke. Earlier renewals of the lease then answer no further request."""
+        lease = parsed(rpc_pb2.LeaseRevokeRequest, message).ID
+        try:
+            return await send(message)
+        finally:  # after an error, too: the lease may have been revoked
+            self._remember(rpc_pb2.LeaseKeepAliveResponse(ID=lease))
+
     async def run(self) -> None:
         """Send renewals to members until cancelled."""
         while True:
@@ -149,16 +158,18 @@ class KeepAlive:
         for stream in {stream for lease in list(self._pending) for stream in self._take_waiting(lease)}:
             stream.call.close(refusal.code, refusal.message)
 
+    def _remember(self, response: rpc_pb2.LeaseKeepAliveResponse) -> None:
+        """Keep a response for a moment. One without a TTL is not replaced, since a renewal may be older."""
+        now, recent = self._loop.time(), self._recent_responses
+        while recent and next(iter(recent.values()))[0] + PROXY_RENEWAL_SHARE_SECONDS < now:
+            recent.popitem(last=False)
+        known = recent.get(response.ID)
+        if known is None or known[1].TTL > 0 or response.TTL <= 0:
+            recent.pop(response.ID, None)
+            recent[response.ID] = (now, response)
+
     def _handle_response(self, response: rpc_pb2.LeaseKeepAliveResponse) -> None:
-        now = self._loop.time()
-        while (
-            self._recent_responses
-            and next(iter(self._recent_responses.values()))[0] + PROXY_RENEWAL_SHARE_SECONDS < now
-        ):
-            self._recent_responses.popitem(last=False)
-        if response.TTL > 0:
-            self._recent_responses.pop(response.ID, None)
-            self._recent_responses[response.ID] = (now, response)
+        self._remember(response)
         message = response.SerializeToString()
         for stream, requests in self._take_waiting(response.ID).items():
             for _ in range(requests):

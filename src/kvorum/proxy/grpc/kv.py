@@ -12,7 +12,7 @@ from typing import Final, TypeVar, final
 from google.protobuf.message import DecodeError, Message
 
 from kvorum import limits
-from kvorum.errors import ERR_COMPACTED, ERR_EMPTY_KEY
+from kvorum.errors import ERR_COMPACTED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.wire import read_varint
@@ -104,8 +104,9 @@ class KvProxy:
 
         The compared keys are invalidated as well, because the result may reveal newer values.
         """
-        max_elements = limits.MAX_REQUEST_ELEMENTS
-        if not self._namespace and takes_long_to_parse(message, rpc_pb2.TxnRequest, max_elements):
+        if takes_long_to_parse(message, rpc_pb2.TxnRequest, limits.MAX_REQUEST_ELEMENTS):
+            if self._namespace:
+                raise ERR_TOO_MANY_OPS
             return await self._write(message, send, [_EVERY_KEY])  # finding the keys would take seconds
         request = parsed(rpc_pb2.TxnRequest, message)
         written = list(written_intervals(request, with_compares=True))

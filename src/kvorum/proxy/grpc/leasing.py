@@ -238,6 +238,9 @@ class LeasedKeys:
             pair = event.kv
             if event.type == Event.DELETE:
                 is_deleted = True
+                owned = self._owned.get(key := self._key_of(pair.key))
+                if owned is not None and owned.revision < pair.mod_revision:  # a client has deleted it
+                    del self._owned[key]
             elif pair.value == _REVOKE and pair.lease == session.lease:
                 self._give_back(self._key_of(pair.key), pair.create_revision)
         if is_deleted:

@@ -28,7 +28,7 @@ READ_ONLY: Final = {
 """Methods that change nothing."""
 
 MODIFYING: Final = {
-    "etcdserverpb.Lease": ("LeaseGrant", "LeaseRevoke"),
+    "etcdserverpb.Lease": ("LeaseGrant",),
     "etcdserverpb.Cluster": ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"),
     "etcdserverpb.Maintenance": ("Alarm", "Defragment", "MoveLeader", "Downgrade"),
     "etcdserverpb.Auth": (
@@ -72,6 +72,7 @@ def install(
         forward("etcdserverpb.KV", name, repeatable=name == "Range", wrapper=sent)
     forward("etcdserverpb.KV", "Compact", repeatable=False, wrapper=kv.compact)
     forward("etcdserverpb.Cluster", "MemberList", repeatable=True, wrapper=members.member_list)
+    forward("etcdserverpb.Lease", "LeaseRevoke", repeatable=False, wrapper=keep_alive.revoke)
     forward("etcdserverpb.Lease", "LeaseTimeToLive", repeatable=True, wrapper=_time_to_live(namespace))
     streams = ["/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe"]
     if not namespace:

@@ -7,8 +7,9 @@ none, the watcher starts after the revision that was the newest at its creation.
 reopened at any member at any time, and no event is lost or repeated.
 
 A watcher that starts in the past gets a broadcast of its own. This broadcast is merged into another one as
-soon as possible. After each delivery, the proxy looks for another broadcast of the same interval that has not
-delivered more revisions. If there is one, the watchers are moved to it, and their old broadcast is closed.
+soon as possible. After each delivery, the proxy looks for another broadcast of the same interval that has
+reached the same revision. If there is one, the watchers are moved to it, and their old broadcast is closed.
+They never move to one that is behind, because new watches of the past could then stop their events.
 
 Invariants (``check_invariants``): a broadcast has watchers, each watcher refers to its broadcast, and no
 watcher needs a revision before its broadcast's. Source of behaviour: etcd
@@ -74,7 +75,7 @@ class ClientWatcher:
 class WatchBroadcast:
     """One watch at a member, and its watchers. ``id`` is the watch's ID at the member."""
 
-    __slots__ = ("_begins_later", "end", "id", "key", "next_revision", "token", "watchers")
+    __slots__ = ("end", "id", "is_current", "key", "next_revision", "token", "watchers")
 
     def __init__(self, watch_id: int, first: ClientWatcher) -> None:
         self.id: Final = watch_id
@@ -83,13 +84,9 @@ class WatchBroadcast:
         self.token: Final = first.token
         """The token of the first watcher, with which the watch was created."""
         self.next_revision = first.next_revision
-        self._begins_later: Final = first.begins_later
+        self.is_current = False
+        """Whether it is known to deliver new events: it is neither in the past nor in the future."""
         self.watchers: Final[dict[ClientWatcher, None]] = {}
-
-    @property
-    def has_begun(self) -> bool:
-        """Whether the revisions before ``next_revision`` are known to exist."""
-        return self.next_revision > self._begins_later
 
 
 @final
@@ -112,22 +109,22 @@ class WatchBroadcasts:
         return self.watchers - sum(len(group) for group in self._by_interval.values())
 
     def next_revision(self, key: bytes, end: bytes) -> int:
-        """Return the highest next revision of an interval's broadcasts that have begun; 1 without one."""
+        """Return the highest next revision of an interval's current broadcasts; 1 without one."""
         group = self._by_interval.get((key, end), ())
-        return max((broadcast.next_revision for broadcast in group if broadcast.has_begun), default=1)
+        return max((broadcast.next_revision for broadcast in group if broadcast.is_current), default=1)
 
     def add(self, watcher: ClientWatcher, *, from_now: bool = False) -> WatchBroadcast | None:
         """Assign a watcher to a broadcast. Return the broadcast if it is new and must be opened, else None.
 
         ``from_now`` means that the client gave no start revision, so its watch may start at any revision from
-        now on. Then every broadcast of the interval that has begun is suitable, even one that has already
+        now on. Then every current broadcast of the interval is suitable, even one that has already
         delivered newer revisions than the watcher's.
         """
         group = self._by_interval.setdefault((watcher.key, watcher.end), [])
         fitting = [
             broadcast
             for broadcast in group
-            if (from_now and broadcast.has_begun) or broadcast.next_revision <= watcher.next_revision
+            if (broadcast.is_current if from_now else broadcast.next_revision <= watcher.next_revision)
         ]
         self.watchers += 1
         if fitting:
@@ -137,6 +134,7 @@ class WatchBroadcasts:
             return None
         self._made += 1
         broadcast = WatchBroadcast(self._made, watcher)
+        broadcast.is_current = from_now
         group.append(broadcast)
         _join(broadcast, watcher)
         return broadcast
@@ -162,7 +160,8 @@ class WatchBroadcasts:
         broadcast.next_revision = max(broadcast.next_revision, next_revision)
         group = self._by_interval[broadcast.key, broadcast.end]
         for other in group:
-            if other is not broadcast and other.next_revision <= broadcast.next_revision:
+            if other is not broadcast and other.next_revision == broadcast.next_revision:
+                other.is_current |= broadcast.is_current
                 for watcher in broadcast.watchers:
                     watcher.next_revision = max(watcher.next_revision, broadcast.next_revision)
                     _join(other, watcher)

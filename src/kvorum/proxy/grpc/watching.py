@@ -18,8 +18,10 @@ member's answer could contain a newer revision, whose events are still on their 
 import asyncio
 from typing import Final, final
 
-from kvorum.errors import ERR_COMPACTED, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
+from kvorum.errors import ERR_COMPACTED, ERR_REQUEST_TOO_LARGE, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
+from kvorum.limits import MAX_REQUEST_ELEMENTS
 from kvorum.proto import rpc_pb2
+from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proxy.grpc.cache import Cache
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
@@ -37,6 +39,8 @@ _INVALID_ID: Final = -1
 _FROM_KEY: Final = b"\0"
 _EMPTY: Final = "mvcc: watcher range is empty"
 _TAKEN: Final = "mvcc: duplicate watch ID provided on the WatchStream"
+_LONGEST_INTERVAL_BYTES: Final = 256 * 1024
+"""Every member reads such a request. A longer one could end the stream that many watchers share."""
 _NO_PUT: Final = rpc_pb2.WatchCreateRequest.NOPUT
 _NO_DELETE: Final = rpc_pb2.WatchCreateRequest.NODELETE
 
@@ -68,6 +72,8 @@ class WatchProxy:
         stream = _ClientStream(self, call, forwarded_metadata(metadata))
         try:
             while (message := await call.read()) is not None:
+                if takes_long_to_parse(message, rpc_pb2.WatchRequest, MAX_REQUEST_ELEMENTS):
+                    raise ERR_REQUEST_TOO_LARGE
                 await stream.take(parsed(rpc_pb2.WatchRequest, message))
                 del message  # it may be long, and the next request may never come
         finally:
@@ -162,6 +168,7 @@ class WatchProxy:
         for watcher in waiting:
             self.remove(watcher)
             _stream_of(watcher).wait(watcher)
+        broadcast.is_current |= delivery.last_revision >= response.header.revision
         if broadcast.watchers:
             self._advance(broadcast, delivery.last_revision + 1)
 
@@ -284,6 +291,8 @@ class _ClientStream:
         watch_id = create.watch_id or self._free_id()
         if create.start_revision < 0:
             response.cancel_reason = ERR_COMPACTED.message
+        elif len(key) + len(end) > _LONGEST_INTERVAL_BYTES:
+            response.cancel_reason = ERR_REQUEST_TOO_LARGE.message
         elif end and end != _FROM_KEY and end <= key:
             response.cancel_reason = _EMPTY
         elif watch_id in self._watchers:
@@ -355,7 +364,7 @@ class _ClientStream:
             place = watcher if watcher.broadcast is None else watcher.broadcast
             if place.next_revision <= watcher.begins_later:
                 return
-            delivered.append(place.next_revision - 1)
+            delivered.append(max(place.next_revision, watcher.next_revision) - 1)
         if self._header is None or not delivered:
             return
         response = rpc_pb2.WatchResponse(header=self._header, watch_id=_INVALID_ID)
