@@ -268,6 +268,20 @@ def test_an_event_for_many_watches_does_not_block_the_member(tmp_path: Path) -> 
         turns.check()
 
 
+def test_a_message_larger_than_the_window_follows_a_smaller_one(tmp_path: Path) -> None:
+    with (
+        running_inside(tmp_path / "member") as inside,
+        Client(inside.endpoint) as client,
+        asked(inside.endpoint, "/v3/watch", {"create_request": {"key": b64(b"k")}}) as watch,
+    ):
+        watch.readline()
+        for size in (400_000, 1_500_000) * 10:
+            client.put(b"k", bytes(size))
+        received = 0
+        while received < 20:
+            received += len(json.loads(watch.readline())["result"]["events"])
+
+
 @with_large_values
 def test_long_values_do_not_block_the_member(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:

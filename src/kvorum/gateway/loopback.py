@@ -162,6 +162,9 @@ class LoopbackConnection(asyncio.Transport):
         call.early -= early
         if size > early and call.id in self._calls:
             self._send(frames.window_update_frame(call.id, size - early))
+        if len(call.buffer) >= PREFIX_BYTES and call.id in self._calls:
+            # ``early`` may have been meant for the next message, which has arrived in part.
+            self._ask_for_rest(call, PREFIX_BYTES + int.from_bytes(call.buffer[1:PREFIX_BYTES], "big"))
 
     def cancel(self, call: LoopbackCall) -> None:
         """End a call. No callback follows."""
