@@ -105,6 +105,16 @@ def test_events_that_a_slow_stream_has_not_got_count_as_unsent(inside: Inside) -
     wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the stream")
 
 
+def test_long_keys_of_unsent_events_count_with_their_memory(inside: Inside) -> None:
+    """One character outside ASCII can make all others of a text take four bytes."""
+    unsent = inside.member._ports.http.unsent
+    with asked(inside, b"GET /v2/keys/wide?wait=true&stream=true&recursive=true" + HOST + b"\r\n"):
+        for _ in range(100):
+            put(inside, "wide/%F0%9F%98%80" + "k" * 60_000, b"value=v")
+        wait_until(lambda: inside.call(lambda: unsent.total) > 15_000_000, "the size of all events")
+    wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the stream")
+
+
 def test_a_long_poll_keeps_no_request_body(inside: Inside) -> None:
     body = bytes(1_000_000)
     with asked(inside, WAIT + b"Content-Length: %d\r\n\r\n" % len(body) + body):

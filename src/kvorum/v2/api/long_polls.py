@@ -133,8 +133,8 @@ class LongPoll:
             self._polls.add(self)
 
     def _note_unsent(self) -> None:
-        """Note the size of all values that a client without room for them has not got yet."""
-        self._request.note_unsent(self._held + self._watcher.value_size)
+        """Note the size of all events that a client without room for them has not got yet."""
+        self._request.note_unsent(self._held + self._watcher.size_bytes)
 
     def _resume(self) -> None:
         """Continue in one of the next turns, because many clients may have read at the same time."""

@@ -88,6 +88,13 @@ def _characters_of(event: V2Event) -> int:
     return event.value_size + len(event.node.key) * (1 if event.prev_node is None else 2)
 
 
+def _bytes_of(event: V2Event) -> int:
+    """Return the memory of an event's keys and values. A character may take four bytes."""
+    nodes = (event.node,) if event.prev_node is None else (event.node, event.prev_node)
+    texts = [text for node in nodes for text in (node.key, node.value or "")]
+    return sum(len(text) if text.isascii() else 4 * len(text) for text in texts)
+
+
 def _concerns(event: V2Event, key: str, recursive: bool) -> bool:
     """Return whether a watcher of ``key`` gets the event."""
     changed = event.node.key
@@ -120,9 +127,9 @@ class V2Watcher:
         "key",
         "recursive",
         "since",
+        "size_bytes",
         "start_index",
         "stream",
-        "value_size",
         "wake",
     )
 
@@ -136,8 +143,8 @@ class V2Watcher:
         self.since = since
         self.start_index: Final = start_index
         self.events: Final[deque[V2Event]] = deque()
-        self.value_size = 0
-        """The number of characters of all values in these events."""
+        self.size_bytes = 0
+        """The memory of all keys and values in these events, at most."""
         self.closed = False
         self.wake: Callable[[], None] = _nothing
 
@@ -145,14 +152,14 @@ class V2Watcher:
         """Append events."""
         for event in events:
             self.events.append(event)
-            self.value_size += event.value_size
+            self.size_bytes += _bytes_of(event)
 
     def take(self) -> V2Event | None:
         """Return and remove the next event, or return None."""
         if not self.events:
             return None
         event = self.events.popleft()
-        self.value_size -= event.value_size
+        self.size_bytes -= _bytes_of(event)
         return event
 
     def remove(self) -> None:
