@@ -134,11 +134,15 @@ class LeaseService(V3Service):
         lessor = self.node.lessor
         if lessor.primary and request.keys and self._leases.has_long_answer(request.ID):
             self.node.reads.wait(partial(self._answer_in_steps, call, request.ID))
-        elif lessor.primary and self._leases.is_alone() and not self.node.is_finishing_write:
+        elif lessor.primary and self._leases.is_alone() and not self._is_changing(request):
             self._reply_ttl(call, self._leases.describe(request.ID, request.keys))
         else:
             answer = partial(self._answer_for_leader, call, request, self.users.revision)
             self._blocking_calls.start(call, self._ttl_from_leader(call, request), result_of=answer)
+
+    def _is_changing(self, request: LeaseTimeToLiveRequest) -> bool:
+        """Return whether a long write may have changed the answer only in part."""
+        return self.node.is_finishing_write and (request.keys or self.node.may_change_lease(request.ID))
 
     def _reply_ttl(self, call: UnaryCall, response: LeaseTimeToLiveResponse) -> None:
         self.reply(call, self.node.revision, response.SerializeToString())
