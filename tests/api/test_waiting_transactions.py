@@ -48,9 +48,12 @@ def test_writes_are_not_kept_in_parsed_form(inside: Inside) -> None:
     with Client(inside.endpoint) as client:
         tracemalloc.start()
         try:
-            started = inside.call(lambda: inside.node.proposals.pending)
+            proposals = inside.node.proposals
+            started = inside.call(lambda: proposals.pending + proposals.failed_total)
             start(client, TxnRequest(compare=COMPARES, success=operations, failure=operations), 100)
-            wait_until(lambda: inside.call(lambda: inside.node.proposals.pending) >= started + 100)
+            wait_until(
+                lambda: inside.call(lambda: proposals.pending + proposals.failed_total) >= started + 100
+            )
             assert tracemalloc.get_traced_memory()[0] < 2_000_000
         finally:
             tracemalloc.stop()

@@ -543,7 +543,7 @@ def test_very_large_requests_do_not_block_the_proxy(kvorums: Cluster, tmp_path: 
         with WatchCall(client) as watch:
             assert watch.create(bytes(500_000)).cancel_reason == errors.ERR_REQUEST_TOO_LARGE.message
         many_filters = pb.WatchRequest(
-            create_request=pb.WatchCreateRequest(key=b"a", filters=[0] * 1_000_000)
+            create_request=pb.WatchCreateRequest(key=b"a", filters=["NOPUT"] * 1_000_000)
         )
         with refused_with(errors.ERR_REQUEST_TOO_LARGE()):
             next(client.channel.stream_stream(WATCH)(iter([many_filters.SerializeToString()]), timeout=20))
