@@ -289,7 +289,7 @@ def test_a_compaction_just_after_a_large_revision_ends_no_watch(client: Client) 
     with WatchCall(client) as quiet, WatchCall(client) as affected:
         quiet.create(b"after large", prev_kv=True)
         affected.create(b"large/", b"large0", prev_kv=True)
-        client.delete(b"large/", b"large0")
+        client.compact(client.delete(b"large/", b"large0").header.revision - 2)  # the next one follows it
         for value in (b"1", b"2", b"3"):
             revision = client.put(b"after large", value).header.revision
         client.compact(revision, physical=True)
@@ -297,11 +297,24 @@ def test_a_compaction_just_after_a_large_revision_ends_no_watch(client: Client) 
         assert {event.prev_kv.value for event in affected.events(20_000)} == {b"old"}
 
 
+def test_a_large_revision_ends_no_stream_that_reads_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 1 << 20)
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, WatchCall(client) as watch:
+        for number in range(16):
+            client.put(b"%d" % number, bytes(1 << 20))
+        watch.create(b"\0", b"\0", prev_kv=True, fragment=True)
+        client.delete(b"\0", b"\0")
+        assert len(watch.events(16)) == 16
+
+
 def test_large_revisions_that_clients_do_not_read_are_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A queue takes a whole revision of any size. Its fragments do not reach the connection."""
     monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 30 << 20)
+    monkeypatch.setattr("kvorum.api.v3.watch._READING_SECONDS", 0.2)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
         for number in range(16):
             client.put(b"%d" % number, bytes(1 << 20))

@@ -2,6 +2,7 @@
 
 import gc
 import time
+import tracemalloc
 from itertools import pairwise
 
 import pytest
@@ -100,3 +101,20 @@ def test_no_slice_of_a_large_revision_takes_much_of_its_time() -> None:
     finally:
         gc.enable()
     assert max(after - before for before, after in pairwise(times)) < (times[-1] - times[0]) / 20
+
+
+def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:
+    """Each length of an ID has fragments of its own."""
+    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0, max_response_bytes=100_000, queue_bytes=10_000)
+    stream = hub.open_stream(0.0)
+    for bits in range(0, 63, 7):
+        watch(stream, b"a", range_end=b"b", fragment=True, watch_id=1 << bits)
+    kvs = [KeyValue(key=b"a%d" % n, value=bytes(4000), version=1).SerializeToString() for n in range(1000)]
+    tracemalloc.start()
+    try:
+        hub.notify(2, kvs)
+        while hub.catch_up():
+            pass
+        assert tracemalloc.get_traced_memory()[1] < 5 * sum(map(len, kvs))
+    finally:
+        tracemalloc.stop()

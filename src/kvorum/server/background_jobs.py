@@ -221,8 +221,8 @@ class BackgroundJobs:
         self._puts = 0
         """How many puts the store had done at the last slice."""
         self._compacting = False
-        self._waits_until = 0.0
-        """Until when the compaction waits for watchers."""
+        self._not_begun: Final[deque[tuple[int, float]]] = deque()
+        """Compactions that have not begun: the revision, and until when it waits for watchers."""
         self.compaction_times: Final = CompactionTimes(log)
         self._stopped = False
         self.reads: Final = LongReads(timers)
@@ -237,10 +237,12 @@ class BackgroundJobs:
 
     def compact(self) -> None:
         """Start removing compacted revisions, if there are any and that is not running already."""
-        if self._store.compacting and not self._compacting:
+        store, not_begun = self._store, self._not_begun
+        if store.compact_revision > (not_begun[-1][0] if not_begun else store.intact_revision):
+            not_begun.append((store.compact_revision, self._timers.time() + _WAIT_FOR_WATCHERS_SECONDS))
+        if store.compacting and not self._compacting:
             self._compacting = True
-            self._puts = self._store.puts
-            self._waits_until = self._timers.time() + _WAIT_FOR_WATCHERS_SECONDS
+            self._puts = store.puts
             self._timers.call_later(0, lambda: self._run_or_stop_member(self._compact))
 
     def when_compacted(self, callback: Callable[[], None]) -> None:
@@ -254,9 +256,6 @@ class BackgroundJobs:
         if self._stopped:
             return
         store, waiters = self._store, self._compaction_waiters
-        if self._timers.time() < self._waits_until and self._hub.is_reading_before(store.compact_revision):
-            self._timers.call_later(limits.HASH_POLL_SECONDS, lambda: self._run_or_stop_member(self._compact))
-            return
         done = self._compact_slice()
         if done:
             self._compacting = False
@@ -282,8 +281,19 @@ class BackgroundJobs:
         end = clock() + min(
             max(limits.COMPACTION_SLICE_SECONDS, to_keep_up), limits.LONGEST_JOB_SLICE_SECONDS
         )
-        while True:
+        while not self._waits_for_watchers():
             finished = store.finished_compact_revision
             done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)
             if done or store.finished_compact_revision == finished or clock() >= end:
                 return done
+        return False
+
+    def _waits_for_watchers(self) -> bool:
+        """Return whether the next compaction would begin now, and remove what watchers are about to read."""
+        store, not_begun = self._store, self._not_begun
+        while not_begun and not_begun[0][0] <= store.intact_revision:
+            not_begun.popleft()
+        if not not_begun or store.finished_compact_revision < store.intact_revision:
+            return False
+        revision, until = not_begun[0]
+        return self._timers.time() < until and self._hub.is_reading_before(revision)

@@ -109,17 +109,14 @@ class LargeRevision:
         """
         for subscribers in chain.from_iterable(cohort.subscriber_lists() for cohort in self.cohorts):
             yield 1
-            later = [watcher for watcher in subscribers if watcher.next_revision > self.revision]
-            for at in range(0, len(later), self._at_once):
-                self._delivery.serve(later[at : at + self._at_once], None, self.revision)
-                yield self._at_once
+            yield from self._pass_over([one for one in subscribers if one.next_revision > self.revision])
             if not subscribers:  # all of them were cancelled
                 continue
             section = _section(by_key, subscribers[0])
             if section[0] < section[1]:
                 sections.setdefault(section, []).append(subscribers)
             else:
-                yield from self._serve(subscribers, None)
+                yield from self._pass_over(subscribers.copy())
 
     def _deliver(
         self,
@@ -149,24 +146,35 @@ class LargeRevision:
             yield len(places) or self._at_once  # no places while they are sorted
         batch = EventBatch(self._delivery.current_header(), received, self._delivery)
         for subscribers in subscriber_lists:
-            for variant in {watcher.variant for watcher in subscribers}:
-                yield from batch.build(variant, self._at_once)
-            for variant, id_field in _fragmented(subscribers):
-                for _ in batch.build_fragments(variant, id_field, self._delivery.max_response_bytes):
-                    yield self._at_once
             yield from self._serve(subscribers, batch)
 
-    def _serve(self, subscribers: list[Watcher], batch: EventBatch | None) -> Steps:
+    def _serve(self, subscribers: list[Watcher], batch: EventBatch) -> Steps:
+        """Serve watchers, one form of the response at a time. Build none for a stream that is full by now."""
         while subscribers:  # the hub removes them
-            watchers = subscribers[-self._at_once :]
-            self._delivery.serve(watchers, batch, self.revision)
+            self._delivery.block_full(subscribers[-self._at_once :], self.revision)
+            if not subscribers:
+                return
+            last = subscribers[-1]
+            yield from batch.build(last.variant, self._at_once)
+            if last.fragment:
+                max_bytes = self._delivery.max_response_bytes
+                for _ in batch.build_fragments(last.variant, last.id_field, max_bytes):
+                    yield self._at_once
+            watchers, form = subscribers[-self._at_once :], _form_of(last)
+            self._delivery.serve([one for one in watchers if _form_of(one) == form], batch, self.revision)
             yield len(watchers)
 
+    def _pass_over(self, watchers: list[Watcher]) -> Steps:
+        """Let watchers read on that get no event."""
+        for at in range(0, len(watchers), self._at_once):
+            some = watchers[at : at + self._at_once]
+            self._delivery.serve(some, None, self.revision)
+            yield len(some)
 
-def _fragmented(watchers: list[Watcher]) -> list[tuple[int, bytes]]:
-    """Return a variant and an ID for each way to fragment. It depends only on the length of the ID."""
-    ways = {(one.variant, len(one.id_field)): one.id_field for one in watchers if one.fragment}
-    return [(variant, id_field) for (variant, _), id_field in ways.items()]
+
+def _form_of(watcher: Watcher) -> tuple[int, int]:
+    """Return the same value for watchers that share a response. Fragments depend on the ID's length."""
+    return watcher.variant, len(watcher.id_field) if watcher.fragment else -1
 
 
 def _section(by_key: list[tuple[int, bytes]], watcher: Watcher) -> Section:

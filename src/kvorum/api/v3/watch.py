@@ -32,6 +32,9 @@ from kvorum.watch.stream import WatchStream
 
 _WRITES_OF_A_CONNECTION: Final = 10
 """Sending the responses of one more connection takes as long as writing so many responses."""
+_READING_SECONDS: Final = 5.0
+"""How long a queue may exceed its limit before that counts. Streams that read a large revision together share
+its memory, but would each count with all of it."""
 
 
 @final
@@ -40,15 +43,17 @@ class _Feed:
 
     ``blocked`` is True while the call accepts no more data, because the client does not read.
     ``backlog_cleared`` is None, except while the member has stopped reading the client's requests. Then it is
-    a future that ends this pause when the stream's queue has become shorter.
+    a future that ends this pause when the stream's queue has become shorter. ``counts_from`` is 0,
+    except while the queue exceeds its limit. Then it is the time from which the excess counts.
     """
 
-    __slots__ = ("backlog_cleared", "blocked", "call", "stream")
+    __slots__ = ("backlog_cleared", "blocked", "call", "counts_from", "stream")
 
     def __init__(self, call: StreamCall, stream: WatchStream) -> None:
         self.call: Final = call
         self.stream: Final = stream
         self.blocked = False
+        self.counts_from = 0.0
         self.backlog_cleared: asyncio.Future[None] | None = None
 
     def abort(self) -> None:
@@ -199,14 +204,23 @@ class WatchService(V3Service):
             backlog_cleared, feed.backlog_cleared = feed.backlog_cleared, None
             if not backlog_cleared.done():
                 backlog_cleared.set_result(None)
-        if feed.blocked or self._overfull.total:
+        if feed.blocked or feed.counts_from:
             self._note_queue(feed)
         if writes:
             self.node.times.watches.observe(time.perf_counter() - began, writes)
         return writes
 
     def _note_queue(self, feed: _Feed) -> None:
-        self._overfull.note(feed, max(feed.stream.queued_bytes - self._hub.queue_bytes, 0))
+        """Count what a queue holds beyond its limit, once its client has had time to read."""
+        excess, timers = feed.stream.queued_bytes - self._hub.queue_bound(), self.node.timers
+        if excess <= 0 or feed.stream not in self._feeds:
+            feed.counts_from = 0.0
+            self._overfull.forget(feed)
+        elif not feed.counts_from:
+            feed.counts_from = timers.time() + _READING_SECONDS
+            timers.call_later(_READING_SECONDS * 1.1, partial(self._note_queue, feed))
+        elif timers.time() >= feed.counts_from:
+            self._overfull.note(feed, excess)
 
     def _unblock(self, feed: _Feed) -> None:
         feed.blocked = False
