@@ -3,6 +3,7 @@
 import json
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
@@ -19,6 +20,7 @@ from tests.support import process
 from tests.support.client import CALL_SECONDS, Client, op_delete, op_put, op_range, refused_with
 from tests.support.cluster import LOOSE, Cluster
 from tests.support.process import Member, Program
+from tests.support.streams import metric
 from tests.support.waiting import wait_until
 from tests.support.workload import everything, same_everywhere
 
@@ -220,16 +222,21 @@ def test_a_transaction_that_waits_for_a_leader_is_answered_as_the_client_sent_it
     """Beside older releases, its entry has another form, which always succeeds and only counts old keys."""
     cluster = form([process.kvorum_as("3.5.9")] * 2)
     wait_version(cluster, "3.5.0")
-    client, other = cluster.client(cluster.members[0]), cluster.members[1]
+    member, (other,) = cluster.wait_leader(), cluster.followers()
+    client = cluster.client(member)
     revision = client.put(b"a", b"old").header.revision
-    other.kill()
+    other.pause()
     wait_until(lambda: not client.status().leader, "no leader")
-    other.start(wait=False)
-    answer = client.txn(
-        compare=[pb.Compare(key=b"a", version=9)],
-        success=[pb.RequestOp(request_txn=pb.TxnRequest(success=[op_put(b"a", b"new")]))],
-        failure=[op_range(b"a", revision=revision)],
-    )
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(
+            client.txn,
+            compare=[pb.Compare(key=b"a", version=9)],
+            success=[pb.RequestOp(request_txn=pb.TxnRequest(success=[op_put(b"a", b"new")]))],
+            failure=[op_range(b"a", revision=revision)],
+        )
+        wait_until(lambda: metric(member.url, "etcd_server_proposals_pending"), "the proposal")
+        other.resume()
+    answer = waiting.result()
     assert not answer.succeeded
     assert [kv.value for kv in answer.responses[0].response_range.kvs] == [b"old"]
 
