@@ -158,7 +158,7 @@ class RandomSteps:
 
 @pytest.mark.parametrize("seed", range(48))
 def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    if seed % 2:  # large revisions give way to others as early as possible
+    if seed % 2:  # the delivery of a large revision stops as soon as others wait
         monkeypatch.setattr("kvorum.watch.large_revisions._SECTIONS_IN_A_TURN", 0)
     chance = RandomSteps(seed)
     choose = chance.random.choice

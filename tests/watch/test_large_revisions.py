@@ -60,7 +60,7 @@ def test_many_overlapping_ranges_do_not_delay_the_next_large_revision(is_synced:
     assert setup.hub.slow_watchers == 0
 
 
-def test_a_later_watch_does_not_end_with_a_large_revision_that_has_given_way() -> None:
+def test_a_later_watch_does_not_end_with_a_large_revision_whose_delivery_has_stopped() -> None:
     setup = HubWithStore(steps=10)
     greedy, future, other = (setup.hub.open_stream(0.0) for _ in range(3))
     names = [b"a%03d" % number for number in range(100)]

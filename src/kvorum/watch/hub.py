@@ -549,7 +549,7 @@ class WatchHub:
         except StopIteration:
             self.events_built += large.events_built
             for cohort in large.cohorts:
-                if cohort.size:  # the revision has given way to others
+                if cohort.size:  # the delivery has stopped, because other revisions wait
                     self._read_in_steps(large.revision, cohort)
         except CompactedError:
             for cohort in large.cohorts:

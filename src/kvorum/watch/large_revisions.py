@@ -5,8 +5,8 @@ revisions may be applied. No watcher is added to the cohort after the first step
 
 The changes are sorted by key, so a watcher receives a *section* of them. This takes two numbers per range,
 even if very many ranges overlap. Watchers leave the cohort as soon as they are served, those with the fewest
-events first. So they do not wait for a client that watches very many ranges. If such a client needs long, the
-revision gives way to others that wait, and the hub delivers it to the remaining watchers later.
+events first. So they do not wait for a client that watches very many ranges. If the delivery takes long
+while other revisions wait, it stops. The hub then reads the revision again for the remaining watchers.
 """
 
 from bisect import bisect_left, bisect_right
@@ -28,10 +28,10 @@ Section = tuple[int, int]
 
 _key_of: Final = itemgetter(1)
 _SECTIONS_IN_A_TURN: Final = 4
-"""A revision gives way after sections with so many times its changes. To read and sort it again takes about
-as long as one section with all of them."""
-_FREED_AT_ONCE: Final = 10
-"""How many objects are freed in the time that is needed to create an event."""
+"""A delivery may stop once its sections add up to so many times the changes of the revision. To read and sort
+the revision again takes about as long as one section with all changes."""
+_FREED_PER_EVENT: Final = 3
+"""How many changes are freed in the time that is needed to create an event."""
 
 
 class Delivery(PreviousValues, Protocol):
@@ -77,7 +77,7 @@ class LargeRevision:
         self._at_once: Final = at_once
 
     def steps(self, others_wait: Callable[[], bool]) -> Steps:
-        """Deliver the revision, one step per ``next``. If it gives way, watchers remain in ``cohorts``."""
+        """Deliver the revision, one step per ``next``. If it stops early, watchers remain in ``cohorts``."""
         changes: list[Change] = []
         sorter: Sorter[tuple[int, bytes]] = Sorter(_key_of, descending=False, limit=0)
         for part in self._parts:
@@ -98,7 +98,7 @@ class LargeRevision:
             left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)
         while changes:  # freeing a million of each at once would take 0.4 s
-            rest = max(len(changes) - _FREED_AT_ONCE * self._at_once // 3, 0)
+            rest = max(len(changes) - _FREED_PER_EVENT * self._at_once, 0)
             del events[rest:], by_key[rest:], changes[rest:]
             yield self._at_once
 

@@ -43,8 +43,8 @@ class _Feed:
 
     ``blocked`` is True while the call accepts no more data, because the client does not read.
     ``backlog_cleared`` is None, except while the member has stopped reading the client's requests. Then it is
-    a future that ends this pause when the stream's queue has become shorter. ``counts_from`` is 0,
-    except while the queue exceeds its limit. Then it is the time from which the excess counts.
+    a future that ends this pause when the stream's queue has become shorter. ``counts_from`` is 0, except
+    while the queue exceeds its limit. Then it is the time from which the excess counts.
     """
 
     __slots__ = ("backlog_cleared", "blocked", "call", "counts_from", "stream")
