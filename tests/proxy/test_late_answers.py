@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, final
 
 import grpc
+import pytest
 
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event, KeyValue
@@ -54,6 +55,10 @@ class SlowMember:
         self._events.put(Event(kv=asked))
         assert self._deleted.get(timeout=10) == PREFIX + key
 
+    def delete_leasing_key(self, key: bytes) -> None:
+        """Report that a client has deleted the leasing key of a key."""
+        self._events.put(Event(type=Event.DELETE, kv=KeyValue(key=PREFIX + key, mod_revision=11)))
+
     def end_watch(self) -> None:
         """End the proxy's watch of leasing keys."""
         self._events.put(Event())
@@ -91,8 +96,9 @@ class SlowMember:
             yield pb.WatchResponse(header=pb.ResponseHeader(revision=5000), events=[event])
 
 
-def test_a_late_answer_does_not_make_the_proxy_an_owner(tmp_path: Path) -> None:
-    """Another proxy asked the key back meanwhile, and has written it."""
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_late_answer_does_not_make_the_proxy_an_owner(tmp_path: Path, is_deleted: bool) -> None:
+    """Another proxy asked the key back meanwhile, or its leasing key was deleted. Then it was written."""
 
     def read() -> None:
         while not member.asked.is_set():  # the proxy has no lease yet
@@ -106,8 +112,11 @@ def test_a_late_answer_does_not_make_the_proxy_an_owner(tmp_path: Path) -> None:
     ):
         reading = pool.submit(read)
         assert member.asked.wait(10)
-        member.ask_back(b"k")
-        time.sleep(PROXY_LEASING_PAUSE_SECONDS)  # the proxy may own the key again after this
+        if is_deleted:
+            member.delete_leasing_key(b"k")
+        else:
+            member.ask_back(b"k")
+            time.sleep(PROXY_LEASING_PAUSE_SECONDS)  # the proxy may own the key again after this
         member.ask_back(b"another")
         member.release.set()
         reading.result()

@@ -180,13 +180,14 @@ def test_a_watch_from_now_does_not_join_one_of_a_future_revision() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("start", [0, 6])
 @pytest.mark.parametrize("is_first", [True, False])
-def test_a_watch_of_the_past_does_not_hold_up_one_from_now(is_first: bool) -> None:
+def test_a_watch_of_the_past_does_not_hold_up_one_from_now(is_first: bool, start: int) -> None:
     async def run() -> None:
         past, now = SimulatedCall(), SimulatedCall()
         async with Scenario() as scenario:
             for call in (past, now) if is_first else (now, past):
-                await scenario.watch(call, start_revision=int(call is past))
+                await scenario.watch(call, start_revision=1 if call is past else start)
             for revision in (6, 7):
                 scenario.respond_to(int(is_first), event_response(revision))
             assert [one.header.revision for one in now.responses] == [5, 6, 7]
@@ -203,11 +204,12 @@ def test_progress_is_not_behind_the_start_of_a_watch() -> None:
     async def run() -> None:
         older, newer = SimulatedCall(), SimulatedCall()
         async with Scenario() as scenario:
-            await scenario.watch(older, start_revision=1)
-            await scenario.watch(newer, start_revision=4)
+            await scenario.watch(older)
+            scenario.member.latest_revision = 9
+            await scenario.watch(newer, start_revision=9)
             newer.answered.clear()
             newer.requests.put_nowait(pb.WatchRequest(progress_request={}).SerializeToString())
             await newer.answered.wait()
-        assert newer.responses[-1].header.revision == 3
+        assert newer.responses[-1].header.revision == 8
 
     asyncio.run(run())

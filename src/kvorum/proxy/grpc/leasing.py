@@ -239,7 +239,9 @@ class LeasedKeys:
             if event.type == Event.DELETE:
                 is_deleted = True
                 owned = self._owned.get(key := self._key_of(pair.key))
-                if owned is not None and owned.revision < pair.mod_revision:  # a client has deleted it
+                if owned is None:
+                    self._pause(key)  # the answer that makes this proxy the owner may arrive later
+                elif owned.revision < pair.mod_revision:  # a client has deleted it
                     del self._owned[key]
             elif pair.value == _REVOKE and pair.lease == session.lease:
                 self._give_back(self._key_of(pair.key), pair.create_revision)

@@ -2,9 +2,9 @@
 
 A *broadcast* is one watch at a member, whose events go to many watchers of the same interval. It stores the
 next revision that it will deliver, and each watcher stores the next revision that it needs. A watcher can
-join a broadcast that has not passed that revision. Every watcher has a start revision. If the client gave
-none, the watcher starts after the revision that was the newest at its creation. So a broadcast can be
-reopened at any member at any time, and no event is lost or repeated.
+join a broadcast that is at this revision, or a current one that has not passed it. Every watcher has a start
+revision. If the client gave none, the watcher starts after the revision that was the newest at its creation.
+So a broadcast can be reopened at any member at any time, and no event is lost or repeated.
 
 A watcher that starts in the past gets a broadcast of its own. This broadcast is merged into another one as
 soon as possible. After each delivery, the proxy looks for another broadcast of the same interval that has
@@ -124,7 +124,8 @@ class WatchBroadcasts:
         fitting = [
             broadcast
             for broadcast in group
-            if (broadcast.is_current if from_now else broadcast.next_revision <= watcher.next_revision)
+            if broadcast.next_revision == watcher.next_revision
+            or (broadcast.is_current and (from_now or broadcast.next_revision < watcher.next_revision))
         ]
         self.watchers += 1
         if fitting:
