@@ -297,16 +297,18 @@ def test_a_compaction_just_after_a_large_revision_ends_no_watch(client: Client) 
         assert {event.prev_kv.value for event in affected.events(20_000)} == {b"old"}
 
 
-def test_a_large_revision_ends_no_stream_that_reads_it(
+def test_a_large_revision_that_streams_share_counts_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 1 << 20)
-    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, WatchCall(client) as watch:
+    monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 20 << 20)
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
         for number in range(16):
             client.put(b"%d" % number, bytes(1 << 20))
-        watch.create(b"\0", b"\0", prev_kv=True, fragment=True)
+        watches = [stack.enter_context(WatchCall(client)) for _ in range(6)]
+        for watch in watches:
+            watch.create(b"\0", b"\0", prev_kv=True, fragment=True)
         client.delete(b"\0", b"\0")
-        assert len(watch.events(16)) == 16
+        assert [len(watch.events(16)) for watch in watches] == [16] * 6
 
 
 def test_large_revisions_that_clients_do_not_read_are_bounded(
@@ -314,7 +316,6 @@ def test_large_revisions_that_clients_do_not_read_are_bounded(
 ) -> None:
     """A queue takes a whole revision of any size. Its fragments do not reach the connection."""
     monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 30 << 20)
-    monkeypatch.setattr("kvorum.api.v3.watch._READING_SECONDS", 0.2)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
         for number in range(16):
             client.put(b"%d" % number, bytes(1 << 20))
@@ -322,12 +323,13 @@ def test_large_revisions_that_clients_do_not_read_are_bounded(
         create = pb.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=revision, prev_kv=True, fragment=True
         )
-        for _ in range(6):
+        hub = inside.node.watch_hub
+        for count in range(1, 7):  # one after the other, so that each gets its own copy
             raw = stack.enter_context(RawClient(int(inside.endpoint.rpartition(":")[2])))
             request = pb.WatchRequest(create_request=create).SerializeToString()
             raw.request("/etcdserverpb.Watch/Watch", prefixed(request), ended=False)
-        hub = inside.node.watch_hub
-        wait_until(lambda: hub.events == 6 * 16 and hub.streams <= 3, "the end of some streams")
+            wait_until(lambda: hub.events == 16 * count, "the events")  # noqa: B023
+        wait_until(lambda: hub.streams <= 3, "the end of some streams")
 
 
 def test_a_stopping_member_ends_its_watches(tmp_path: Path) -> None:

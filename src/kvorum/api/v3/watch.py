@@ -20,11 +20,11 @@ from typing import Final, final
 from kvorum import failpoint, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
+from kvorum.api.v3.overfull_queues import OverfullQueues
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.errors import INTERNAL, UNAVAILABLE
 from kvorum.limits import TOTAL_UNSENT_BYTES
 from kvorum.proto.rpc_pb2 import WatchRequest
-from kvorum.rpc.buffer_limit import BufferLimit
 from kvorum.rpc.grpc import StreamCall
 from kvorum.server.node import Node
 from kvorum.watch.response import LongResponse
@@ -32,9 +32,6 @@ from kvorum.watch.stream import WatchStream
 
 _WRITES_OF_A_CONNECTION: Final = 10
 """Sending the responses of one more connection takes as long as writing so many responses."""
-_READING_SECONDS: Final = 5.0
-"""How long a queue may exceed its limit before that counts. Streams that read a large revision together share
-its memory, but would each count with all of it."""
 
 
 @final
@@ -43,17 +40,15 @@ class _Feed:
 
     ``blocked`` is True while the call accepts no more data, because the client does not read.
     ``backlog_cleared`` is None, except while the member has stopped reading the client's requests. Then it is
-    a future that ends this pause when the stream's queue has become shorter. ``counts_from`` is 0, except
-    while the queue exceeds its limit. Then it is the time from which the excess counts.
+    a future that ends this pause when the stream's queue has become shorter.
     """
 
-    __slots__ = ("backlog_cleared", "blocked", "call", "counts_from", "stream")
+    __slots__ = ("backlog_cleared", "blocked", "call", "stream")
 
     def __init__(self, call: StreamCall, stream: WatchStream) -> None:
         self.call: Final = call
         self.stream: Final = stream
         self.blocked = False
-        self.counts_from = 0.0
         self.backlog_cleared: asyncio.Future[None] | None = None
 
     def abort(self) -> None:
@@ -77,8 +72,7 @@ class WatchService(V3Service):
         self._ready: Final[deque[WatchStream]] = deque()
         self._closing: Final[deque[WatchStream]] = deque()
         """Closed streams whose watches are being ended. Their queues are no longer read."""
-        self._overfull: Final = BufferLimit(TOTAL_UNSENT_BYTES)
-        """What the queues hold beyond their limit. A revision is queued as a whole, whatever its size."""
+        self._overfull: Final = OverfullQueues(TOTAL_UNSENT_BYTES)
         self._scheduled = False
         self._hub.on_ready = self._flush_soon
 
@@ -204,23 +198,19 @@ class WatchService(V3Service):
             backlog_cleared, feed.backlog_cleared = feed.backlog_cleared, None
             if not backlog_cleared.done():
                 backlog_cleared.set_result(None)
-        if feed.blocked or feed.counts_from:
-            self._note_queue(feed)
+        self._note_queue(feed)
         if writes:
             self.node.times.watches.observe(time.perf_counter() - began, writes)
         return writes
 
     def _note_queue(self, feed: _Feed) -> None:
-        """Count what a queue holds beyond its limit, once its client has had time to read."""
-        excess, timers = feed.stream.queued_bytes - self._hub.queue_bound(), self.node.timers
-        if excess <= 0 or feed.stream not in self._feeds:
-            feed.counts_from = 0.0
+        """Count what a queue holds beyond its limit. That is its last revision, which others may share."""
+        excess = feed.stream.queued_bytes - self._hub.queue_bound() if feed.blocked else 0
+        if excess > 0:
+            last = feed.stream.queue[-1]
+            self._overfull.note(feed, last.events_id if isinstance(last, LongResponse) else id(feed), excess)
+        else:
             self._overfull.forget(feed)
-        elif not feed.counts_from:
-            feed.counts_from = timers.time() + _READING_SECONDS
-            timers.call_later(_READING_SECONDS * 1.1, partial(self._note_queue, feed))
-        elif timers.time() >= feed.counts_from:
-            self._overfull.note(feed, excess)
 
     def _unblock(self, feed: _Feed) -> None:
         feed.blocked = False
