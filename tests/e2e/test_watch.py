@@ -297,39 +297,29 @@ def test_a_compaction_just_after_a_large_revision_ends_no_watch(client: Client) 
         assert {event.prev_kv.value for event in affected.events(20_000)} == {b"old"}
 
 
-def test_a_large_revision_that_streams_share_counts_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 20 << 20)
-    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
-        for number in range(16):
-            client.put(b"%d" % number, bytes(1 << 20))
-        watches = [stack.enter_context(WatchCall(client)) for _ in range(6)]
-        for watch in watches:
-            watch.create(b"\0", b"\0", prev_kv=True, fragment=True)
-        client.delete(b"\0", b"\0")
-        assert [len(watch.events(16)) for watch in watches] == [16] * 6
-
-
-def test_large_revisions_that_clients_do_not_read_are_bounded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_streams_that_do_not_read_a_large_revision_are_ended_and_others_are_not(tmp_path: Path) -> None:
     """A queue takes a whole revision of any size. Its fragments do not reach the connection."""
-    monkeypatch.setattr("kvorum.api.v3.watch.TOTAL_UNSENT_BYTES", 30 << 20)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
+        hub = inside.node.watch_hub
+        hub.full_bytes = 20 << 20
         for number in range(16):
             client.put(b"%d" % number, bytes(1 << 20))
+        readers = [stack.enter_context(WatchCall(client)) for _ in range(4)]
+        for reader in readers:
+            reader.create(b"\0", b"\0", prev_kv=True, fragment=True)
         revision = client.delete(b"\0", b"\0").header.revision
+        assert [len(reader.events(16)) for reader in readers] == [16] * 4
         create = pb.WatchCreateRequest(
             key=b"\0", range_end=b"\0", start_revision=revision, prev_kv=True, fragment=True
         )
-        hub = inside.node.watch_hub
-        for count in range(1, 7):  # one after the other, so that each gets its own copy
+        for count in (5, 6):
             raw = stack.enter_context(RawClient(int(inside.endpoint.rpartition(":")[2])))
             request = pb.WatchRequest(create_request=create).SerializeToString()
             raw.request("/etcdserverpb.Watch/Watch", prefixed(request), ended=False)
             wait_until(lambda: hub.events == 16 * count, "the events")  # noqa: B023
-        wait_until(lambda: hub.streams <= 3, "the end of some streams")
+        readers[0].create(b"\0", b"\0", start_revision=revision, prev_kv=True, fragment=True)
+        assert len(readers[0].events(16)) == 16
+        assert hub.streams < 6, "the revision was not read again before a stream had ended"
 
 
 def test_a_stopping_member_ends_its_watches(tmp_path: Path) -> None:

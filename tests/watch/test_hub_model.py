@@ -163,6 +163,8 @@ def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     chance = RandomSteps(seed)
     choose = chance.random.choice
     simulation = HubSimulation(choose(QUEUES), choose(STEPS), choose(MATCHES))
+    if not seed % 3:
+        simulation.hub.full_bytes = 500
     for _ in range(500):
         chance.step(simulation)
         simulation.check()

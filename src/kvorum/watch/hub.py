@@ -28,7 +28,8 @@ they are. The next revision waits for the last step, and so does the answer to a
 
 etcd (``server/mvcc/watchable_store.go``) keeps responses that it cannot queue as "victims". Here such a
 response is dropped and built again from the history, so a stalled reader never uses more memory than its
-queue.
+queue. But a queue takes a whole revision of any size, and each read of the history makes another copy. So no
+watcher catches up while the hub is full. The owner must then end streams that do not read.
 
 Invariants (``check_invariants``): the statements above that can be checked without the history.
 """
@@ -40,6 +41,7 @@ from typing import Final, final
 
 from kvorum import failpoint
 from kvorum.limits import (
+    TOTAL_UNSENT_BYTES,
     WATCH_CATCH_UP_BYTES,
     WATCH_CATCH_UP_STEPS,
     WATCH_MATCHES_AT_ONCE,
@@ -102,6 +104,7 @@ class WatchHub:
         "delivery",
         "events",
         "events_built",
+        "full_bytes",
         "header",
         "long_keys",
         "max_response_bytes",
@@ -140,6 +143,7 @@ class WatchHub:
         self.header: Final = header
         self.max_response_bytes = max_response_bytes
         self.queue_bytes = queue_bytes
+        self.full_bytes = TOTAL_UNSENT_BYTES
         self._catch_up_steps: Final = catch_up_steps
         self._matches_at_once: Final = matches_at_once
         self.progress: Final = ProgressTimer(self, progress_interval_seconds, jitter)
@@ -508,8 +512,11 @@ class WatchHub:
         if failpoint.enabled:
             failpoint.hit("beforeSyncWatchers")
         self._continue_delivery()
-        for revisions in (self._large_new, self._large_recent, self._large_old):
-            self._advance_large(revisions)
+        self._advance_large(self._large_new)
+        if self.is_full:
+            return self.delivery is not None or self._large_new.current() is not None
+        self._advance_large(self._large_recent)
+        self._advance_large(self._large_old)
         self._unblock_some()
         unsynced = self.unsynced
         steps = self._catch_up_steps
@@ -549,7 +556,7 @@ class WatchHub:
         except StopIteration:
             self.events_built += large.events_built
             for cohort in large.cohorts:
-                if cohort.size:  # the delivery has stopped, because other revisions wait
+                if cohort.size:  # the delivery has stopped early
                     self._read_in_steps(large.revision, cohort)
         except CompactedError:
             for cohort in large.cohorts:
@@ -657,6 +664,11 @@ class WatchHub:
 
     # --- queues -------------------------------------------------------------------------------------------
 
+    @property
+    def is_full(self) -> bool:
+        """Whether all queues together hold too much. Shared events count for each queue."""
+        return self.queued_bytes > self.full_bytes
+
     def queue_bound(self) -> int:
         """Return how much a stream's queue may hold before events must wait; less under memory pressure."""
         if self.queued_bytes >= WATCH_TOTAL_QUEUE_BYTES:
@@ -669,6 +681,8 @@ class WatchHub:
 
     def responses_written(self, size: int, events: int) -> None:
         """Subtract responses that have left a stream's queue."""
+        if self.queued_bytes > self.full_bytes >= self.queued_bytes - size:
+            self.on_unsynced()
         self.queued_bytes -= size
         self.queued_events -= events
 

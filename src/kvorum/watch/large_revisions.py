@@ -6,7 +6,8 @@ revisions may be applied. No watcher is added to the cohort after the first step
 The changes are sorted by key, so a watcher receives a *section* of them. This takes two numbers per range,
 even if very many ranges overlap. Watchers leave the cohort as soon as they are served, those with the fewest
 events first. So they do not wait for a client that watches very many ranges. If the delivery takes long
-while other revisions wait, it stops. The hub then reads the revision again for the remaining watchers.
+while other revisions wait or the queues are full, it stops. The hub then reads the revision again for the
+remaining watchers.
 """
 
 from bisect import bisect_left, bisect_right
@@ -38,6 +39,10 @@ class Delivery(PreviousValues, Protocol):
     """The parts of the hub that deliver the events."""
 
     max_response_bytes: int
+
+    @property
+    def is_full(self) -> bool:
+        """Whether all queues together hold too much."""
 
     def current_header(self) -> bytes:
         """Return the header of a response that is sent now."""
@@ -93,7 +98,7 @@ class LargeRevision:
         events: list[Event | None] = [None] * len(changes)
         left = _SECTIONS_IN_A_TURN * len(changes)
         for section in sorted(sections, key=lambda section: section[1] - section[0]):
-            if left < 0 and others_wait():
+            if left < 0 and (others_wait() or self._delivery.is_full):
                 break
             left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)

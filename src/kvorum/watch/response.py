@@ -50,11 +50,6 @@ class LongResponse:
         return b"".join(self.pieces)
 
     @property
-    def events_id(self) -> int:
-        """A number that is equal for the responses that share their events."""
-        return id(self._events)
-
-    @property
     def pieces(self) -> list[bytes]:
         """All pieces, in order."""
         return [self._head, *self._events]
@@ -236,7 +231,7 @@ class EventBatch:
             return [(self.message(variant, id_field), len(self.fields(variant)))]
         fragments = [(_response(head + _FRAGMENT, body), count) for body, count in parts[:-1]]
         body, count = parts[-1]
-        return [*fragments, (LongResponse(head, body), count)]  # which has an ``events_id``
+        return [*fragments, (_response(head, body), count)]
 
 
 def _options_of(variant: int) -> tuple[tuple[bool, bool], bool]:

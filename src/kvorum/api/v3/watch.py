@@ -5,7 +5,7 @@ queued responses, it calls ``WatchHub.on_ready``. This schedules one ``_flush``,
 all streams. It skips a client that does not read, until that client has read some data.
 
 The hub limits the length of the queues. While a client doesn't read its responses, the member doesn't read
-the client's requests.
+the client's requests. If all queues together are too long, the streams with the longest ones are ended.
 
 If the client half-closes the stream, its watches go on, as in etcd. Source: etcd
 ``server/etcdserver/api/v3rpc/watch.go``.
@@ -20,10 +20,8 @@ from typing import Final, final
 from kvorum import failpoint, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.overfull_queues import OverfullQueues
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.errors import INTERNAL, UNAVAILABLE
-from kvorum.limits import TOTAL_UNSENT_BYTES
 from kvorum.proto.rpc_pb2 import WatchRequest
 from kvorum.rpc.grpc import StreamCall
 from kvorum.server.node import Node
@@ -32,6 +30,9 @@ from kvorum.watch.stream import WatchStream
 
 _WRITES_OF_A_CONNECTION: Final = 10
 """Sending the responses of one more connection takes as long as writing so many responses."""
+_READING_SECONDS: Final = 5.0
+"""A stream is not ended for its queue before its client had so long to read it."""
+_CHECK_SECONDS: Final = 0.5
 
 
 @final
@@ -51,10 +52,6 @@ class _Feed:
         self.blocked = False
         self.backlog_cleared: asyncio.Future[None] | None = None
 
-    def abort(self) -> None:
-        """End the call, which frees its queue. The client can resume its watches."""
-        self.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
-
 
 @final
 class WatchService(V3Service):
@@ -72,7 +69,9 @@ class WatchService(V3Service):
         self._ready: Final[deque[WatchStream]] = deque()
         self._closing: Final[deque[WatchStream]] = deque()
         """Closed streams whose watches are being ended. Their queues are no longer read."""
-        self._overfull: Final = OverfullQueues(TOTAL_UNSENT_BYTES)
+        self._behind: Final[dict[_Feed, float]] = {}
+        """The streams whose calls did not accept the whole queue, and since when."""
+        self._is_checking = False
         self._scheduled = False
         self._hub.on_ready = self._flush_soon
 
@@ -94,7 +93,7 @@ class WatchService(V3Service):
                 await asyncio.get_running_loop().create_future()  # wait until the call is cancelled
             finally:
                 del self._feeds[stream]
-                self._overfull.forget(feed)
+                self._behind.pop(feed, None)
                 self._close(stream)
 
     def _close(self, stream: WatchStream) -> None:
@@ -162,10 +161,7 @@ class WatchService(V3Service):
         writes = size = 0
         while ready and writes < limits.WATCH_WRITES_PER_TURN and size < limits.WATCH_BYTES_PER_TURN:
             feed = feeds.get(ready.popleft())
-            if feed is None:
-                continue
-            if feed.blocked:
-                self._note_queue(feed)
+            if feed is None or feed.blocked:
                 continue
             connection = feed.call.connection
             before = connection.call_counters.sent_bytes
@@ -198,19 +194,37 @@ class WatchService(V3Service):
             backlog_cleared, feed.backlog_cleared = feed.backlog_cleared, None
             if not backlog_cleared.done():
                 backlog_cleared.set_result(None)
-        self._note_queue(feed)
+        if feed.blocked:
+            self._note_behind(feed)
+        elif self._behind:
+            self._behind.pop(feed, None)
         if writes:
             self.node.times.watches.observe(time.perf_counter() - began, writes)
         return writes
 
-    def _note_queue(self, feed: _Feed) -> None:
-        """Count what a queue holds beyond its limit. That is its last revision, which others may share."""
-        excess = feed.stream.queued_bytes - self._hub.queue_bound() if feed.blocked else 0
-        if excess > 0:
-            last = feed.stream.queue[-1]
-            self._overfull.note(feed, last.events_id if isinstance(last, LongResponse) else id(feed), excess)
-        else:
-            self._overfull.forget(feed)
+    def _note_behind(self, feed: _Feed) -> None:
+        """Note since when a client has not emptied its queue."""
+        self._behind.setdefault(feed, self.node.timers.time())
+        if not self._is_checking:
+            self._is_checking = True
+            self.node.timers.call_later(_CHECK_SECONDS, self._check_queues)
+
+    def _check_queues(self) -> None:
+        """If the hub is full, end the streams with the longest queues among those that had time to read."""
+        hub, timers = self._hub, self.node.timers
+        if hub.is_full:
+            late = timers.time() - _READING_SECONDS
+            feeds = [feed for feed, since in self._behind.items() if since <= late]
+            feeds.sort(key=lambda feed: feed.stream.queued_bytes)
+            excess = hub.queued_bytes - hub.full_bytes * 3 // 4
+            for _ in range(min(len(feeds), limits.WATCH_WRITES_PER_TURN)):
+                if excess > 0:
+                    feed = feeds.pop()
+                    excess -= feed.stream.queued_bytes
+                    feed.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
+        self._is_checking = bool(self._behind)
+        if self._is_checking:
+            timers.call_later(_CHECK_SECONDS, self._check_queues)
 
     def _unblock(self, feed: _Feed) -> None:
         feed.blocked = False
