@@ -105,7 +105,7 @@ class HubSimulation:
         streams = [reader.stream for reader in self.readers]
         self.hub.check_invariants(streams)
         assert self.hub.streams == len(streams)
-        assert self.has_unsynced or self.hub.is_full or not self.hub.catching_up, "on_unsynced was not called"
+        assert self.has_unsynced or not self.hub.catching_up, "on_unsynced was not called"
         self.ready.update(id(stream) for stream in self.hub.take_ready())
         queued = [
             len(WatchResponse.FromString(bytes(body)).events) for stream in streams for body in stream.queue

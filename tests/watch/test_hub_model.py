@@ -164,7 +164,8 @@ def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     choose = chance.random.choice
     simulation = HubSimulation(choose(QUEUES), choose(STEPS), choose(MATCHES))
     if not seed % 3:
-        simulation.hub.full_bytes = 500
+        monkeypatch.setattr("kvorum.watch.response._COPIED_BYTES", 30)
+        simulation.hub.full_bytes = 100
     for _ in range(500):
         chance.step(simulation)
         simulation.check()

@@ -118,3 +118,25 @@ def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:
         assert tracemalloc.get_traced_memory()[1] < 5 * sum(map(len, kvs))
     finally:
         tracemalloc.stop()
+
+
+def test_a_full_hub_delays_only_large_revisions_of_the_history() -> None:
+    setup = HubWithStore(steps=10)
+    setup.hub.full_bytes = 150_000
+    stalled = [setup.hub.open_stream(0.0) for _ in range(20)]
+    for number, stream in enumerate(stalled):
+        watch(stream, b"a", range_end=b"b%d" % number)
+    setup.put(b"a", value=bytes(100_000))
+    assert not setup.hub.is_full, "all streams share the event"
+    setup.put(b"a", value=bytes(100_000))
+    live, past = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
+    watch(live, b"k")
+    large = setup.put(*(b"k%d" % number for number in range(30)))
+    setup.put(b"k")
+    watch(past, b"k0", start_revision=large)
+    setup.catch_up()
+    assert (keys(responses_of(live)), keys(responses_of(past))) == ([b"k"], [])
+    for stream in stalled:
+        stream.close()
+    setup.catch_up()
+    assert keys(responses_of(past)) == [b"k0"]

@@ -29,7 +29,7 @@ they are. The next revision waits for the last step, and so does the answer to a
 etcd (``server/mvcc/watchable_store.go``) keeps responses that it cannot queue as "victims". Here such a
 response is dropped and built again from the history, so a stalled reader never uses more memory than its
 queue. But a queue takes a whole revision of any size, and each read of the history makes another copy. So no
-watcher catches up while the hub is full. The owner must then end streams that do not read.
+large revision is read while the hub is full. The owner must then end streams that do not read.
 
 Invariants (``check_invariants``): the statements above that can be checked without the history.
 """
@@ -57,8 +57,9 @@ from kvorum.watch import response
 from kvorum.watch.history import History, in_parts, read_changes, read_large
 from kvorum.watch.large_revisions import LargeRevision, LargeRevisions
 from kvorum.watch.long_delivery import LongDelivery
+from kvorum.watch.long_events import LongEvents
 from kvorum.watch.progress import ProgressTimer
-from kvorum.watch.response import Event, EventBatch, match_events
+from kvorum.watch.response import Event, EventBatch, LongResponse, match_events
 from kvorum.watch.stream import WatchStream
 from kvorum.watch.unsynced_watchers import UnsyncedWatchers
 from kvorum.watch.watcher import PREV_KV, Watcher, WatcherGroup
@@ -106,6 +107,7 @@ class WatchHub:
         "events_built",
         "full_bytes",
         "header",
+        "long_events",
         "long_keys",
         "max_response_bytes",
         "on_ready",
@@ -170,6 +172,7 @@ class WatchHub:
         """Total size of all streams' queues."""
         self.queued_events = 0
         """Number of events in these queues."""
+        self.long_events: Final = LongEvents()
         self.long_keys = 0
         """Size of the long keys of all watches."""
         self.watcher_bytes = 0
@@ -513,10 +516,9 @@ class WatchHub:
             failpoint.hit("beforeSyncWatchers")
         self._continue_delivery()
         self._advance_large(self._large_new)
-        if self.is_full:
-            return self.delivery is not None or self._large_new.current() is not None
-        self._advance_large(self._large_recent)
-        self._advance_large(self._large_old)
+        if not self.is_full:
+            self._advance_large(self._large_recent)
+            self._advance_large(self._large_old)
         self._unblock_some()
         unsynced = self.unsynced
         steps = self._catch_up_steps
@@ -532,7 +534,8 @@ class WatchHub:
     @property
     def catching_up(self) -> bool:
         """Whether there is work for ``catch_up``."""
-        return bool(self.unsynced or self.large or self.with_room or self.delivery or self.partly_read)
+        large = [*self._large_new] if self.is_full else self.large
+        return bool(self.unsynced or large or self.with_room or self.delivery or self.partly_read)
 
     def is_reading_before(self, revision: int) -> bool:
         """Return whether watchers that catch up, and are not blocked, need an earlier revision."""
@@ -666,8 +669,15 @@ class WatchHub:
 
     @property
     def is_full(self) -> bool:
-        """Whether all queues together hold too much. Shared events count for each queue."""
-        return self.queued_bytes > self.full_bytes
+        """Whether the long events in all queues take too much memory."""
+        return self.long_events.size_bytes > self.full_bytes
+
+    def release(self, message: LongResponse) -> None:
+        """Subtract a long response that leaves its queue."""
+        was_full = self.is_full
+        self.long_events.remove(message.events)
+        if was_full and not self.is_full:
+            self.on_unsynced()
 
     def queue_bound(self) -> int:
         """Return how much a stream's queue may hold before events must wait; less under memory pressure."""
@@ -681,8 +691,6 @@ class WatchHub:
 
     def responses_written(self, size: int, events: int) -> None:
         """Subtract responses that have left a stream's queue."""
-        if self.queued_bytes > self.full_bytes >= self.queued_bytes - size:
-            self.on_unsynced()
         self.queued_bytes -= size
         self.queued_events -= events
 
@@ -730,6 +738,7 @@ def _check_invariants(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
     assert watchers == placed, "a watcher is lost"
     assert slow == hub.slow_watchers, "slow watchers are miscounted"
     assert queued == hub.queued_bytes, "queued bytes are miscounted"
+    assert 0 <= hub.long_events.size_bytes <= queued, "long events are miscounted"
     for cursor, cohort in hub.unsynced.cohorts():
         assert 0 <= cursor <= hub.revision + 1, "a cohort is ahead of the store"
         for subscribers in cohort.subscriber_lists():

@@ -36,11 +36,11 @@ _COPIED_BYTES: Final = 16 * 1024
 class LongResponse:
     """A response in pieces that are not joined: its own first bytes, and events shared with others."""
 
-    __slots__ = ("_events", "_head", "_size")
+    __slots__ = ("_head", "_size", "events")
 
     def __init__(self, head: bytes, events: list[bytes]) -> None:
         self._head: Final = head
-        self._events: Final = events
+        self.events: Final = events
         self._size: Final = len(head) + sum(map(len, events))
 
     def __len__(self) -> int:
@@ -52,7 +52,7 @@ class LongResponse:
     @property
     def pieces(self) -> list[bytes]:
         """All pieces, in order."""
-        return [self._head, *self._events]
+        return [self._head, *self.events]
 
 
 Response = bytes | LongResponse

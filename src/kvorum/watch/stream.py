@@ -242,6 +242,9 @@ class WatchStream:
         self.end_some(len(self.watchers))
         self.unreported.clear()
         hub.stream_closed(self.queued_bytes, sum(self._event_counts))
+        for message in self.queue:
+            if isinstance(message, LongResponse):
+                hub.release(message)
         self.queue.clear()
         self._event_counts.clear()
         self.queued_bytes = 0
@@ -255,6 +258,8 @@ class WatchStream:
     def enqueue(self, message: Response, events: int) -> int:
         """Queue a response; return its size in the queue, which the hub counts."""
         size = len(message) + WATCH_RESPONSE_OVERHEAD_BYTES
+        if isinstance(message, LongResponse):
+            self._hub.long_events.add(message.events)
         self.queue.append(message)
         self._event_counts.append(events)
         self.queued_bytes += size
@@ -286,7 +291,10 @@ class WatchStream:
         size = WATCH_RESPONSE_OVERHEAD_BYTES * count
         events = 0
         for _ in range(count):
-            size += len(queue.popleft())
+            message = queue.popleft()
+            if isinstance(message, LongResponse):
+                self._hub.release(message)
+            size += len(message)
             events += event_counts.popleft()
         self.queued_bytes -= size
         hub = self._hub

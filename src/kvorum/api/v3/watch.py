@@ -5,7 +5,7 @@ queued responses, it calls ``WatchHub.on_ready``. This schedules one ``_flush``,
 all streams. It skips a client that does not read, until that client has read some data.
 
 The hub limits the length of the queues. While a client doesn't read its responses, the member doesn't read
-the client's requests. If all queues together are too long, the streams with the longest ones are ended.
+the client's requests. If all queues together are too long, the streams that stay behind are ended.
 
 If the client half-closes the stream, its watches go on, as in etcd. Source: etcd
 ``server/etcdserver/api/v3rpc/watch.go``.
@@ -15,6 +15,7 @@ import asyncio
 import time
 from collections import deque
 from functools import partial
+from itertools import islice
 from typing import Final, final
 
 from kvorum import failpoint, limits
@@ -70,7 +71,7 @@ class WatchService(V3Service):
         self._closing: Final[deque[WatchStream]] = deque()
         """Closed streams whose watches are being ended. Their queues are no longer read."""
         self._behind: Final[dict[_Feed, float]] = {}
-        """The streams whose calls did not accept the whole queue, and since when."""
+        """The streams whose queues have no room, and since when. The oldest come first."""
         self._is_checking = False
         self._scheduled = False
         self._hub.on_ready = self._flush_soon
@@ -161,7 +162,10 @@ class WatchService(V3Service):
         writes = size = 0
         while ready and writes < limits.WATCH_WRITES_PER_TURN and size < limits.WATCH_BYTES_PER_TURN:
             feed = feeds.get(ready.popleft())
-            if feed is None or feed.blocked:
+            if feed is None:
+                continue
+            if feed.blocked:
+                self._note_room(feed)
                 continue
             connection = feed.call.connection
             before = connection.call_counters.sent_bytes
@@ -194,33 +198,29 @@ class WatchService(V3Service):
             backlog_cleared, feed.backlog_cleared = feed.backlog_cleared, None
             if not backlog_cleared.done():
                 backlog_cleared.set_result(None)
-        if feed.blocked:
-            self._note_behind(feed)
-        elif self._behind:
-            self._behind.pop(feed, None)
+        if feed.blocked or self._behind:
+            self._note_room(feed)
         if writes:
             self.node.times.watches.observe(time.perf_counter() - began, writes)
         return writes
 
-    def _note_behind(self, feed: _Feed) -> None:
-        """Note since when a client has not emptied its queue."""
+    def _note_room(self, feed: _Feed) -> None:
+        """Note since when a client has not made room in its queue."""
+        if feed.stream.has_room:
+            self._behind.pop(feed, None)
+            return
         self._behind.setdefault(feed, self.node.timers.time())
         if not self._is_checking:
             self._is_checking = True
             self.node.timers.call_later(_CHECK_SECONDS, self._check_queues)
 
     def _check_queues(self) -> None:
-        """If the hub is full, end the streams with the longest queues among those that had time to read."""
-        hub, timers = self._hub, self.node.timers
-        if hub.is_full:
+        """End the streams that have been behind for too long, if the hub is full."""
+        timers = self.node.timers
+        if self._hub.is_full:
             late = timers.time() - _READING_SECONDS
-            feeds = [feed for feed, since in self._behind.items() if since <= late]
-            feeds.sort(key=lambda feed: feed.stream.queued_bytes)
-            excess = hub.queued_bytes - hub.full_bytes * 3 // 4
-            for _ in range(min(len(feeds), limits.WATCH_WRITES_PER_TURN)):
-                if excess > 0:
-                    feed = feeds.pop()
-                    excess -= feed.stream.queued_bytes
+            for feed, since in [*islice(self._behind.items(), limits.WATCH_WRITES_PER_TURN)]:
+                if since <= late:
                     feed.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
         self._is_checking = bool(self._behind)
         if self._is_checking:
