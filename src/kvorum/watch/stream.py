@@ -258,7 +258,7 @@ class WatchStream:
     def enqueue(self, message: Response, events: int) -> int:
         """Queue a response; return its size in the queue, which the hub counts."""
         size = len(message) + WATCH_RESPONSE_OVERHEAD_BYTES
-        if isinstance(message, LongResponse):
+        if type(message) is LongResponse:  # quicker than isinstance, for each event and watcher
             self._hub.long_events.add(message.events)
         self.queue.append(message)
         self._event_counts.append(events)
@@ -292,7 +292,7 @@ class WatchStream:
         events = 0
         for _ in range(count):
             message = queue.popleft()
-            if isinstance(message, LongResponse):
+            if type(message) is LongResponse:
                 self._hub.release(message)
             size += len(message)
             events += event_counts.popleft()
