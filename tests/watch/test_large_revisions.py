@@ -140,3 +140,38 @@ def test_a_full_hub_delays_only_large_revisions_of_the_history() -> None:
         stream.close()
     setup.catch_up()
     assert keys(responses_of(past)) == [b"k0"]
+
+
+def full_hub() -> HubWithStore:
+    """Return a hub that a stream without a reader has filled."""
+    setup = HubWithStore(queue_bytes=1000, steps=10)
+    setup.hub.full_bytes = 50_000
+    watch(setup.hub.open_stream(0.0), b"a")
+    setup.put(b"a", value=bytes(100_000))
+    return setup
+
+
+def test_a_blocked_watcher_does_not_wait_for_those_that_a_full_hub_delays() -> None:
+    setup = full_hub()
+    large = setup.put(*(b"k%d" % number for number in range(30)))
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"b")
+    for _ in range(20):
+        watch(stream, b"k0", start_revision=large)
+    setup.catch_up()
+    setup.put(b"b")  # the responses to the requests have filled the queue
+    responses_of(stream)
+    assert not all(setup.hub.catch_up() for _ in range(100))
+    assert keys(responses_of(stream)) == [b"b"]
+
+
+def test_a_full_hub_copies_no_long_values_of_the_history() -> None:
+    setup = full_hub()
+    revision = setup.put(b"long", value=bytes(1_500_000))
+    for _ in range(5):
+        stream = setup.hub.open_stream(0.0)
+        watch(stream, b"long", start_revision=revision)
+        setup.catch_up()
+        assert not keys(responses_of(stream))
+        stream.close()
+    assert [len(large.cohorts) for large in setup.hub.large] == [1], "empty cohorts are dropped"

@@ -497,7 +497,7 @@ class WatchHub:
         for stream in [*islice(self.with_room, left)]:
             del self.with_room[stream]
             blocked = stream.blocked
-            catching_up = stream.slow_watchers - len(blocked)
+            catching_up = 0 if self.is_full else stream.slow_watchers - len(blocked)  # they may be waiting
             for watcher in [*islice(blocked, max(0, min(left, most - catching_up)))]:
                 del blocked[watcher]
                 self._add_unsynced(watcher, watcher.next_revision)
@@ -590,10 +590,10 @@ class WatchHub:
         if too_long:
             reached = too_long
             matched = self._match_events(cohort, [change for change in changes if change[0] < reached])
-        if reached == cursor:
+        size += sum(len(kv) for _, _, kv in changes)
+        if reached == cursor or (matched and size > WATCH_CATCH_UP_BYTES and self.is_full):
             self._read_in_steps(cursor, cohort)
             return steps  # thousands of changes may have been read
-        size += sum(len(kv) for _, _, kv in changes)
         used = len(changes)
         matches = sum(len(batch.events) for _, batch in matched)
         used += matches * self._catch_up_steps // self._matches_at_once

@@ -227,6 +227,8 @@ class LargeRevisions:
         """Add a revision, or its cohorts to the same one."""
         same = self._waiting.setdefault(large.revision, large)
         if same is not large:
+            while same.cohorts and not same.cohorts[-1].size:  # their watchers were cancelled
+                same.cohorts.pop()
             same.cohorts.extend(large.cohorts)
 
     def current(self) -> tuple[LargeRevision, Steps] | None:
