@@ -29,7 +29,8 @@ they are. The next revision waits for the last step, and so does the answer to a
 etcd (``server/mvcc/watchable_store.go``) keeps responses that it cannot queue as "victims". Here such a
 response is dropped and built again from the history, so a stalled reader never uses more memory than its
 queue. But a queue takes a whole revision of any size, and each read of the history makes another copy. So no
-large revision is read while the hub is full. The owner must then end streams that do not read.
+large revision or long value is read while the hub is full (``is_full``). The API then ends the streams that
+do not read.
 
 Invariants (``check_invariants``): the statements above that can be checked without the history.
 """
@@ -497,7 +498,8 @@ class WatchHub:
         for stream in [*islice(self.with_room, left)]:
             del self.with_room[stream]
             blocked = stream.blocked
-            catching_up = 0 if self.is_full else stream.slow_watchers - len(blocked)  # they may be waiting
+            # While the hub is full, those that catch up may make no progress. The others must not wait.
+            catching_up = 0 if self.is_full else stream.slow_watchers - len(blocked)
             for watcher in [*islice(blocked, max(0, min(left, most - catching_up)))]:
                 del blocked[watcher]
                 self._add_unsynced(watcher, watcher.next_revision)

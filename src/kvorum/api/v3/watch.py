@@ -32,8 +32,9 @@ from kvorum.watch.stream import WatchStream
 _WRITES_OF_A_CONNECTION: Final = 10
 """Sending the responses of one more connection takes as long as writing so many responses."""
 _READING_SECONDS: Final = 5.0
-"""A stream is not ended for its queue before its client had so long to read it."""
+"""How long a queue may have no room before its stream is ended, while the hub is full."""
 _CHECK_SECONDS: Final = 0.5
+"""How often that is checked, while any queue has no room."""
 
 
 @final
