@@ -175,3 +175,15 @@ def test_a_full_hub_copies_no_long_values_of_the_history() -> None:
         assert not keys(responses_of(stream))
         stream.close()
     assert [len(large.cohorts) for large in setup.hub.large] == [1], "empty cohorts are dropped"
+
+
+def test_a_full_hub_delays_no_watcher_for_long_values_of_other_keys() -> None:
+    setup = full_hub()
+    first = setup.put(b"k")
+    for _ in range(3):
+        setup.put(b"other", value=bytes(600_000))
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"k", start_revision=first)
+    setup.put(b"k")
+    setup.catch_up()
+    assert keys(responses_of(stream)) == [b"k", b"k"]

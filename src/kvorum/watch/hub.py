@@ -592,10 +592,10 @@ class WatchHub:
         if too_long:
             reached = too_long
             matched = self._match_events(cohort, [change for change in changes if change[0] < reached])
-        size += sum(len(kv) for _, _, kv in changes)
-        if reached == cursor or (matched and size > WATCH_CATCH_UP_BYTES and self.is_full):
+        if reached == cursor or (self.is_full and size + _bytes_of(matched) > WATCH_CATCH_UP_BYTES):
             self._read_in_steps(cursor, cohort)
             return steps  # thousands of changes may have been read
+        size += sum(len(kv) for _, _, kv in changes)
         used = len(changes)
         matches = sum(len(batch.events) for _, batch in matched)
         used += matches * self._catch_up_steps // self._matches_at_once
@@ -718,6 +718,11 @@ class WatchHub:
     def check_invariants(self, streams: Iterable[WatchStream]) -> None:
         """Assert the invariants of the module docstring, given all open streams; O(n)."""
         _check_invariants(self, streams)
+
+
+def _bytes_of(matched: list[tuple[list[Watcher], EventBatch]]) -> int:
+    """Return the size of the KeyValues that watchers receive. A shared one counts once."""
+    return sum({id(event): len(event.kv) for _, batch in matched for event in batch.events}.values())
 
 
 def _check_invariants(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
