@@ -6,6 +6,7 @@ from kvorum.proto.rpc_pb2 import WatchResponse
 from kvorum.watch.hub import WatchHub
 from kvorum.watch.watcher import encode_id
 from tests.watch.history import MemoryHistory
+from tests.watch.invariants import check_hub
 from tests.watch.reader import Reader, header
 
 Operations = list[tuple[bytes, bytes | None]]
@@ -103,7 +104,7 @@ class HubSimulation:
 
     def check(self) -> None:
         streams = [reader.stream for reader in self.readers]
-        self.hub.check_invariants(streams)
+        check_hub(self.hub, streams)
         assert self.hub.streams == len(streams)
         assert self.has_unsynced or not self.hub.catching_up, "on_unsynced was not called"
         self.ready.update(id(stream) for stream in self.hub.take_ready())
@@ -129,5 +130,5 @@ class HubSimulation:
                 assert not watch.in_fragment
                 watch.check_complete(self.history, self.history.revision)
             reader.stream.close()
-        self.hub.check_invariants([])
+        check_hub(self.hub, [])
         assert (self.hub.watchers, self.hub.queued_bytes, self.hub.streams) == (0, 0, 0)

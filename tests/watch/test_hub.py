@@ -16,6 +16,7 @@ from kvorum.watch.stream import DUPLICATE_ID, EMPTY_RANGE, WatchStream
 from tests.support.colliding import colliding_numbers, cost_of_collisions
 from tests.support.turns import fixed_work
 from tests.watch.history import MemoryHistory
+from tests.watch.invariants import check_hub
 from tests.watch.reader import header
 
 
@@ -552,7 +553,7 @@ def test_watchers_of_two_revisions_meet_in_steps() -> None:
     while setup.hub.unsynced:
         before = [watcher.group for watcher in watchers]
         setup.hub.catch_up()
-        setup.hub.check_invariants([stream])
+        check_hub(setup.hub, [stream])
         moved = sum(old is not watcher.group for old, watcher in zip(before, watchers, strict=True))
         most = max(most, moved)
     assert 0 < most <= 20
@@ -570,7 +571,7 @@ def test_very_many_watchers_of_compacted_revisions_end_in_steps() -> None:
     setup.history.compact(50)
     setup.hub.catch_up()
     assert 980 <= setup.hub.watchers < 1000
-    setup.hub.check_invariants([stream])
+    check_hub(setup.hub, [stream])
     setup.catch_up()
     assert setup.hub.watchers == 0
     assert sum(got.compact_revision == 50 for got in responses_of(stream)) == 1000
@@ -586,10 +587,10 @@ def test_very_many_watchers_continue_quickly_after_a_snapshot() -> None:
     began = time.thread_time()
     setup.hub.restore(setup.history.revision)
     assert time.thread_time() - began < fixed_work() / 2
-    setup.hub.check_invariants(streams)
+    check_hub(setup.hub, streams)
     setup.catch_up()
     assert setup.hub.events == 300 - 3
-    setup.hub.check_invariants(streams)
+    check_hub(setup.hub, streams)
 
 
 def test_a_blocked_watcher_ends_when_its_history_is_compacted() -> None:

@@ -11,6 +11,7 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.watch.hub import WatchHub
 from tests.watch.history import MemoryHistory
+from tests.watch.invariants import check_hub
 from tests.watch.reader import header
 from tests.watch.test_hub import HubWithStore, keys, responses_of, watch
 
@@ -56,7 +57,7 @@ def test_many_overlapping_ranges_do_not_delay_the_next_large_revision(is_synced:
         setup.hub.catch_up()
     assert keys(responses_of(live)) == [b"k"]
     setup.catch_up()
-    setup.hub.check_invariants([greedy, live])
+    check_hub(setup.hub, [greedy, live])
     assert setup.hub.slow_watchers == 0
 
 
@@ -101,6 +102,32 @@ def test_no_slice_of_a_large_revision_takes_much_of_its_time() -> None:
     finally:
         gc.enable()
     assert max(after - before for before, after in pairwise(times)) < (times[-1] - times[0]) / 20
+
+
+@pytest.mark.parametrize("is_synced", [False, True])
+@pytest.mark.parametrize("end", [b"z", b"\0"])
+def test_the_ranges_that_contain_a_key_are_searched_in_steps(end: bytes, is_synced: bool) -> None:
+    history = MemoryHistory()
+    hub = WatchHub(history, 1, header, lambda: 0.0, catch_up_steps=50, matches_at_once=200)
+    changes = history.apply([(b"m", b"")])
+    if not is_synced:
+        hub.notify(2, changes)
+    stream = hub.open_stream(0.0)
+    for number in range(15_000):
+        watch(stream, b"a%05d" % number, range_end=end, start_revision=2)
+    stream.advance(len(stream.queue))
+    gc.disable()
+    try:
+        times = [time.thread_time()]
+        if is_synced:
+            hub.notify(2, changes)
+        while len(stream.queue) < 15_000:
+            times.append(time.thread_time())
+            hub.catch_up()
+    finally:
+        gc.enable()
+    assert times[1 if is_synced else 2] - times[0] < (times[-1] - times[0]) / 20, "the first step"
+    assert sorted(got.watch_id for got in responses_of(stream)) == list(range(15_000))
 
 
 def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:

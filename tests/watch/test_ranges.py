@@ -103,6 +103,29 @@ def test_the_index_finds_what_a_scan_finds(steps: list[tuple[str, Range]], keys:
     assert all(index.get(*span) == span for span in model)
 
 
+@given(st.sets(ranges(), max_size=40), st.lists(ranges(), max_size=40), KEYS, st.integers(1, 4))
+def test_a_lazy_search_finds_each_range_that_stays(
+    spans: set[Range], changes: list[Range], key: bytes, at_once: int
+) -> None:
+    """After each result, a range is added or removed."""
+    index: RangeIndex[Range] = RangeIndex()
+    for span in spans:
+        index.add(*span, span)
+    stayed = spans.copy()
+    found = []
+    for value in index.stab_lazily(key, at_once):
+        found.append(value)
+        if changes:
+            span = changes.pop()
+            stayed.discard(span)
+            if index.get(*span) is None:
+                index.add(*span, span)
+            else:
+                index.remove(*span)
+    assert all(holds(span, key) for span in found)
+    assert all(found.count(span) == 1 for span in stayed if holds(span, key))
+
+
 @given(KEYS, KEYS)
 def test_a_prefix_range_contains_exactly_its_keys(prefix: bytes, key: bytes) -> None:
     assert holds((prefix, prefix_end(prefix)), key) == key.startswith(prefix)

@@ -32,10 +32,10 @@ queue. But a queue takes a whole revision of any size, and each read of the hist
 large revision or long value is read while the hub is full (``is_full``). The API then ends the streams that
 do not read.
 
-Invariants (``check_invariants``): the statements above that can be checked without the history.
+``tests/watch/invariants.py`` checks those of the statements above that need no history.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice
 from operator import attrgetter
 from typing import Final, final
@@ -56,7 +56,7 @@ from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.scan import CompactedError
 from kvorum.watch import response
 from kvorum.watch.history import History, in_parts, read_changes, read_large
-from kvorum.watch.large_revisions import LargeRevision, LargeRevisions
+from kvorum.watch.large_revisions import Change, LargeRevision, LargeRevisions
 from kvorum.watch.long_delivery import LongDelivery
 from kvorum.watch.long_events import LongEvents
 from kvorum.watch.progress import ProgressTimer
@@ -263,13 +263,12 @@ class WatchHub:
         if len(changes) == 1:
             kv = changes[0]
             key = key_of(kv)
-            subscriber_lists = synced.match(key)
+            subscriber_lists = synced.match_some(key, self._catch_up_steps + 1)
             if subscriber_lists:
                 self.events_built += 1
                 batch = EventBatch(self.header(revision), [Event(revision, key, kv)], self)
                 if sum(map(len, subscriber_lists)) > self._catch_up_steps:
-                    batch.events[0].field(True, self)  # a compaction may remove the previous value
-                    self._begin_delivery([(subscribers, batch) for subscribers in subscriber_lists])
+                    self._begin_delivery(self._match_lazily(synced, batch))
                     return
                 bound = self.queue_bound()
                 for subscribers in subscriber_lists:
@@ -288,7 +287,15 @@ class WatchHub:
             return
         self._begin_delivery(matched)
 
-    def _begin_delivery(self, matched: list[tuple[list[Watcher], EventBatch]]) -> None:
+    def _match_lazily(
+        self, group: WatcherGroup, batch: EventBatch
+    ) -> Iterator[tuple[list[Watcher], EventBatch]]:
+        """Return the subscriber lists for a batch of one event. They are searched during the delivery."""
+        (event,) = batch.events
+        event.field(True, self)  # a compaction may remove the previous value
+        return ((subscribers, batch) for subscribers in group.match_lazily(event.key, self._catch_up_steps))
+
+    def _begin_delivery(self, matched: Iterable[tuple[list[Watcher], EventBatch]]) -> None:
         """Deliver the hub's revision to synced watchers, in steps if there are very many."""
         delivery = LongDelivery(matched, self.revision, self.revision + 1)
         self._continue(delivery)
@@ -582,8 +589,9 @@ class WatchHub:
         """Deliver history from the cohort's cursor on; return the number of steps used."""
         until = min(self.unsynced.next_cursor(cursor, self.revision + 1), self.revision + 1)
         changes, reached = read_changes(self._history, cursor, until, steps, self._max_changes_at_once)
-        # One change is never divided.
-        fitting = max(1, cohort.count_within(changes, self._matches_at_once))
+        fitting = cohort.count_within(changes, self._matches_at_once)
+        if not fitting and _is_first_alone(changes):
+            return self._read_widely_watched(changes[0], cohort)
         if fitting < len(changes):
             reached = changes[fitting][0]
             changes = [change for change in changes[:fitting] if change[0] < reached]
@@ -601,6 +609,17 @@ class WatchHub:
         used += matches * self._catch_up_steps // self._matches_at_once
         used += size * self._catch_up_steps // WATCH_CATCH_UP_BYTES
         return used + self._read_further(LongDelivery(matched, cursor, reached), cohort)
+
+    def _read_widely_watched(self, change: Change, cohort: WatcherGroup) -> int:
+        """Deliver a revision whose only change lies in very many ranges; return the number of steps used."""
+        event = Event(*change)
+        if self.is_full and len(event.field(True, self)) > WATCH_CATCH_UP_BYTES:
+            self._read_in_steps(event.revision, cohort)
+        else:
+            self.events_built += 1
+            matched = self._match_lazily(cohort, EventBatch(self.current_header(), [event], self))
+            self._read_further(LongDelivery(matched, event.revision, event.revision + 1), cohort)
+        return self._catch_up_steps
 
     def _read_further(self, delivery: LongDelivery, cohort: WatcherGroup) -> int:
         """Deliver what was read to a cohort, or to a part of it. Returns the number of steps used."""
@@ -715,57 +734,12 @@ class WatchHub:
             stream.ready = False
         return ready
 
-    def check_invariants(self, streams: Iterable[WatchStream]) -> None:
-        """Assert the invariants of the module docstring, given all open streams; O(n)."""
-        _check_invariants(self, streams)
-
 
 def _bytes_of(matched: list[tuple[list[Watcher], EventBatch]]) -> int:
     """Return the size of the KeyValues that watchers receive. A shared one counts once."""
     return sum({id(event): len(event.kv) for _, batch in matched for event in batch.events}.values())
 
 
-def _check_invariants(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
-    """Assert that every watcher is in one place that fits its revision, and that the totals are correct."""
-    hub.synced.check_invariants()
-    hub.unsynced.check_invariants()
-    blocked = watchers = slow = queued = 0
-    for stream in streams:
-        _check_stream(hub, stream)
-        assert not stream.blocked or stream.queue or stream in hub.with_room, "a blocked watcher is forgotten"
-        held = sum(not watcher.ended for watcher in stream.watchers.values())
-        blocked += len(stream.blocked)
-        watchers += held
-        slow += stream.slow_watchers
-        queued += stream.queued_bytes
-    assert watchers == hub.watchers, "watchers are miscounted"
-    in_large = sum(cohort.size for large in hub.large for cohort in large.cohorts)
-    partly_read = hub.partly_read[1].size if hub.partly_read is not None else 0
-    placed = hub.synced.size + blocked + len(hub.unsynced) + in_large + partly_read
-    assert watchers == placed, "a watcher is lost"
-    assert slow == hub.slow_watchers, "slow watchers are miscounted"
-    assert queued == hub.queued_bytes, "queued bytes are miscounted"
-    assert 0 <= hub.long_events.size_bytes <= queued, "long events are miscounted"
-    for cursor, cohort in hub.unsynced.cohorts():
-        assert 0 <= cursor <= hub.revision + 1, "a cohort is ahead of the store"
-        for subscribers in cohort.subscriber_lists():
-            assert all(watcher.next_revision <= cursor for watcher in subscribers), (
-                "a cohort is behind its watcher"
-            )
-
-
-def _check_stream(hub: WatchHub, stream: WatchStream) -> None:
-    assert not stream.closed, "only open streams count"
-    held = [watcher for watcher in stream.watchers.values() if not watcher.ended]
-    behind = [watcher for watcher in held if not hub.is_synced(watcher)]
-    assert len(behind) == stream.slow_watchers, "slow watchers are miscounted"
-    assert {watcher for watcher in behind if watcher.group is None} == set(stream.blocked), (
-        "a watcher is in no place"
-    )
-    assert all(watcher.next_revision <= hub.revision for watcher in stream.blocked), "blocked without reason"
-    waits = stream.slow_watchers or stream in hub.waiting_for_delivery
-    assert waits or not stream.progress_wanted, "a progress request is forgotten"
-    assert all(stream.watchers[name] is watcher for name, watcher in stream.reporting.items()), (
-        "a stale report"
-    )
-    assert not stream.queue or stream.queued_bytes > 0, "a queue without a size"
+def _is_first_alone(changes: list[Change]) -> bool:
+    """Return whether the first change is the only one of its revision."""
+    return len(changes) == 1 or (len(changes) > 1 and changes[0][0] < changes[1][0])

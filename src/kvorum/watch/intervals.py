@@ -8,6 +8,7 @@ Invariants (``check_invariants``): nodes ascend by (start, end); the heights of 
 one; ``height`` and ``farthest`` are those of the subtree.
 """
 
+from collections.abc import Iterator
 from itertools import pairwise
 from typing import Generic, TypeVar, final
 
@@ -73,12 +74,42 @@ class IntervalTree(Generic[T]):
                 if node.right is not None:
                     stack.append(node.right)
 
+    def stab_lazily(self, point: bytes, at_once: int) -> Iterator[T]:
+        """Yield the same values as ``stab``, searching for ``at_once`` at a time.
+
+        The tree may change meanwhile. Each interval that stays in it is found once.
+        """
+        last = None
+        while nodes := _stab_after(self._root, point, last, at_once):
+            yield from [node.value for node in nodes]
+            last = nodes[-1]
+
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring; O(n)."""
         names: list[tuple[bytes, bytes]] = []
         _check(self._root, names)
         assert len(names) == self._size, "size differs from the nodes"
         assert all(a < b for a, b in pairwise(names)), "nodes out of order"
+
+
+def _stab_after(node: _Node[T] | None, point: bytes, last: _Node[T] | None, most: int) -> list[_Node[T]]:
+    """Return the first ``most`` nodes after ``last`` that contain the point, in the tree's order."""
+    found: list[_Node[T]] = []
+    stack: list[_Node[T]] = []
+    while len(found) < most:
+        while node is not None and node.farthest > point:
+            if last is None or last.precedes(node.start, node.end):
+                stack.append(node)
+                node = node.left
+            else:
+                node = node.right
+        if not stack or stack[-1].start > point:
+            break
+        node = stack.pop()
+        if point < node.end:
+            found.append(node)
+        node = node.right
+    return found
 
 
 def _height(node: _Node[T] | None) -> int:

@@ -5,6 +5,7 @@ place. So each list is served from its end. A watcher that was served needs a la
 served again after it has moved. The same holds for a new watcher.
 """
 
+from collections.abc import Iterable
 from typing import Final, final
 
 from kvorum.watch.response import EventBatch
@@ -16,7 +17,7 @@ class LongDelivery:
     """Subscriber lists, each with its events.
 
     Args:
-        matched: the lists of one group.
+        matched: the lists of one group. They may be searched during the delivery.
         revision: a watcher is served if it needs this revision or an earlier one.
         next_revision: what the watchers need next after they were served.
     """
@@ -24,14 +25,14 @@ class LongDelivery:
     __slots__ = ("_current", "_left", "_matched", "is_complete", "next_revision", "revision")
 
     def __init__(
-        self, matched: list[tuple[list[Watcher], EventBatch]], revision: int, next_revision: int
+        self, matched: Iterable[tuple[list[Watcher], EventBatch]], revision: int, next_revision: int
     ) -> None:
         self._matched: Final = iter(matched)
         self._current = next(self._matched, None)
         self.revision: Final = revision
         self.next_revision: Final = next_revision
         self.is_complete = False
-        self._left = len(matched[0][0]) if matched else 0
+        self._left = len(self._current[0]) if self._current is not None else 0
         """Number of watchers of the current list that were not served yet."""
 
     def take(self, most: int) -> tuple[list[Watcher], EventBatch] | None:

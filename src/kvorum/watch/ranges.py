@@ -11,6 +11,7 @@ prefixes.
 """
 
 from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator
 from typing import Final, Generic, TypeVar, final
 
 from kvorum.key_range import prefix_end
@@ -100,18 +101,35 @@ class RangeIndex(Generic[T]):
     def stab(self, key: bytes, found: list[T]) -> None:
         """Append the values of all ranges that contain the key to ``found``."""
         if self._prefixes:
-            prefixes = self._prefixes
-            size = len(key)
-            for length in self._lengths:
-                if length > size:
-                    break
-                value = prefixes.get(key[:length])
-                if value is not None:
-                    found.append(value)
+            self._stab_prefixes(key, found)
         if self._from:
             found += [self._values[(start, None)] for start in self._from[: bisect_right(self._from, key)]]
         if len(self._tree):
             self._tree.stab(key, found)
+
+    def stab_lazily(self, key: bytes, at_once: int) -> Iterator[T]:
+        """Yield the same values as ``stab``, searching for ``at_once`` at a time.
+
+        The index may change meanwhile. Each range that stays in it is found once.
+        """
+        found: list[T] = []
+        self._stab_prefixes(key, found)
+        yield from found
+        at = 0
+        while starts := self._from[at : min(at + at_once, bisect_right(self._from, key))]:
+            yield from [self._values[(start, None)] for start in starts]
+            at = bisect_right(self._from, starts[-1])
+        yield from self._tree.stab_lazily(key, at_once)
+
+    def _stab_prefixes(self, key: bytes, found: list[T]) -> None:
+        prefixes = self._prefixes
+        size = len(key)
+        for length in self._lengths:
+            if length > size:
+                break
+            value = prefixes.get(key[:length])
+            if value is not None:
+                found.append(value)
 
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring; O(n)."""

@@ -5,7 +5,8 @@ these lists, and all watchers of a list receive the same events. Each watcher st
 remove a watcher, the last watcher of the list is moved to that index.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.limits import SHORT_REQUEST_BYTES
@@ -161,7 +162,7 @@ class WatcherGroup:
             return len(changes)
         matches = 0
         for number, (_, key, _) in enumerate(changes):
-            matches += len(self.match(key))
+            matches += len(self.match_some(key, most + 1))
             if matches > most:
                 return number
         return len(changes)
@@ -173,6 +174,18 @@ class WatcherGroup:
         if len(self._ranges):
             self._ranges.stab(key, found)
         return found
+
+    def match_some(self, key: bytes, enough: int) -> list[list[Watcher]]:
+        """Return what ``match`` does, but stop the search after ``enough`` lists."""
+        if self.size > enough and self._ranges.most_matches > enough:
+            return [*islice(self.match_lazily(key, enough), enough)]
+        return self.match(key)
+
+    def match_lazily(self, key: bytes, at_once: int) -> Iterator[list[Watcher]]:
+        """Yield what ``match`` returns, searching for ``at_once`` lists at a time. The group may change."""
+        if key in self._keys:
+            yield self._keys[key]
+        yield from self._ranges.stab_lazily(key, at_once)
 
     def take(self, limit: int) -> list[Watcher]:
         """Remove and return up to ``limit`` watchers, in any order."""
