@@ -78,3 +78,29 @@ def test_unread_answers_are_bounded_together() -> None:
         clients.close()
         server.wait_until(lambda: not server.grpc.connections)
         assert server.thread.call(lambda: server.grpc.unsent.total) == 0
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_message_that_calls_share_counts_once(is_shared: bool) -> None:
+    """An event with a long value goes to all its watchers at the same time."""
+    grpc = GrpcServer(unsent_bytes=10 * BOUND)
+    value = bytes(BOUND)
+
+    async def send(call: StreamCall) -> None:
+        assert call.write_pieces(b"head", [value if is_shared else bytes(BOUND)])
+
+    grpc.stream("/test.Svc/Send", send)
+    with serving(grpc=grpc) as server, ExitStack() as stack:
+        clients = [stack.enter_context(RawClient(server.port)) for _ in range(CLIENTS)]
+        calls = [client.request("/test.Svc/Send", b"") for client in clients]
+        server.wait_until(lambda: grpc.call_counters.sent_bytes >= CLIENTS * BOUND)
+        if is_shared:
+            server.wait_until(lambda: grpc.unsent.total == BOUND)
+            for client, call in zip(clients[1:], calls[1:], strict=True):
+                assert client.finish(call)["grpc-status"] == "0"
+            assert server.thread.call(lambda: grpc.unsent.total) == BOUND, "the first client has not read it"
+        else:
+            server.wait_until(lambda: len(grpc.connections) <= 10)
+        stack.close()
+        server.wait_until(lambda: not grpc.connections)
+        assert server.thread.call(lambda: grpc.unsent.total) == 0

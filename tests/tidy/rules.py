@@ -10,6 +10,7 @@ COMMON: Final = frozenset(
     {
         "errors", "limits", "proto", "golang", "duration", "urls", "logging", "log_outputs", "failpoint",
         "layout", "systemd", "redaction", "steps", "timers", "callbacks", "request_ids", "key_range",
+        "shared_bytes",
         "tables", "text_table", "turn_queue", "keyset", "subclasses", "process_end", "regular_files",
         "host_names", "standard_streams", "optional_packages", "changing_files",
     }

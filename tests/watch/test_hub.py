@@ -381,7 +381,7 @@ def test_long_events_are_shared_by_watches_with_different_ids(fragment: bool) ->
         for message in stream.queue:
             assert isinstance(message, response.LongResponse)
             assert len(bytes(message)) == len(message)
-            events.update(map(id, message.pieces[1:]))
+            events.update(map(id, message.events))
         got = responses_of(stream)
         assert {part.watch_id for part in got} == {number}
         assert len(got) == (2 if fragment else 1)

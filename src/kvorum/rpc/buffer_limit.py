@@ -3,6 +3,9 @@
 from typing import Final, Protocol, final
 
 from kvorum import limits
+from kvorum.shared_bytes import SharedBytes
+
+_NOTHING: Final = 0, 0
 
 
 class BufferedConnection(Protocol):
@@ -18,18 +21,26 @@ class BufferLimit:
 
     Above the bound, the connections with the largest buffers are cut until a quarter of the bound is free.
     Without this reserve, the search for the largest buffers would run again for almost every further request.
+
+    Connections add the buffers that they may have in common to ``shared``, and remove them when they are cut.
     """
 
     def __init__(self, bound: int = limits.TOTAL_UNFINISHED_BYTES) -> None:
-        self.total = 0
+        self.shared: Final = SharedBytes()
         self._bound: Final = bound
-        self._held: Final[dict[BufferedConnection, int]] = {}
+        self._own_bytes = 0
+        self._held: Final[dict[BufferedConnection, tuple[int, int]]] = {}
 
-    def note(self, connection: BufferedConnection, size: int) -> None:
-        """Record how many bytes are buffered for a connection now."""
-        self.total += size - self._held.get(connection, 0)
-        if size:
-            self._held[connection] = size
+    @property
+    def total(self) -> int:
+        """The size of all buffers."""
+        return self._own_bytes + self.shared.size_bytes
+
+    def note(self, connection: BufferedConnection, own: int, shared: int = 0) -> None:
+        """Record how many bytes are buffered for a connection alone, and how many it has in ``shared``."""
+        self._own_bytes += own - self._held.get(connection, _NOTHING)[0]
+        if own or shared:
+            self._held[connection] = own, shared
         else:
             self._held.pop(connection, None)
         if self.total > self._bound:
@@ -37,10 +48,10 @@ class BufferLimit:
 
     def forget(self, connection: BufferedConnection) -> None:
         """Remove a connection whose buffers are freed."""
-        self.total -= self._held.pop(connection, 0)
+        self._own_bytes -= self._held.pop(connection, _NOTHING)[0]
 
     def _relieve(self) -> None:
-        for connection in sorted(self._held, key=lambda each: self._held[each], reverse=True):
+        for connection in sorted(self._held, key=lambda each: sum(self._held[each]), reverse=True):
             if self.total <= self._bound * 3 // 4:
                 return
             self.forget(connection)

@@ -138,7 +138,8 @@ class CallConnection:
     ``held`` counts the bytes of messages that are incomplete or not read yet. ``grants`` are requests for
     larger stream windows that have to wait. ``granted`` counts the bytes that were granted to clients beyond
     their normal windows. When a congested client has read again, ``waiting`` is what to run for each call,
-    with the size of its request, and ``writers`` are the streams to resume.
+    with the size of its request, and ``writers`` are the streams to resume. ``shared`` has the pieces, and
+    their size, of each long message that is being sent.
     """
 
     __slots__ = (
@@ -150,6 +151,7 @@ class CallConnection:
         "held",
         "max_message_bytes",
         "peer",
+        "shared",
         "waiting",
         "writers",
     )
@@ -168,6 +170,7 @@ class CallConnection:
         self.grants: deque[tuple[Stream, IncompleteMessage, int]] = deque()
         self.waiting: OrderedDict[Stream, tuple[int, Callable[[], None]]] = OrderedDict()
         self.writers: dict[StreamCall, None] = {}
+        self.shared: dict[Stream, tuple[list[bytes], int]] = {}
 
     def flush_soon(self) -> None:
         """Schedule a flush at the end of this turn of the loop."""
@@ -183,6 +186,14 @@ class CallConnection:
 
     def extra_info(self, name: str) -> Any:
         """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
+        raise AssertionError(_ABSTRACT)
+
+    def share(self, call: Stream, pieces: list[bytes], size: int) -> None:
+        """Count the pieces of a call's last message once for all connections, until they are sent."""
+        raise AssertionError(_ABSTRACT)
+
+    def unshare(self, call: Stream) -> None:
+        """Stop counting the pieces of a call's last message, if they are counted."""
         raise AssertionError(_ABSTRACT)
 
     def hold(self, size: int) -> bool:

@@ -173,15 +173,16 @@ class StreamCall(Stream):
         self.connection.engine.send_messages(self, messages)
         return True
 
-    def write_pieces(self, pieces: list[bytes]) -> bool:
-        """Send one large message as ``write_batch`` does, without joining its pieces."""
+    def write_pieces(self, head: bytes, pieces: list[bytes]) -> bool:
+        """Send one large message as ``write_batch`` does, without joining it. Calls may share ``pieces``."""
         if self.phase != RUNNING:
             return True
         if not self._has_room():
             return False
-        length = sum(map(len, pieces))
-        self._sending(1, length)
-        self.connection.engine.send_pieces(self, pieces, length)
+        size = sum(map(len, pieces))
+        self._sending(1, len(head) + size)
+        self.connection.engine.send_pieces(self, [head, *pieces], len(head) + size)
+        self.connection.share(self, pieces, size)
         return True
 
     def _has_room(self) -> bool:
@@ -194,6 +195,8 @@ class StreamCall(Stream):
         if not self._started:
             self._started = True
             connection.engine.send_headers(self, RESPONSE_HEADER_BLOCK)
+        if connection.shared:
+            connection.unshare(self)
         self.request.plan.counters.sent += messages
         connection.call_counters.sent_bytes += size
         if not connection.flush_pending:

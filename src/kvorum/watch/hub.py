@@ -54,11 +54,11 @@ from kvorum.limits import (
 )
 from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.scan import CompactedError
+from kvorum.shared_bytes import SharedBytes
 from kvorum.watch import response
 from kvorum.watch.history import History, in_parts, read_changes, read_large
 from kvorum.watch.large_revisions import Change, LargeRevision, LargeRevisions
 from kvorum.watch.long_delivery import LongDelivery
-from kvorum.watch.long_events import LongEvents
 from kvorum.watch.progress import ProgressTimer
 from kvorum.watch.response import Event, EventBatch, LongResponse, match_events
 from kvorum.watch.stream import WatchStream
@@ -173,7 +173,7 @@ class WatchHub:
         """Total size of all streams' queues."""
         self.queued_events = 0
         """Number of events in these queues."""
-        self.long_events: Final = LongEvents()
+        self.long_events: Final = SharedBytes()
         self.long_keys = 0
         """Size of the long keys of all watches."""
         self.watcher_bytes = 0

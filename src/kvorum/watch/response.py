@@ -36,10 +36,10 @@ _COPIED_BYTES: Final = 16 * 1024
 class LongResponse:
     """A response in pieces that are not joined: its own first bytes, and events shared with others."""
 
-    __slots__ = ("_head", "_size", "events")
+    __slots__ = ("_size", "events", "head")
 
     def __init__(self, head: bytes, events: list[bytes]) -> None:
-        self._head: Final = head
+        self.head: Final = head
         self.events: Final = events
         self._size: Final = len(head) + sum(map(len, events))
 
@@ -47,12 +47,7 @@ class LongResponse:
         return self._size
 
     def __bytes__(self) -> bytes:
-        return b"".join(self.pieces)
-
-    @property
-    def pieces(self) -> list[bytes]:
-        """All pieces, in order."""
-        return [self._head, *self.events]
+        return b"".join([self.head, *self.events])
 
 
 Response = bytes | LongResponse

@@ -251,7 +251,7 @@ class ElectionService(V3Service):
             revision, kv = led
             # All observers share the value, which may be long.
             head = self._header(revision) + _KV_TAG + varint(len(kv))
-            while not call.write_pieces([head, kv]):
+            while not call.write_pieces(head, [kv]):
                 if self._kept.is_full:
                     raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
                 await call.drained()

@@ -238,7 +238,7 @@ class KvService(V3Service):
             revision, pieces = await self._read(call, request, ranges.execute_in_steps)
             pieces = [self.header.encode(revision, self.node.term), *pieces]
             head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
-            while not call.write_pieces([head, *pieces]):
+            while not call.write_pieces(head, pieces):
                 await call.drained()
             return
         await self._stream(call, request)

@@ -237,6 +237,6 @@ def _write_some(call: StreamCall, stream: WatchStream) -> int:
     """Write the first responses of a queue. Return how many, 0 if the call accepts no more."""
     first = stream.first()
     if isinstance(first, LongResponse):
-        return int(call.write_pieces(first.pieces))
+        return int(call.write_pieces(first.head, first.events))
     few = stream.next_batch(limits.STREAM_BATCH_BYTES)
     return len(few) if call.write_batch(few) else 0
