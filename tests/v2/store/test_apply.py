@@ -127,6 +127,20 @@ def test_a_watch_that_begins_during_a_deletion_gets_it(stream: bool) -> None:
     )
 
 
+def test_a_stream_that_begins_in_the_history_during_a_deletion_gets_it() -> None:
+    side = Side()
+    for number in range(2000):
+        side.apply("PUT", f"/1/dir/{number}", "x")
+    since = side.store.index
+    request = V2Request("DELETE", "/1/dir")
+    request.recursive = True
+    steps = side.applier.begin(request.encode())
+    assert isinstance(steps, Generator)
+    watchers = [side.store.watch("/1", recursive=True, stream=True, since=since) for _ in steps]
+    assert len(watchers) > 10
+    assert {tuple(event.action for event in watcher.events) for watcher in watchers} == {("set", "delete")}
+
+
 def test_refresh_changes_the_time_and_nothing_else() -> None:
     side = Side()
     side.apply("PUT", "/1/k", "a", expiration=FAR)

@@ -209,7 +209,7 @@ class WatcherHub:
             past = chain(past, (self.deletion,))
         watcher.add(past if stream else islice(past, 1))
         if watcher.events:
-            watcher.since = store_index + 1
+            watcher.since = watcher.events[-1].index + 1  # the store's index may be of an unfinished deletion
             if not stream:
                 watcher.closed = True
                 return watcher
