@@ -214,3 +214,16 @@ def test_a_full_hub_delays_no_watcher_for_long_values_of_other_keys() -> None:
     setup.put(b"k")
     setup.catch_up()
     assert keys(responses_of(stream)) == [b"k", b"k"]
+
+
+@pytest.mark.parametrize("prev_kv", [False, True])
+def test_a_full_hub_delivers_a_long_history_of_short_values(prev_kv: bool) -> None:
+    setup = full_hub()
+    first = min(setup.put(b"k", value=bytes(300_000)) for _ in range(8))
+    stream = setup.hub.open_stream(0.0)
+    watch(stream, b"k", start_revision=first, prev_kv=prev_kv)
+    received = []
+    for _ in range(50):
+        setup.hub.catch_up()
+        received += keys(responses_of(stream))
+    assert len(received) == 8

@@ -35,6 +35,7 @@ do not read.
 ``tests/watch/invariants.py`` checks those of the statements above that need no history.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, islice
 from operator import attrgetter
@@ -597,10 +598,12 @@ class WatchHub:
             changes = [change for change in changes[:fitting] if change[0] < reached]
         matched = self._match_events(cohort, changes)
         too_long, size = self._read_previous(matched)
-        if too_long:
+        if self.is_full:
+            too_long = _first_long_revision(matched, too_long or reached)
+        if 0 < too_long < reached:
             reached = too_long
             matched = self._match_events(cohort, [change for change in changes if change[0] < reached])
-        if reached == cursor or (self.is_full and size + _bytes_of(matched) > WATCH_CATCH_UP_BYTES):
+        if reached == cursor:
             self._read_in_steps(cursor, cohort)
             return steps  # thousands of changes may have been read
         size += sum(len(kv) for _, _, kv in changes)
@@ -735,9 +738,12 @@ class WatchHub:
         return ready
 
 
-def _bytes_of(matched: list[tuple[list[Watcher], EventBatch]]) -> int:
-    """Return the size of the KeyValues that watchers receive. A shared one counts once."""
-    return sum({id(event): len(event.kv) for _, batch in matched for event in batch.events}.values())
+def _first_long_revision(matched: list[tuple[list[Watcher], EventBatch]], until: int) -> int:
+    """Return the first revision whose events are too long for one step, but at most ``until``."""
+    sizes: Counter[int] = Counter()
+    for event in {event for _, batch in matched for event in batch.events}:
+        sizes[event.revision] += event.size_bytes
+    return min([until, *(revision for revision, size in sizes.items() if size > WATCH_CATCH_UP_BYTES)])
 
 
 def _is_first_alone(changes: list[Change]) -> bool:

@@ -109,6 +109,11 @@ class Event:
             self._plain = self._serialize(None)
         return self._plain
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the KeyValue, together with the previous one if that was read."""
+        return len(self._with_prev or self.kv)
+
     def _has_previous(self) -> bool:
         if self.deleted:
             return True
