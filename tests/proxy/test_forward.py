@@ -79,3 +79,30 @@ def test_a_wait_ends_with_its_event_even_if_the_member_fails_then() -> None:
             assert (await client.get(url, "/v2/keys/a?wait=true")).body == event
 
     asyncio.run(talk())
+
+
+def test_a_wait_ends_without_an_event_if_its_repetition_is_refused() -> None:
+    """For example, the history no longer has the index."""
+    answers = [
+        saying(b'HTTP/1.1 400 Bad Request\r\nContent-Length: 18\r\n\r\n{"errorCode":401}\n'),
+        saying(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 4\r\nTransfer-Encoding: chunked\r\n\r\n"),
+    ]
+
+    async def talk() -> None:
+        async with peer_that(lambda *ends: answers.pop()(*ends)) as (one, _), proxy(one) as (url, client):
+            assert (await client.get(url, "/v2/keys/a?wait=true")).body == b""
+            assert not answers
+
+    asyncio.run(talk())
+
+
+@pytest.mark.parametrize("before", ["", "http://member"])
+@pytest.mark.parametrize("target", ["/v2/keys/a%3Fb?value=1", "/v2/keys/a%2541", "/v2/keys/%ff%0d%0a"])
+def test_a_member_gets_the_escapes_of_the_client(before: str, target: str) -> None:
+    async def talk() -> None:
+        said = saying(b"HTTP/1.1 201 Created\r\nContent-Length: 0\r\n\r\n")
+        async with peer_that(said) as (one, lines), proxy(one) as (url, client):
+            assert (await client.request("PUT", url, before + target)).status == 201
+            assert lines == [f"PUT {target} HTTP/1.1"]
+
+    asyncio.run(talk())

@@ -5,8 +5,8 @@ write could be executed twice, so the client gets an error. (etcd's proxy retrie
 
 If a member fails during a wait (``?wait=true``), the proxy repeats the wait at another member. It continues
 from the index in the first response, so no event is lost. For a stream it continues after the last complete
-event, so no event is repeated. (etcd's proxy ends the response without an event.) Source of other behaviour:
-etcd ``server/proxy/httpproxy/reverse.go``.
+event, so no event is repeated. If that member refuses the wait, the response ends without an event, as it
+always does with etcd's proxy. Source of other behaviour: etcd ``server/proxy/httpproxy/reverse.go``.
 """
 
 import asyncio
@@ -75,9 +75,7 @@ class Forwarder:
         """Answer one request."""
         metrics, started = self._metrics, self._clock()
         metrics.incoming[(request.method,)] += 1
-        target = request.target.decode("latin-1")
-        if not target.startswith("/"):  # the absolute form, which clients send to forward proxies
-            target = request.path + ("?" + request.query_string if request.query_string else "")
+        target = _raw_path(request) + ("?" + request.query_string if request.query_string else "")
         try:
             answer = await self._ask(request, target)
         except _FailedError as failure:
@@ -172,6 +170,11 @@ class Forwarder:
                         return  # the client has its event
                     self._log.info("watch resumed on another member", index=index, error=error)
             answer = await self._retry(request, _from_index(request, index))
+            if (
+                answer.status != 200
+            ):  # the client already has status 200, and would take an error for an event
+                answer.close()
+                return
 
     async def _retry(self, request: HttpRequest, target: str) -> Response:
         """Repeat the request until a member answers or the client disconnects."""
@@ -256,5 +259,10 @@ def _from_index(request: HttpRequest, index: int) -> str:
     query = [(name, value) for name, value in pairs if name != "waitIndex"]
     if index:
         query.append(("waitIndex", str(index)))
+    return f"{_raw_path(request)}?{urlencode(query)}"
+
+
+def _raw_path(request: HttpRequest) -> str:
+    """Return the path with its escapes. Clients of a forward proxy send a scheme and a host before it."""
     path = request.target.decode("latin-1").partition("?")[0]
-    return f"{path}?{urlencode(query)}"
+    return path if path.startswith("/") else "/" + path.partition("://")[2].partition("/")[2]
