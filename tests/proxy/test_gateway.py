@@ -6,7 +6,7 @@ import socket
 import subprocess
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -118,6 +118,20 @@ def test_a_machine_without_power_is_noticed_on_both_sides(echo: socket.socket, t
         host, port = address.split(":")
         with socket.create_connection((host, int(port)), timeout=10) as near, echo.accept()[0] as far:
             wait_until(lambda: is_probed(near) and is_probed(far), "the keepalive timers")
+
+
+@pytest.mark.parametrize("descriptors", [60, 61])
+def test_clients_wait_while_the_gateway_has_no_descriptors(
+    echo: socket.socket, tmp_path: Path, descriptors: int
+) -> None:
+    """A failed dial would exclude the endpoint. One of the two limits leaves a descriptor only to accept."""
+    limited = Program("kvorum", ("sh", "-c", f'ulimit -n {descriptors}; exec "$@"', "sh", *kvorum().command))
+    echo.settimeout(10)
+    with gateway(limited, tmp_path, f"127.0.0.1:{echo.getsockname()[1]}") as address, ExitStack() as stack:
+        host, port = address.split(":")
+        clients = [stack.enter_context(socket.create_connection((host, int(port)))) for _ in range(60)]
+        for _ in clients:
+            echo.accept()[0].close()
 
 
 def test_a_client_without_an_endpoint_is_closed(tmp_path: Path) -> None:

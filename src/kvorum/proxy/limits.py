@@ -10,8 +10,8 @@ GATEWAY_PIECE_BYTES: Final = 64 * 1024
 """Bytes read at once from one side of a gateway's connection. At most twice as many wait for the other
 side."""
 GATEWAY_CONNECTIONS: Final = 16_384
-"""Connections through a gateway, each with two descriptors. Further ones wait in the kernel's queue (etcd: no
-bound)."""
+"""Connections through a gateway, if the limit of open files allows two descriptors for each. Further ones
+wait in the kernel's queue (etcd: no bound)."""
 
 # --- v2 proxy and gRPC proxy --------------------------------------------------------------------------------
 PROXY_WHOLE_BODY_BYTES: Final = 1024 * 1024

@@ -15,6 +15,7 @@ from kvorum import host_names, limits
 from kvorum.logging import Logger
 from kvorum.proxy.limits import GATEWAY_CONNECT_SECONDS, GATEWAY_CONNECTIONS, GATEWAY_PIECE_BYTES
 from kvorum.proxy.load_balancer import GatewayEndpoint, LoadBalancer
+from kvorum.rpc.connection_limit import connections_allowed
 from kvorum.rpc.sockets import keep_alive
 
 _DEFAULT_RETRY_SECONDS: Final = 300.0
@@ -40,7 +41,7 @@ class Gateway:
         self._retry_seconds: Final = retry_seconds or _DEFAULT_RETRY_SECONDS
         self._log: Final = log
         self._connections: Final[set[asyncio.Task[None]]] = set()
-        self._free_slots: Final = asyncio.Semaphore(GATEWAY_CONNECTIONS)
+        self._free_slots: Final = asyncio.Semaphore(min(GATEWAY_CONNECTIONS, connections_allowed() // 2))
 
     async def run(self) -> None:
         """Accept connections until cancelled, then close all of them."""
