@@ -61,6 +61,11 @@ class EtcdError(Exception):
         self.code = code
         self.message = message
 
+    def go_text(self) -> str:
+        """Return the error as Go prints a gRPC status. The reason for refusing a watch has this form."""
+        name = CODE_NAMES[self.code] if self.code < len(CODE_NAMES) else f"Code({self.code})"
+        return f"rpc error: code = {name} desc = {self.message}"
+
     def __eq__(self, other: object) -> bool:
         """Return whether clients see the same error."""
         if not isinstance(other, EtcdError):

@@ -86,6 +86,7 @@ class Users:
     """The users of a member that has none yet. A user's password is its name."""
 
     def __init__(self, endpoint: str) -> None:
+        self.endpoint: Final = endpoint
         self._client: Final = Client(endpoint)
         self.anonymous: Final = AuthClient(self._client)
         self._known: Final[dict[str, AuthClient]] = {}

@@ -1,15 +1,18 @@
 """The v3 proxy in front of a member with users."""
 
 from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from kvorum import errors
 from tests.auth.users import Users
 from tests.proxy.support import grpc_proxy
-from tests.support.client import refused_with
+from tests.support.client import Client, refused_with
 from tests.support.inside import running_inside
-from tests.support.process import kvorum
+from tests.support.process import Member, kvorum
+from tests.support.streams import WatchCall
 
 
 @pytest.fixture(scope="module")
@@ -44,3 +47,43 @@ def test_leases_are_renewed_with_the_permissions_of_the_client(users: Users) -> 
         alice.keep_alive(1)
     with refused_with(errors.ERR_USER_EMPTY()):
         users.anonymous.keep_alive(2)
+
+
+@pytest.mark.parametrize("field", ["token", "authorization"])
+def test_a_watch_gets_events_with_either_field_for_the_token(users: Users, field: str) -> None:
+    alice = users.log_in("alice")
+    with (
+        Client(users.endpoint) as client,
+        WatchCall(client, metadata=[(field, users.token_of("alice"))]) as call,
+    ):
+        call.create(b"a")
+        alice.put(b"a", field.encode())
+        assert call.events(1)[0].kv.value == field.encode()
+
+
+def test_a_watch_is_refused_as_by_a_member(users: Users) -> None:
+    """Go's client logs in again after exactly this text. It would end another watch that has the ID."""
+    refusal = users.with_metadata("token", "expired.1").watch(key=b"a")
+    assert refusal.cancel_reason == "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+    assert refusal.watch_id == -1
+
+
+def test_a_client_can_resume_a_watch_whose_token_expired_before_its_member_failed(tmp_path: Path) -> None:
+    with (
+        Member(kvorum(), tmp_path / "member", flags=["--bcrypt-cost=4"]).start() as member,
+        grpc_proxy(kvorum(), tmp_path, member.endpoint) as address,
+        closing(Users(member.endpoint)) as direct,
+        Client(address) as client,
+    ):
+        direct.add("root", "root")
+        direct.enable()
+        root = direct.log_in("root")
+        with WatchCall(client, metadata=root.metadata) as call:
+            call.create(b"k")
+            root.put(b"k", b"")
+            call.events(1)
+            root.auth("UserChangePassword", name="root", password="new")
+            member.restart()
+            call.ends_with(
+                errors.EtcdError(errors.UNAVAILABLE, "grpcproxy: the token of the watch has expired")
+            )

@@ -338,7 +338,7 @@ class Gate:
         if refused is None:
             return None
         shown = refused if isinstance(refused, _WATCH_REASONS) else errors.ERR_PERMISSION_DENIED()
-        return f"rpc error: code = {errors.CODE_NAMES[shown.code]} desc = {shown.message}"
+        return shown.go_text()
 
     def check_renewal(self, call: StreamCall, lease_ids: list[int]) -> EtcdError | None:
         """Refuse to renew a lease if the user may not write all of its keys.

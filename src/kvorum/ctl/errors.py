@@ -22,6 +22,4 @@ def _described(status: int, details: str) -> str:
         return details
     if status == catalogue.DEADLINE_EXCEEDED:
         return "context deadline exceeded"
-    names = catalogue.CODE_NAMES
-    name = names[status] if status < len(names) else f"Code({status})"
-    return f"rpc error: code = {name} desc = {details}"
+    return catalogue.EtcdError(status, details).go_text()

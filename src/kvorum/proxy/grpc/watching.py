@@ -10,6 +10,9 @@ If a client does not read its events, its buffer fills up to a limit. Then the p
 its broadcast, and stores the next revision that the watcher needs. When the client has read, the watcher
 continues from there. Other clients are not affected. (etcd's proxy ends the stream of such a client.)
 
+A member checks the token again when the proxy reopens a watch. If the token has expired, the proxy ends the
+client's stream as a failed member would. The client then logs in and resumes its watches.
+
 The proxy answers a progress request itself, with the revision up to which it has delivered all events. A
 member's answer could contain a newer revision, whose events are still on their way. Source of behaviour: etcd
 ``server/proxy/grpcproxy/watch.go``, ``watcher.go``.
@@ -18,7 +21,15 @@ member's answer could contain a newer revision, whose events are still on their 
 import asyncio
 from typing import Final, final
 
-from kvorum.errors import ERR_COMPACTED, ERR_REQUEST_TOO_LARGE, RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
+from kvorum.errors import (
+    ERR_AUTH_OLD_REVISION,
+    ERR_COMPACTED,
+    ERR_INVALID_AUTH_TOKEN,
+    ERR_REQUEST_TOO_LARGE,
+    RESOURCE_EXHAUSTED,
+    UNAVAILABLE,
+    EtcdError,
+)
 from kvorum.limits import MAX_REQUEST_ELEMENTS
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
@@ -27,7 +38,7 @@ from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.responses import SharedResponse, with_id
-from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
+from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS, PROXY_STREAM_WATCHERS
@@ -41,6 +52,7 @@ _EMPTY: Final = "mvcc: watcher range is empty"
 _TAKEN: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _LONGEST_INTERVAL_BYTES: Final = 256 * 1024
 """Every member reads such a request. A longer one could end the stream that many watchers share."""
+_OLD_TOKEN: Final = (ERR_INVALID_AUTH_TOKEN.message, ERR_AUTH_OLD_REVISION.message)
 _NO_PUT: Final = rpc_pb2.WatchCreateRequest.NOPUT
 _NO_DELETE: Final = rpc_pb2.WatchCreateRequest.NODELETE
 
@@ -225,7 +237,7 @@ class _ClientStream:
         self._service: Final = service
         self._call: Final = call
         self._metadata: Final = metadata
-        self._token: Final = next((value for name, value in metadata if name == "token"), "")
+        self._token: Final = next((value for name, value in metadata if name in CREDENTIALS), "")
         self._watchers: Final[dict[int, ClientWatcher]] = {}
         self._waiting: Final[dict[ClientWatcher, None]] = {}
         self._ended: Final[list[bytes]] = []
@@ -255,6 +267,9 @@ class _ClientStream:
 
     def ended(self, watcher: ClientWatcher, response: rpc_pb2.WatchResponse) -> None:
         """Tell the client that a watcher has ended at the members."""
+        if response.cancel_reason.endswith(_OLD_TOKEN):
+            self._call.close(UNAVAILABLE, "grpcproxy: the token of the watch has expired")
+            return
         if self._watchers.pop(watcher.id, None) is None:
             return
         told = rpc_pb2.WatchResponse(
@@ -284,8 +299,8 @@ class _ClientStream:
         try:
             response.header.CopyFrom(await self._service.read_header(key, end, self._metadata))
         except EtcdError as error:
-            response.watch_id = create.watch_id  # as members do; etcd's proxy returns -1
-            response.cancel_reason = error.message
+            # Go's client logs in again if the reason has the form that members use.
+            response.cancel_reason = error.go_text() if error.message in _OLD_TOKEN else error.message
             await self._call.write(response.SerializeToString())
             return
         watch_id = create.watch_id or self._free_id()
