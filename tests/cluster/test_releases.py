@@ -122,6 +122,26 @@ def test_members_of_etcd_3_4_get_passwords(form: Form) -> None:
     new.close()
 
 
+def test_members_of_etcd_3_4_get_no_empty_password_in_a_new_cluster(tmp_path: Path) -> None:
+    """The cluster version is not decided, because the third member has not started."""
+    members = [
+        Member(program, tmp_path / name, name=name, flags=["--bcrypt-cost=4"])
+        for name, program in zip("abc", (process.etcd34(), process.kvorum(), process.kvorum()), strict=True)
+    ]
+    for member in members:
+        member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in members)
+    with (
+        process.serving(members[:2]),
+        closing(Users(members[0].endpoint)) as old,
+        closing(Users(members[1].endpoint)) as new,
+    ):
+        new.add("root", "root")
+        old.enable()
+        assert new.token_of("root")
+        with refused_with(errors.ERR_AUTH_FAILED()):
+            old.anonymous.auth("Authenticate", name="root", password="")
+
+
 def test_a_missing_permission_does_not_end_members_of_etcd_3_4(form: Form) -> None:
     cluster = form([process.etcd34(), process.kvorum()])
     old, ours = cluster.members

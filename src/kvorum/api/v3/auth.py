@@ -1,12 +1,13 @@
 """The Auth service. Changes go through Raft; passwords are hashed and compared beforehand, in a thread.
 
-The log contains no password, except in a cluster with members of etcd 3.4 (``_needs_password``). A new
+The log contains no password, except in a cluster with members of etcd 3.4 (``_password_for_log``). A new
 password is hashed here, and the log entry of Authenticate only names the user whose password was right. If
 users change during the comparison, it is repeated. Source: etcd ``server/etcdserver/api/v3rpc/auth.go``,
 ``server/etcdserver/v3_server.go`` (Authenticate, UserAdd, UserChangePassword).
 """
 
 import asyncio
+import secrets
 from base64 import b64encode
 from collections.abc import Coroutine
 from functools import partial
@@ -144,19 +145,21 @@ class AuthService(V3Service):
     ) -> bytes:
         hashed = await self._passwords.hashed(password.encode(), request.name, call.connection)
         request.hashedPassword = b64encode(hashed).decode()
-        if self._needs_password():
-            request.password = password
+        request.password = self._password_for_log(password)
         body, user = known_fields(request), self.gate.log_identity(call)
         self.gate.check_entry(number, body, None, user)  # the user may have lost the role root meanwhile
         return await self._apply(number, body, user)
 
-    def _needs_password(self) -> bool:
-        """Return whether log entries need the password itself, as in etcd 3.4.
+    def _password_for_log(self, password: str) -> str:
+        """Return the password that a log entry needs beside the hash.
 
-        Members of that release ignore the hash. Without the password, they would accept an empty one.
+        Members of etcd 3.4 ignore the hash. Without the password, they would accept an empty one. While the
+        cluster version is not decided, such a member may exist, and gets a random password.
         """
         version = self.node.cluster.version
-        return version is not None and MIN_CLUSTER_VERSION < parse_version(version) < Version(3, 5)
+        if version is None or parse_version(version) == MIN_CLUSTER_VERSION:
+            return secrets.token_hex()
+        return password if parse_version(version) < Version(3, 5) else ""
 
     def authenticate(self, call: UnaryCall, body: bytes) -> None:
         """Return a token if the password is right."""
