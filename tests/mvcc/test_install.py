@@ -1,5 +1,6 @@
 """A snapshot replaces the contents of a store, and the same objects serve the new contents."""
 
+import asyncio
 import errno
 import os
 import threading
@@ -10,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import failpoint
+from kvorum import errors, failpoint
 from kvorum.keyset import KeySet
+from kvorum.logging import Logger
 from kvorum.mvcc.backend import BackendError, SnapshotExpiredError, lock_path
 from kvorum.mvcc.check import check_database
 from kvorum.mvcc.hash import HashKvResult
@@ -19,6 +21,8 @@ from kvorum.mvcc.install import PreparedStore, prepare
 from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.scan import StoreReplacedError
 from kvorum.mvcc.store import Store
+from kvorum.server.background_jobs import Hashes
+from kvorum.server.defragmentation import Defragmenter
 
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
 
@@ -195,6 +199,48 @@ def test_a_hash_whose_revision_is_gone_uses_the_current_one(store: Store, tmp_pa
         while not job.step():
             pass
         assert job.result == expected
+
+
+@pytest.mark.parametrize("revision", [0, 3000])
+def test_a_client_gets_no_hash_of_another_revision(store: Store, tmp_path: Path, revision: int) -> None:
+    put(store, b"more", 3000)
+    theirs = open_store(str(tmp_path / "snap"))
+    put(theirs, b"theirs", 4000)
+    theirs.compact(4000)
+    theirs.close()
+    prepared = prepared_aside(tmp_path / "snap")
+
+    async def ask() -> int:
+        hashes = Hashes(store, asyncio.get_running_loop(), lambda work: work(), lambda: False)
+        asked = asyncio.create_task(hashes.hash_kv(revision))
+        await asyncio.sleep(0)
+        store.install(prepared)
+        prepared.dispose()
+        return (await asked).hash_revision
+
+    if revision:
+        with pytest.raises(errors.ERR_COMPACTED):
+            asyncio.run(ask())
+    else:
+        assert asyncio.run(ask()) == 4001
+
+
+def test_a_defragmentation_that_has_just_begun_ends_without_an_error(store: Store, tmp_path: Path) -> None:
+    """The process that copies the database finds another file."""
+    expected = snapshot(tmp_path / "snap")
+    prepared = prepared_aside(tmp_path / "snap")
+
+    async def defragment() -> None:
+        defragmenter = Defragmenter(store, asyncio.get_running_loop(), lambda work: work(), bool, Logger([]))
+        running = asyncio.create_task(defragmenter.run())
+        while store.backend.changed is None:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        store.install(prepared)
+        prepared.dispose()
+        await running
+
+    asyncio.run(defragment())
+    assert store.hash_kv() == expected
 
 
 def test_snapshots_of_the_old_contents_expire(store: Store, tmp_path: Path) -> None:

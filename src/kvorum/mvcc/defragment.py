@@ -105,6 +105,11 @@ class Defragmentation:
         """The number of changes that ``take`` has not returned yet."""
         return len(self._changed) + self._store.backend.count_records() - self._records
 
+    def check_not_replaced(self) -> None:
+        """Raise ReplacedError if a snapshot has been installed."""
+        if self._store.generation != self._generation:
+            raise ReplacedError
+
     def take(self) -> list[Change]:
         """Return some of the changes that are not yet in the copy, fewer if their values are large.
 
@@ -113,10 +118,8 @@ class Defragmentation:
         Raises:
             ReplacedError: a snapshot has been installed.
         """
-        store = self._store
-        if store.generation != self._generation:
-            raise ReplacedError
-        backend = store.backend
+        self.check_not_replaced()
+        backend = self._store.backend
         taken: list[Change] = []
         size = 0
         while self._changed and len(taken) < AT_ONCE and size < STEP_BYTES:

@@ -95,6 +95,8 @@ class Hashes:
         found = None if revision in known else await self._run(begin, self.revision_seconds, client)
         found = known.get(revision, found)
         assert found is not None, "either known or calculated"
+        if 0 < revision < found.hash_revision:  # a snapshot without this revision has replaced the store
+            raise ERR_COMPACTED
         return found._replace(revision=self._store.revision) if revision in known else found
 
     async def hash_backend(self, client: object) -> int:

@@ -177,6 +177,7 @@ class Defragmenter:
             done = await process.run("kvorum.snapshot.compact_copy", [backend.path, *map(str, numbers), path])
         finally:
             backend.forget_dead_readers()
+        work.check_not_replaced()
         if done.code:
             raise OSError(done.error)
         copy = await loop.run_in_executor(thread, DatabaseCopy, path, backend, work.last_revision)
