@@ -199,3 +199,17 @@ def test_watchers_survive_a_snapshot_that_replaces_the_store() -> None:
     follower.reload(late, LoadedTree(late))
     assert [w.closed for w in (stream, idle, future)] == [True, True, True]
     assert follower.hub.count == 0
+
+
+def test_few_watchers_search_the_history_of_a_snapshot() -> None:
+    """The clients of the others start again, in many turns of the event loop."""
+    ahead = MemoryTables()
+    leader, follower = V2Store(ahead, Clock()), V2Store(MemoryTables(), Clock())
+    watchers = [follower.watch("/1/a", recursive=True, stream=True) for _ in range(1000)]
+    leader.set("/1/a/_hidden", value="")
+    for number in range(500):
+        leader.set("/1/a/k", value=str(number))
+    follower.reload(ahead, LoadedTree(ahead))
+    follower.check_invariants()
+    assert {(watcher.closed, len(watcher.events)) for watcher in watchers} == {(False, 500), (True, 0)}
+    assert sum(len(watcher.events) for watcher in watchers) < 20_000

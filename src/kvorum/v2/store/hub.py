@@ -24,6 +24,9 @@ from kvorum.v2.store.errors import EVENT_INDEX_CLEARED, RAFT_INTERNAL, V2Error
 from kvorum.v2.store.event import DELETE, EXPIRE, V2Event
 from kvorum.v2.store.paths import is_hidden
 
+_SCANNED_AT_ONCE: Final = 10_000
+"""Events that are compared with watchers after a snapshot. Each takes up to 2 µs."""
+
 
 @final
 class EventHistory:
@@ -273,18 +276,23 @@ class WatcherHub:
         """Continue after a snapshot has replaced the store. Watchers get the events that they missed.
 
         If the new history no longer contains them, the watcher is closed, so that its client starts again.
+        So are the watchers for which the search would take too long.
         """
         seen = self.history.last_index
         self.history = history
         self.deletion = None
-        watchers = [watcher for at_key in self._watchers.values() for watcher in at_key]
-        for watcher in watchers:
+        left = _SCANNED_AT_ONCE
+        for watcher in [watcher for at_key in self._watchers.values() for watcher in at_key]:
             since = max(watcher.since, seen + 1)
-            if since < history.start_index:
+            if since > history.last_index:
+                continue
+            left -= history.last_index + 1 - since
+            if since < history.start_index or left < 0:
                 self.remove(watcher)
             else:
                 past = history.scan(watcher.key, watcher.recursive, since, store_index)
-                missed = list(past if watcher.stream else islice(past, 1))
+                shown = (event for event in past if not is_hidden(watcher.key, event.node.key))
+                missed = list(shown if watcher.stream else islice(shown, 1))
                 watcher.add(missed)
                 if not missed:
                     continue
