@@ -27,6 +27,7 @@ FIRST_SEEDS = {
     "snapshot-index-too-high": 10,
     "snapshot-not-reported": 4,
     "stop-commits-snapshot": 4,
+    "v2-skips-a-deletion": 3,
     "vote-for-short-log": 3,
     "vote-twice": 2,
     "watch-fragment-lost": 8,

@@ -23,6 +23,7 @@ links fail. The same seed always gives the same trace.
 | ``client.py`` | clients of the key-value API |
 | ``watching.py``, ``leasing.py``, ``locking.py`` | clients that use watches, leases, and locks or elections |
 | ``maintaining.py``, ``users.py``, ``v2.py`` | operators, administrators, and clients of the v2 API |
+| ``v2_watching.py`` | streams of v2 events |
 | ``access.py`` | clients that lose their access while their calls wait |
 | ``unusual.py`` | requests that no usual client sends |
 | ``entries.py`` | reads log entries as a member of etcd does |

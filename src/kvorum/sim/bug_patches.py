@@ -695,3 +695,15 @@ def always_false(_original: Function) -> Function:
 def apply_the_logged_form(original: Function) -> Function:
     """Ignore a client's transaction that is not parsed, and use its entry."""
     return lambda body, proposed: original(body, None if isinstance(proposed, bytes) else proposed)
+
+
+def continue_after_store_index(original: Function) -> Function:
+    """Let a v2 stream with past events continue after the store's index."""
+
+    def watch(hub: Any, key: str, recursive: bool, stream: bool, since: int, store_index: int) -> Any:
+        watcher = original(hub, key, recursive, stream, since, store_index)
+        if watcher.events:
+            watcher.since = store_index + 1
+        return watcher
+
+    return watch

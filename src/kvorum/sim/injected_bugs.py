@@ -46,6 +46,7 @@ from kvorum.sim import profile as profiles
 from kvorum.sim.bug_patches import Function
 from kvorum.sim.run import Verdict, run
 from kvorum.snapshot import export_bbolt
+from kvorum.v2.store.hub import WatcherHub
 from kvorum.wal.decoder import SegmentDecoder
 from kvorum.wal.wal import Wal
 from kvorum.watch import hub
@@ -568,6 +569,11 @@ BUGS: Final[dict[str, Bug]] = {
         ("linearizability",), 20,
         {**_CRASHES, "faults": ("kill",), "leader_share": 1.0, "fault_seconds": 2.0, "readers": 0,
          "clients": 8, "old_release": True, "mixed_share": 1.0},
+    ),
+    "v2-skips-a-deletion": Bug(
+        "a v2 stream that begins during the deletion of a large directory does not get its event",
+        ((WatcherHub, "watch", bug_patches.continue_after_store_index),),
+        ("v2-watch",), 15, {**_WATCHES, "watchers": 0, "v2_clients": 2, "small_steps": True},
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

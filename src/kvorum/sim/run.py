@@ -38,6 +38,7 @@ from kvorum.sim.small_steps import small_steps
 from kvorum.sim.trace import ViolationError
 from kvorum.sim.users import ROOT, WORKER, Administrator
 from kvorum.sim.v2 import V2Client
+from kvorum.sim.v2_watching import V2Streams
 from kvorum.sim.watching import SimulatedWatcher
 
 SETTLE_SECONDS: Final = 40.0
@@ -105,6 +106,7 @@ class Run:
         self._cluster.on_crash = self._nemesis.restart_later
         self._clients: list[SimulatedClient] = []
         self._v2_steps: Final[dict[str, list[linearizability.Step]]] = {}
+        self._v2_streams: V2Streams | None = None
 
     def verdict(self) -> Verdict:
         """Run the seed and return its verdict."""
@@ -226,6 +228,9 @@ class Run:
             V2Client(cluster, f"v{number}", random.Random(dice.random()), self._v2_steps).run()
             for number in range(profile.v2_clients)
         ]
+        if profile.v2_clients:
+            self._v2_streams = V2Streams(cluster, random.Random(dice.random()))
+            work.append(self._v2_streams.run())
         if profile.leases and not profile.small_steps:  # during long entries the lease clock stands still
             cluster.spawn(Inspector(cluster).run())
         if profile.users:
@@ -344,6 +349,8 @@ class Run:
             watcher.check_complete()
         for holder in cluster.holders:
             holder.check_ended()
+        if self._v2_streams is not None:
+            self._v2_streams.check()
         self._check_stores(there)
         replaying.check(cluster, there, self._directory)
         self._check_membership(there)
