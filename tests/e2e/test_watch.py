@@ -319,7 +319,7 @@ def test_streams_that_do_not_read_a_large_revision_are_ended_and_others_are_not(
             wait_until(lambda: hub.events == 16 * count, "the events")  # noqa: B023
         readers[0].create(b"\0", b"\0", start_revision=revision, prev_kv=True, fragment=True)
         assert len(readers[0].events(16)) == 16
-        assert hub.streams < 6, "the revision was not read again before a stream had ended"
+        assert len(hub.streams) < 6, "the revision was not read again before a stream had ended"
 
 
 def test_a_stopping_member_ends_its_watches(tmp_path: Path) -> None:

@@ -254,5 +254,5 @@ def test_closing_a_stream_with_very_many_watches_alternates_with_others(inside: 
         wait_until(lambda: inside.call(lambda: hub.watchers) == 8000, deadline_seconds=120)
         with watched_turns(inside) as turns:
             watches.close()
-            wait_until(lambda: inside.call(lambda: hub.watchers + hub.streams) == 0)
+            wait_until(lambda: inside.call(lambda: hub.watchers + len(hub.streams)) == 0)
     assert turns.longest < turns.allowed

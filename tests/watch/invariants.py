@@ -38,6 +38,7 @@ def check_hub(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
 def _check_stream(hub: WatchHub, stream: WatchStream) -> None:
     assert not stream.closed, "only open streams count"
     held = [watcher for watcher in stream.watchers.values() if not watcher.ended]
+    assert len(held) == stream.live_watchers, "watchers are miscounted"
     behind = [watcher for watcher in held if not hub.is_synced(watcher)]
     assert len(behind) == stream.slow_watchers, "slow watchers are miscounted"
     assert {watcher for watcher in behind if watcher.group is None} == set(stream.blocked), (

@@ -105,7 +105,7 @@ class HubSimulation:
     def check(self) -> None:
         streams = [reader.stream for reader in self.readers]
         check_hub(self.hub, streams)
-        assert self.hub.streams == len(streams)
+        assert self.hub.streams.keys() == set(streams)
         assert self.has_unsynced or not self.hub.catching_up, "on_unsynced was not called"
         self.ready.update(id(stream) for stream in self.hub.take_ready())
         queued = [
@@ -131,4 +131,4 @@ class HubSimulation:
                 watch.check_complete(self.history, self.history.revision)
             reader.stream.close()
         check_hub(self.hub, [])
-        assert (self.hub.watchers, self.hub.queued_bytes, self.hub.streams) == (0, 0, 0)
+        assert (self.hub.watchers, self.hub.queued_bytes, self.hub.streams) == (0, 0, {})

@@ -130,6 +130,25 @@ def test_the_ranges_that_contain_a_key_are_searched_in_steps(end: bytes, is_sync
     assert sorted(got.watch_id for got in responses_of(stream)) == list(range(15_000))
 
 
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_all_watchers_begin_to_catch_up_in_a_short_step(is_snapshot: bool) -> None:
+    setup = HubWithStore(steps=10)
+    stream = setup.hub.open_stream(0.0)
+    began = time.thread_time()
+    for number in range(30_000):
+        watch(stream, b"%d" % number)
+    creating = time.thread_time() - began
+    changes = setup.history.apply([(b"k%d" % number, b"") for number in range(30)])
+    gc.collect()
+    began = time.thread_time()
+    if is_snapshot:
+        setup.hub.restore(2)
+    else:
+        setup.hub.notify(2, changes)
+    assert time.thread_time() - began < creating / 400
+    assert stream.slow_watchers == 30_000
+
+
 def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:
     """Each length of an ID has fragments of its own."""
     hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0, max_response_bytes=100_000, queue_bytes=10_000)

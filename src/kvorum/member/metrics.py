@@ -175,7 +175,7 @@ def _bind_watches(metrics: Metrics, node: Node) -> None:
     name = "etcd_debugging_server_watch_send_loop_watch_stream_duration"
     metrics.bind(f"{name}_seconds", times.total)
     metrics.bind(f"{name}_per_event_seconds", times.per_response)
-    metrics.bind("etcd_debugging_mvcc_watch_stream_total", lambda: hub.streams)
+    metrics.bind("etcd_debugging_mvcc_watch_stream_total", lambda: len(hub.streams))
     metrics.bind("etcd_debugging_mvcc_watcher_total", lambda: hub.watchers)
     metrics.bind("etcd_debugging_mvcc_slow_watcher_total", lambda: hub.slow_watchers)
     metrics.bind("etcd_debugging_mvcc_events_total", lambda: hub.events)

@@ -179,7 +179,8 @@ class WatchHub:
         """Size of the long keys of all watches."""
         self.watcher_bytes = 0
         """Memory of all watches, roughly."""
-        self.streams = self.watchers = self.slow_watchers = 0
+        self.streams: Final[dict[WatchStream, None]] = {}
+        self.watchers = self.slow_watchers = 0
         """How many there are. Slow watchers are blocked or catching up."""
         self.events = 0
         """Number of events queued for watchers; an event counts once per watcher."""
@@ -190,12 +191,14 @@ class WatchHub:
 
     def open_stream(self, now: float) -> WatchStream:
         """Return a new stream; ``now`` is the clock's time in seconds."""
-        self.streams += 1
-        return WatchStream(self, now)
+        stream = WatchStream(self, now)
+        self.streams[stream] = None
+        return stream
 
     def start(self, watcher: Watcher) -> None:
         """Add a new watcher to the place where its start revision belongs."""
         self.watchers += 1
+        watcher.stream.live_watchers += 1
         next_revision = watcher.next_revision
         if next_revision > self.revision:
             self.synced.add(watcher)
@@ -217,15 +220,19 @@ class WatchHub:
         else:
             del watcher.stream.blocked[watcher]
         self.watchers -= 1
+        watcher.stream.live_watchers -= 1
 
     def _mark_slow(self, watcher: Watcher) -> None:
         self.slow_watchers += 1
         watcher.stream.slow_watchers += 1
 
-    def _mark_all_slow(self, cohort: WatcherGroup) -> None:
-        self.slow_watchers += cohort.size
-        for watcher in chain.from_iterable(cohort.subscriber_lists()):
-            watcher.stream.slow_watchers += 1
+    def _take_synced(self) -> WatcherGroup:
+        """Return all synced watchers as a cohort. None of them is visited, because there may be a million."""
+        cohort, self.synced = self.synced, WatcherGroup()
+        self.slow_watchers = self.watchers
+        for stream in self.streams:
+            stream.slow_watchers = stream.live_watchers
+        return cohort
 
     def _mark_synced(self, watcher: Watcher) -> None:
         self.slow_watchers -= 1
@@ -242,6 +249,7 @@ class WatchHub:
         stream = watcher.stream
         watcher.ended = True
         self.watchers -= 1
+        stream.live_watchers -= 1
         self._mark_synced(watcher)
         stream.push(response.compacted(self.header(0), watcher.id, self._history.compact_revision))
         stream.answer_progress()
@@ -351,8 +359,7 @@ class WatchHub:
 
     def _notify_in_steps(self, revision: int, changes: list[bytes]) -> None:
         """Deliver a revision with very many or long changes to the synced watchers in steps."""
-        cohort, self.synced = self.synced, WatcherGroup()
-        self._mark_all_slow(cohort)
+        cohort = self._take_synced()
         parts = in_parts(revision, changes, self._catch_up_steps)
         self._large_new.add(LargeRevision(revision, cohort, parts, self, self._catch_up_steps))
         self.on_unsynced()
@@ -668,19 +675,17 @@ class WatchHub:
         self.revision = revision
         if revision < next_revision:
             return
-        # Most watchers stay in their group, because there may be a hundred thousand.
-        cohort, self.synced = self.synced, WatcherGroup()
-        watchers = chain.from_iterable(cohort.subscriber_lists())
-        later = [watcher for watcher in watchers if watcher.next_revision > next_revision]
-        for watcher in later:
+        cohort = self._take_synced()
+        for watcher in chain.from_iterable(stream.later.values() for stream in self.streams):
+            if watcher.group is not cohort or watcher.next_revision <= next_revision:
+                continue
             cohort.remove(watcher)
             if watcher.next_revision > revision:
                 self.synced.add(watcher)
+                self._mark_synced(watcher)
             else:
-                self._mark_slow(watcher)
                 self._add_unsynced(watcher, watcher.next_revision)
         if cohort.size:
-            self._mark_all_slow(cohort)
             if not self.unsynced:
                 self.on_unsynced()
             self.unsynced.add_cohort(cohort, next_revision, self._catch_up_steps)
@@ -718,10 +723,10 @@ class WatchHub:
         self.queued_bytes -= size
         self.queued_events -= events
 
-    def stream_closed(self, size: int, events: int) -> None:
-        """Subtract a closed stream and the contents of its queue."""
-        self.streams -= 1
-        self.responses_written(size, events)
+    def stream_closed(self, stream: WatchStream, events: int) -> None:
+        """Remove a closed stream, and subtract the contents of its queue."""
+        del self.streams[stream]
+        self.responses_written(stream.queued_bytes, events)
 
     def note_ready(self, stream: WatchStream) -> None:
         """List a stream that has something to write."""

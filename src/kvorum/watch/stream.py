@@ -56,6 +56,7 @@ class WatchStream:
         "blocked",
         "closed",
         "later",
+        "live_watchers",
         "opened_at",
         "progress_interval",
         "progress_wanted",
@@ -85,6 +86,8 @@ class WatchStream:
         """Seconds between progress notifications, 0 until a watch requests them."""
         self.blocked: dict[Watcher, None] = {}
         """Watchers that missed an event because the queue was full."""
+        self.live_watchers = 0
+        """Number of watchers that have not ended."""
         self.slow_watchers = 0
         """Number of watchers that are blocked or catching up."""
         self.later: Final[dict[bytes, Watcher]] = {}
@@ -241,7 +244,7 @@ class WatchStream:
             hub.progress.stream_closed()
         self.end_some(len(self.watchers))
         self.unreported.clear()
-        hub.stream_closed(self.queued_bytes, sum(self._event_counts))
+        hub.stream_closed(self, sum(self._event_counts))
         for message in self.queue:
             if isinstance(message, LongResponse):
                 hub.release(message)
