@@ -8,8 +8,11 @@ import pytest
 from kvorum.config import Config, ConfigError
 from kvorum.config_sources import load
 from kvorum.discovery import resolve_cluster
-from kvorum.discovery.registry_client import credentials, settings_of
+from kvorum.discovery.errors import UnavailableError
+from kvorum.discovery.registry_client import RegistryClient, credentials, settings_of
 from kvorum.logging import Logger
+from kvorum.rpc.grpc import GrpcServer, StreamCall
+from tests.http.serving import serving
 
 V3 = ("--discovery-token=t", "--discovery-endpoints=a:1,b:2")
 BOTH_KINDS = (
@@ -93,3 +96,18 @@ def test_tls_files(flags: Sequence[str], problem: str) -> None:
     with pytest.raises(ConfigError) as caught:
         settings_of(config_of(*flags, "--discovery-endpoints=127.0.0.1:1"))
     assert str(caught.value) == problem
+
+
+def test_a_watch_response_that_cannot_be_parsed_counts_as_an_unavailable_service() -> None:
+    async def answer(call: StreamCall) -> None:
+        await call.write(b"\xff\xff")
+
+    async def wait(port: int) -> None:
+        config = config_of("--discovery-token=t", f"--discovery-endpoints=127.0.0.1:{port}")
+        async with RegistryClient(config) as client:
+            await client.changed(b"prefix", 1)
+
+    grpc = GrpcServer()
+    grpc.stream("/etcdserverpb.Watch/Watch", answer)
+    with serving(grpc=grpc) as server, pytest.raises(UnavailableError, match="failed to unmarshal"):
+        asyncio.run(wait(server.port))
