@@ -58,7 +58,7 @@ In etcd some time has always passed, so even the first answer is less than the w
 class LeaseClock:
     """The clock by which leases expire. It is paused while a log entry is applied in steps.
 
-    A renewal waits for such an entry if its lease is in doubt (``lease_backlog.py``), and so do the later
+    A renewal waits for such an entry if it may change the lease (``lease_backlog.py``), and so do the later
     renewals of its stream. Their leases must not expire meanwhile. But a client that sends such entries all
     the time must not keep all leases alive. So a pause begins only after ``LEASE_PAUSE_AFTER_SECONDS``, and
     pauses have a budget.
@@ -232,11 +232,8 @@ class Leases:
         """
         await self._require_confirmed_leader(applies=False)
         await self._reach_failpoint()
-        return [None if self._is_in_doubt(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
-
-    def _is_in_doubt(self, lease_id: int) -> bool:
-        """Return whether a client may have seen a grant or revocation that this member has not finished."""
-        return self._member.may_change_lease(lease_id)
+        may_change = self._member.may_change_lease
+        return [None if may_change(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
 
     async def _reach_failpoint(self) -> None:
         """Let fault tests delay a renewal. As in etcd, other requests continue, and may revoke the lease."""
@@ -368,7 +365,7 @@ class Leases:
         while True:
             await self._require_confirmed_leader(applies=False)
             await self._reach_failpoint()
-            if self._is_in_doubt(lease_id):
+            if self._member.may_change_lease(lease_id):
                 with self._kept_alive([lease_id]):
                     await self._require_confirmed_leader()
             ttl = self._renew(lease_id)
@@ -384,7 +381,7 @@ class Leases:
 
     async def wait_for_changes(self, lease_ids: Sequence[int]) -> bool:
         """As leader, wait for entries that grant or revoke these leases. Returns whether there were any."""
-        if not self.lessor.primary or not any(map(self._is_in_doubt, lease_ids)):
+        if not self.lessor.primary or not any(map(self._member.may_change_lease, lease_ids)):
             return False
         with self._kept_alive(lease_ids):
             await self._catch_up()
