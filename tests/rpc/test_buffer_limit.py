@@ -4,6 +4,7 @@ Above the bound, the connections with the largest buffers are cut.
 """
 
 import asyncio
+import tracemalloc
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
@@ -95,12 +96,38 @@ def test_a_message_that_calls_share_counts_once(is_shared: bool) -> None:
         calls = [client.request("/test.Svc/Send", b"") for client in clients]
         server.wait_until(lambda: grpc.call_counters.sent_bytes >= CLIENTS * BOUND)
         if is_shared:
-            server.wait_until(lambda: grpc.unsent.total == BOUND)
+            server.wait_until(lambda: BOUND < grpc.unsent.total < 1.1 * BOUND)
             for client, call in zip(clients[1:], calls[1:], strict=True):
                 assert client.finish(call)["grpc-status"] == "0"
-            assert server.thread.call(lambda: grpc.unsent.total) == BOUND, "the first client has not read it"
+            assert server.thread.call(lambda: grpc.unsent.total) > BOUND, "the first client has not read it"
         else:
             server.wait_until(lambda: len(grpc.connections) <= 10)
         stack.close()
         server.wait_until(lambda: not grpc.connections)
         assert server.thread.call(lambda: grpc.unsent.total) == 0
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_the_end_of_a_message_does_not_keep_all_of_it_in_memory(is_shared: bool) -> None:
+    """The client's window ends just before the end of each answer."""
+    grpc = GrpcServer()
+    size, calls = 65_535, 200
+
+    async def send(call: StreamCall) -> None:
+        while not (call.write_pieces(b"", [bytes(size)]) if is_shared else call.write_nowait(bytes(size))):
+            await call.drained()
+
+    grpc.stream("/test.Svc/Send", send)
+    with serving(grpc=grpc) as server, RawClient(server.port) as client:
+        client.h2.increment_flow_control_window(size * calls)
+        tracemalloc.start()
+        try:
+            for _ in range(calls):
+                client.request("/test.Svc/Send", b"")
+            left = size * calls
+            while left > 0:
+                left -= len(client.socket.recv(size))
+            server.wait_until(lambda: grpc.unsent.total == 5 * calls)
+            assert tracemalloc.get_traced_memory()[0] < size * calls // 4
+        finally:
+            tracemalloc.stop()

@@ -112,8 +112,8 @@ class CallEngine(Protocol):
     def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
         """Send messages of a streamed answer."""
 
-    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
-        """Send one large message of a streamed answer in pieces."""
+    def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
+        """Send one large message of a streamed answer, whose pieces other streams may send as well."""
 
     def send_trailers(self, stream: Stream, block: bytes) -> None:
         """Send the status, which ends the stream."""
@@ -138,8 +138,7 @@ class CallConnection:
     ``held`` counts the bytes of messages that are incomplete or not read yet. ``grants`` are requests for
     larger stream windows that have to wait. ``granted`` counts the bytes that were granted to clients beyond
     their normal windows. When a congested client has read again, ``waiting`` is what to run for each call,
-    with the size of its request, and ``writers`` are the streams to resume. ``shared`` has the pieces, and
-    their size, of each long message that is being sent.
+    with the size of its request, and ``writers`` are the streams to resume.
     """
 
     __slots__ = (
@@ -151,7 +150,6 @@ class CallConnection:
         "held",
         "max_message_bytes",
         "peer",
-        "shared",
         "waiting",
         "writers",
     )
@@ -170,7 +168,6 @@ class CallConnection:
         self.grants: deque[tuple[Stream, IncompleteMessage, int]] = deque()
         self.waiting: OrderedDict[Stream, tuple[int, Callable[[], None]]] = OrderedDict()
         self.writers: dict[StreamCall, None] = {}
-        self.shared: dict[Stream, tuple[list[bytes], int]] = {}
 
     def flush_soon(self) -> None:
         """Schedule a flush at the end of this turn of the loop."""
@@ -186,14 +183,6 @@ class CallConnection:
 
     def extra_info(self, name: str) -> Any:
         """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
-        raise AssertionError(_ABSTRACT)
-
-    def share(self, call: Stream, pieces: list[bytes], size: int) -> None:
-        """Count the pieces of a call's last message once for all connections, until they are sent."""
-        raise AssertionError(_ABSTRACT)
-
-    def unshare(self, call: Stream) -> None:
-        """Stop counting the pieces of a call's last message, if they are counted."""
         raise AssertionError(_ABSTRACT)
 
     def hold(self, size: int) -> bool:

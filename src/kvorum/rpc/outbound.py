@@ -6,16 +6,20 @@ its bytes wait in the stream's :class:`SendQueue`.
 ``send_budget`` is how many bytes may be sent before the transport has to be checked again. When it is zero,
 the connection is congested, and the calls delay further requests. So a client that does not read its answers
 cannot make us do work or fill memory.
+
+A long event goes to many connections at once. Its pieces count once for all of them (``send_shared``), until
+so little of it is left that the stream takes the next message.
 """
 
 import struct
 from collections import deque
-from typing import Final
+from typing import Final, cast
 
 from kvorum import limits
 from kvorum.rpc import frames
 from kvorum.rpc.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW, MAX_WINDOW
 from kvorum.rpc.streams import CLOSED, HALF_CLOSED, OPEN, ResponseTemplate, SendQueue, Stream
+from kvorum.shared_bytes import SharedBytes
 
 _MESSAGE_PREFIX: Final = 5
 """Bytes before the content of a message (gRPC over HTTP/2, "Length-Prefixed-Message")."""
@@ -25,6 +29,8 @@ _PACK_FRAME: Final = struct.Struct(">IBI").pack
 """Packs a DATA frame's header alone."""
 _PREFIXES: Final = tuple(b"\0" + frames.U32.pack(size) for size in range(512))
 _SEND_BUDGET: Final = limits.SEND_BUFFER_BYTES
+_PIECE_BYTES: Final = 256
+"""What each piece of a shared message costs a stream. A reference is smaller, but it takes time to free."""
 _END_HEADERS: Final = frames.END_HEADERS
 _END_STREAM: Final = frames.END_STREAM
 
@@ -38,11 +44,21 @@ def _queue_of(stream: Stream) -> SendQueue:
     return outgoing
 
 
+def _release_sent_part(chunks: deque[bytes | memoryview]) -> None:
+    """Copy the rest of the first chunk if most of it is sent. A view keeps the whole chunk in memory."""
+    first = chunks[0]
+    if isinstance(first, memoryview) and 2 * len(first) < len(cast("bytes", first.obj)):
+        chunks[0] = bytes(first)
+
+
 class Outbound:
     """What a connection has to send.
 
     Invariants, checked by ``check_sending``: ``streams`` contains no closed stream. ``unsent`` is the sum of
     all ``outgoing.size``. Every stream that could send is in ``sendable``.
+
+    ``shared`` counts the shared pieces of all connections. ``shared_bytes`` is the size of those that this
+    one refers to. ``shared_saving`` is the part of ``unsent`` that needs no memory besides them.
 
     ``headers`` is the memory for the headers of the open streams that share them with no other stream.
     ``header_bytes`` is its sum.
@@ -55,7 +71,7 @@ class Outbound:
     __slots__ = (
         "answers", "header_bytes", "headers", "initial_send_window", "out", "paused", "peer_frame_size",
         "peer_header_list", "queued_control", "reset_ids", "send_budget", "send_window", "sendable",
-        "streams", "table_announced", "template", "unsent",
+        "shared", "shared_bytes", "shared_saving", "streams", "table_announced", "template", "unsent",
     )  # fmt: skip
 
     def __init__(self, template: ResponseTemplate) -> None:
@@ -71,6 +87,9 @@ class Outbound:
         self.peer_header_list: int = MAX_WINDOW
         self.sendable: deque[Stream] = deque()
         self.unsent = 0
+        self.shared = SharedBytes()
+        self.shared_bytes = 0
+        self.shared_saving = 0
         self.send_budget: int = _SEND_BUDGET
         self.paused = False
         self.table_announced = True
@@ -123,10 +142,36 @@ class Outbound:
             self._finish(stream, self.template.overflow)
             return
         self.send_headers(stream, self.template.headers)
-        self.send_pieces(stream, pieces, length)
+        self._send_pieces(stream, pieces, length)
         self.send_trailers(stream, self.template.trailers)
 
-    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+    def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
+        """Send one large message of ``head`` and ``pieces``, which have ``size`` bytes and may be shared."""
+        own = self.unsent_of(stream) + len(head) + _PIECE_BYTES * len(pieces)
+        self._send_pieces(stream, [head, *pieces], len(head) + size)
+        outgoing = stream.outgoing
+        if outgoing is not None and outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
+            assert outgoing.shared is None, "the stream had no room for a message"
+            outgoing.shared = pieces, size, own
+            self.shared.add(pieces)
+            self.shared_bytes += size
+            self.shared_saving += outgoing.size - own
+
+    def unshare_all(self) -> None:
+        """Remove this connection's pieces from ``shared``, because it is cut."""
+        for stream in self.streams.values():
+            if stream.outgoing is not None:
+                self._unshare(stream.outgoing)
+
+    def _unshare(self, outgoing: SendQueue) -> None:
+        if outgoing.shared is not None:
+            pieces, size, own = outgoing.shared
+            outgoing.shared = None
+            self.shared.remove(pieces)
+            self.shared_bytes -= size
+            self.shared_saving -= outgoing.size - own
+
+    def _send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
         """Send one large message as ``send_message`` does, without joining or copying its pieces."""
         if stream.state == CLOSED:
             return
@@ -310,6 +355,12 @@ class Outbound:
                 break
             self.out.append(chunk)
             size -= len(chunk)
+        if outgoing.shared is not None:
+            self.shared_saving -= before - outgoing.size
+            if outgoing.size < limits.STREAM_SEND_BUFFER_BYTES:
+                self._unshare(outgoing)
+        if chunks and outgoing.shared is None:
+            _release_sent_part(chunks)
         if outgoing.trailers is None and outgoing.size < limits.STREAM_SEND_BUFFER_BYTES <= before:
             stream.writable()
 
@@ -325,6 +376,7 @@ class Outbound:
         self.streams.pop(stream.id, None)
         self._release_headers(stream.id)
         if stream.outgoing is not None:
+            self._unshare(stream.outgoing)
             self.unsent -= stream.outgoing.size
             stream.outgoing = None
 
@@ -347,7 +399,7 @@ class Outbound:
         assert self.headers.keys() <= self.streams.keys()
         assert self.header_bytes == sum(self.headers.values())
         assert self.send_window >= 0
-        unsent = 0
+        unsent = saving = 0
         for stream_id, stream in self.streams.items():
             assert stream.id == stream_id
             assert stream.state != CLOSED
@@ -355,9 +407,10 @@ class Outbound:
             if outgoing is not None:
                 assert outgoing.size == sum(len(chunk) for chunk in outgoing.chunks)
                 unsent += outgoing.size
+                saving += 0 if outgoing.shared is None else outgoing.size - outgoing.shared[2]
                 assert outgoing.queued == any(stream is other for other in self.sendable)
                 assert outgoing.queued or not outgoing.size or stream.send_window <= 0
-        assert unsent == self.unsent
+        assert (unsent, saving) == (self.unsent, self.shared_saving)
 
 
 def _prefix(size: int) -> bytes:

@@ -136,6 +136,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             options.keepalive_min_time,
             now,
         )
+        self.engine.shared = self._server.unsent.shared
         self.flush_soon()
         first_ping = options.keepalive_interval if options.keepalive_interval > 0 else NO_DEADLINE
         self._arm(now + min(options.handshake_seconds, options.unfinished_request_seconds, first_ping))
@@ -238,7 +239,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._transport = None
         self._unhandled = b""
         self._server.unfinished.forget(self)
-        self._forget_unsent()
+        self._server.unsent.forget(self)
         self._server.open_calls.forget(self)
         self.engine.lost()
         self.engine.out.clear()
@@ -299,18 +300,6 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._handlers += 1
         return task
 
-    def share(self, call: Stream, pieces: list[bytes], size: int) -> None:
-        """Count the pieces of a call's last message once for all connections, until they are sent."""
-        if self.engine.unsent_of(call) >= limits.STREAM_SEND_BUFFER_BYTES:
-            self.shared[call] = pieces, size
-            self._server.unsent.shared.add(pieces)
-
-    def unshare(self, call: Stream) -> None:
-        """Stop counting the pieces of a call's last message, if they are counted."""
-        if call in self.shared:
-            self._server.unsent.shared.remove(self.shared.pop(call)[0])
-            self._noted_unsent = -1  # the next flush reports the rest
-
     def _handler_ended(self, _task: "asyncio.Task[None]") -> None:
         self._handlers -= 1
         self._note_calls()
@@ -351,28 +340,10 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self.flush_soon()
         if self.held + engine.header_bytes != self._noted:
             self._note_unfinished()
-        if (engine.unsent != self._noted_unsent or self.shared) and not transport.is_closing():
-            self._note_unsent()
+        if (engine.unsent or self._noted_unsent) and not transport.is_closing():
+            self._noted_unsent = engine.unsent
+            self._server.unsent.note(self, engine.unsent - engine.shared_saving, engine.shared_bytes)
         self._note_calls()
-
-    def _note_unsent(self) -> None:
-        """Report the memory of the answers that wait for the client to the server."""
-        engine = self.engine
-        self._noted_unsent = own = engine.unsent
-        shared = 0
-        for call, (_, size) in [*self.shared.items()]:
-            left = engine.unsent_of(call)
-            if left < limits.STREAM_SEND_BUFFER_BYTES:
-                self.unshare(call)
-            else:
-                own -= min(left, size)
-                shared += size
-        self._server.unsent.note(self, own, shared)
-
-    def _forget_unsent(self) -> None:
-        for call in [*self.shared]:
-            self.unshare(call)
-        self._server.unsent.forget(self)
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""
@@ -418,7 +389,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """Cut the connection."""
         if self._transport is not None:
             self._transport.abort()
-            self._forget_unsent()
+            self.engine.unshare_all()
 
     def _close_when_done(self, transport: asyncio.Transport) -> None:
         """Close the connection after GOAWAY, when no calls or bytes are left."""

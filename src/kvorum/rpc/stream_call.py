@@ -181,8 +181,7 @@ class StreamCall(Stream):
             return False
         size = sum(map(len, pieces))
         self._sending(1, len(head) + size)
-        self.connection.engine.send_pieces(self, [head, *pieces], len(head) + size)
-        self.connection.share(self, pieces, size)
+        self.connection.engine.send_shared(self, head, pieces, size)
         return True
 
     def _has_room(self) -> bool:
@@ -195,8 +194,6 @@ class StreamCall(Stream):
         if not self._started:
             self._started = True
             connection.engine.send_headers(self, RESPONSE_HEADER_BLOCK)
-        if connection.shared:
-            connection.unshare(self)
         self.request.plan.counters.sent += messages
         connection.call_counters.sent_bytes += size
         if not connection.flush_pending:
