@@ -130,13 +130,13 @@ def test_the_ranges_that_contain_a_key_are_searched_in_steps(end: bytes, is_sync
     assert sorted(got.watch_id for got in responses_of(stream)) == list(range(15_000))
 
 
-@pytest.mark.parametrize("is_snapshot", [False, True])
-def test_all_watchers_begin_to_catch_up_in_a_short_step(is_snapshot: bool) -> None:
+@pytest.mark.parametrize(("is_snapshot", "start"), [(False, 0), (True, 0), (True, 1000)])
+def test_all_watchers_begin_to_catch_up_in_a_short_step(is_snapshot: bool, start: int) -> None:
     setup = HubWithStore(steps=10)
     stream = setup.hub.open_stream(0.0)
     began = time.thread_time()
     for number in range(30_000):
-        watch(stream, b"%d" % number)
+        watch(stream, b"%d" % number, start_revision=start)
     creating = time.thread_time() - began
     changes = setup.history.apply([(b"k%d" % number, b"") for number in range(30)])
     gc.collect()

@@ -37,7 +37,7 @@ do not read.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import islice
 from operator import attrgetter
 from typing import Final, final
 
@@ -671,24 +671,10 @@ class WatchHub:
     def restore(self, revision: int) -> None:
         """Let synced watchers catch up after a snapshot at ``revision`` has replaced the store."""
         self._end_delivery()
-        next_revision = self.revision + 1
+        if revision > self.revision:
+            # A revision without changes moves each watcher to its place in steps, also those of the future.
+            self._notify_in_steps(self.revision, [])
         self.revision = revision
-        if revision < next_revision:
-            return
-        cohort = self._take_synced()
-        for watcher in chain.from_iterable(stream.later.values() for stream in self.streams):
-            if watcher.group is not cohort or watcher.next_revision <= next_revision:
-                continue
-            cohort.remove(watcher)
-            if watcher.next_revision > revision:
-                self.synced.add(watcher)
-                self._mark_synced(watcher)
-            else:
-                self._add_unsynced(watcher, watcher.next_revision)
-        if cohort.size:
-            if not self.unsynced:
-                self.on_unsynced()
-            self.unsynced.add_cohort(cohort, next_revision, self._catch_up_steps)
 
     def previous(self, key: bytes, revision: int) -> bytes | None:
         """Return the KeyValue of a key as of a revision (``response.PreviousValues``)."""
