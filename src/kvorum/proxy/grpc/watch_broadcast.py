@@ -95,7 +95,7 @@ class WatchBroadcasts:
 
     def __init__(self) -> None:
         self._by_interval: Final[dict[tuple[bytes, bytes], list[WatchBroadcast]]] = {}
-        self._made = 0
+        self._made = self._open = 0
         self.watchers = 0
         """Number of watchers that have a broadcast."""
 
@@ -106,7 +106,7 @@ class WatchBroadcasts:
     @property
     def shared_watchers(self) -> int:
         """Number of watchers beyond the first of each broadcast."""
-        return self.watchers - sum(len(group) for group in self._by_interval.values())
+        return self.watchers - self._open
 
     def next_revision(self, key: bytes, end: bytes) -> int:
         """Return the highest next revision of an interval's current broadcasts; 1 without one."""
@@ -134,6 +134,7 @@ class WatchBroadcasts:
             _join(chosen, watcher)
             return None
         self._made += 1
+        self._open += 1
         broadcast = WatchBroadcast(self._made, watcher)
         broadcast.is_current = from_now
         group.append(broadcast)
@@ -194,11 +195,12 @@ class WatchBroadcasts:
                     count += 1
                     assert watcher.broadcast is broadcast
                     assert watcher.next_revision >= broadcast.next_revision or watcher.id < 0, "events missed"
-        assert count == self.watchers
+        assert (count, len([*self])) == (self.watchers, self._open)
 
     def _drop(self, broadcast: WatchBroadcast) -> None:
         group = self._by_interval[broadcast.key, broadcast.end]
         group.remove(broadcast)
+        self._open -= 1
         if not group:
             del self._by_interval[broadcast.key, broadcast.end]
 
