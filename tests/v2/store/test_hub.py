@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum import limits
+from kvorum.steps import finish
 from kvorum.v2.store.errors import EVENT_INDEX_CLEARED, V2Error
 from kvorum.v2.store.hub import V2Watcher
 from kvorum.v2.store.store import LoadedTree, V2Store
@@ -213,3 +214,17 @@ def test_few_watchers_search_the_history_of_a_snapshot() -> None:
     follower.check_invariants()
     assert {(watcher.closed, len(watcher.events)) for watcher in watchers} == {(False, 500), (True, 0)}
     assert sum(len(watcher.events) for watcher in watchers) < 20_000
+
+
+def test_a_snapshot_during_a_deletion_does_not_repeat_its_event() -> None:
+    ahead = MemoryTables()
+    leader, follower = V2Store(ahead, Clock()), V2Store(MemoryTables(), Clock())
+    for store in (leader, follower):
+        for number in range(2000):
+            store.set(f"/1/dir/{number}", value="")
+    finish(leader.delete_in_steps("/1/dir", True, True))
+    first, last = (follower.watch(f"/1/dir/{number}", stream=True) for number in (1999, 0))
+    assert any(first.events for _ in follower.delete_in_steps("/1/dir", True, True))
+    assert not last.events
+    follower.reload(ahead, LoadedTree(ahead))
+    assert heard(first) == heard(last) == [("delete", "/1/dir", 2001)]

@@ -128,6 +128,7 @@ class V2Watcher:
         "closed",
         "events",
         "key",
+        "last_index",
         "recursive",
         "since",
         "size_bytes",
@@ -146,6 +147,8 @@ class V2Watcher:
         self.since = since
         self.start_index: Final = start_index
         self.events: Final[deque[V2Event]] = deque()
+        self.last_index = 0
+        """The index of the last event that was added."""
         self.size_bytes = 0
         """The memory of all keys and values in these events, at most."""
         self.closed = False
@@ -155,6 +158,7 @@ class V2Watcher:
         """Append events."""
         for event in events:
             self.events.append(event)
+            self.last_index = event.index
             self.size_bytes += _bytes_of(event)
 
     def take(self) -> V2Event | None:
@@ -212,7 +216,7 @@ class WatcherHub:
             past = chain(past, (self.deletion,))
         watcher.add(past if stream else islice(past, 1))
         if watcher.events:
-            watcher.since = watcher.events[-1].index + 1  # the store's index may be of an unfinished deletion
+            watcher.since = watcher.last_index + 1  # the store's index may be of an unfinished deletion
             if not stream:
                 watcher.closed = True
                 return watcher
@@ -283,7 +287,7 @@ class WatcherHub:
         self.deletion = None
         left = _SCANNED_AT_ONCE
         for watcher in [watcher for at_key in self._watchers.values() for watcher in at_key]:
-            since = max(watcher.since, seen + 1)
+            since = max(watcher.since, seen + 1, watcher.last_index + 1)
             if since > history.last_index:
                 continue
             left -= history.last_index + 1 - since
