@@ -93,7 +93,7 @@ def import_database(
             else:
                 copy_v2(v2, writer, _complete_up_to(v2))
                 writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd has not kept it up to date
-            _import_members(writer)
+            _import_members(writer, position)
             started = time.perf_counter()
             writer.finish()
             seconds = time.perf_counter() - started
@@ -123,9 +123,10 @@ def _complete_up_to(own: CommittedReader) -> int:
     return complete_up_to(own, own_position(lambda key: own.get(META, key)).index)
 
 
-def _import_members(writer: BulkWriter) -> None:
+def _import_members(writer: BulkWriter, position: SnapshotPosition | None) -> None:
+    configured = () if position is None else (*position.conf_state.voters, *position.conf_state.learners)
     try:
-        adopt_members(writer)
+        adopt_members(writer, configured)
     except (ValueError, TypeError) as error:
         raise TreeError(f"the members in the v2 tree are not etcd's: {error}") from error
 

@@ -4,9 +4,12 @@ etcd up to 3.5.2 writes a member into the bucket ``members`` once and never upda
 client URLs, changed peer URLs and promotions of learners, and etcd reads its own members from the tree. Later
 releases keep both up to date, and from 3.6 on there is no tree. Source: etcd 3.5.1 ``membership/store.go``
 (unsafeSaveMemberToBackend, membersFromStore).
+
+After a restore with etcdctl 3.4, the buckets also have the members and removed members of the old cluster.
 """
 
 import json
+from collections.abc import Collection
 from typing import Final
 
 from kvorum.golang import json_text
@@ -24,10 +27,11 @@ _PUBLISHED: Final = ("name", "clientURLs")
 """The fields that a member publishes itself."""
 
 
-def adopt_members(tables: BackendTables) -> None:
+def adopt_members(tables: BackendTables, configured: Collection[int] = ()) -> None:
     """Update the member tables from the v2 tree beside them; do nothing if the tree lacks members.
 
     After a snapshot of etcd 3.6 or later, the first versions of Kvorum had a tree with only some members.
+    A tree is complete if it has all members of the bucket, or exactly those that Raft has ``configured``.
 
     Raises:
         ValueError: the tree's members do not have etcd's format.
@@ -43,7 +47,8 @@ def adopt_members(tables: BackendTables) -> None:
             if part in _PARTS:
                 member[part] = json.loads(node.value)
     known = {*removed, *(number for number, member in parts.items() if _PARTS[0] in member)}
-    if parts and known.issuperset({*parts, *(int(key, 16) for key, _ in tables.table(MEMBERS).iterate())}):
+    in_bucket = (int(key, 16) for key, _ in tables.table(MEMBERS).iterate())
+    if parts and known.issuperset(parts) and (parts.keys() == {*configured} or known.issuperset(in_bucket)):
         _write(tables, parts, removed)
 
 
@@ -60,5 +65,6 @@ def _write(tables: BackendTables, parts: dict[int, dict[str, dict[str, object]]]
         for part in _PARTS:
             fields.update(known.get(part, {}))
         members.put(key, json_text(fields).encode())
+        tables.table(REMOVED).delete(key)
     for number in removed:
         tables.table(REMOVED).put(hex_id(number).encode(), b"removed")
