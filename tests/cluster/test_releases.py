@@ -1,10 +1,13 @@
 """Clusters change to another release member by member, with a Kvorum member among them all the time."""
 
 import json
+import shutil
+import subprocess
 import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -122,24 +125,57 @@ def test_members_of_etcd_3_4_get_passwords(form: Form) -> None:
     new.close()
 
 
-def test_members_of_etcd_3_4_get_no_empty_password_in_a_new_cluster(tmp_path: Path) -> None:
-    """The cluster version is not decided, because the third member has not started."""
+@pytest.mark.parametrize("is_late", [False, True])
+def test_members_of_etcd_3_4_get_no_empty_password_in_a_new_cluster(tmp_path: Path, is_late: bool) -> None:
+    """The cluster version is not decided, because one member has not started."""
     members = [
         Member(program, tmp_path / name, name=name, flags=["--bcrypt-cost=4"])
         for name, program in zip("abc", (process.etcd34(), process.kvorum(), process.kvorum()), strict=True)
     ]
     for member in members:
         member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in members)
+    late = members[0 if is_late else 2]
     with (
-        process.serving(members[:2]),
-        closing(Users(members[0].endpoint)) as old,
+        process.serving([member for member in members if member is not late]),
         closing(Users(members[1].endpoint)) as new,
     ):
+        members[1].wait_log("stream-writer-type")  # the other member has told its release
         new.add("root", "root")
-        old.enable()
-        assert new.token_of("root")
-        with refused_with(errors.ERR_AUTH_FAILED()):
-            old.anonymous.auth("Authenticate", name="root", password="")
+        with late, closing(Users(members[0].endpoint)) as old:
+            old.enable()
+            assert (new if is_late else old).token_of("root")
+            with refused_with(errors.ERR_AUTH_FAILED()):
+                old.anonymous.auth("Authenticate", name="root", password="")
+
+
+def test_kvorum_joins_a_cluster_that_etcdctl_3_4_has_restored(form: Form, tmp_path: Path) -> None:
+    """The database of such a cluster still has the old members, and one removed member is there again."""
+    cluster = form([process.etcd34()] * 3)
+    first, dropped, returned = cluster.members
+    cluster.lead(first)
+    cluster.client(first).member_remove(cluster.id_of(returned))
+    etcdctl = ("env", "ETCDCTL_API=3", str(Path(first.program.command[0]).with_name("etcdctl")), "snapshot")
+    run = partial(subprocess.run, check=True, capture_output=True, timeout=CALL_SECONDS)
+    run([*etcdctl, "save", str(tmp_path / "backup"), f"--endpoints={first.url}"])
+    cluster.kill_all()
+    cluster.members.remove(dropped)
+    cluster.gone.append(dropped)
+    for member in cluster.members:
+        member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in cluster.members)
+        shutil.rmtree(member.data_dir)
+        run([
+            *etcdctl, "restore", str(tmp_path / "backup"), f"--data-dir={member.data_dir}",
+            f"--name={member.name}", f"--initial-cluster={member.initial_cluster}",
+            f"--initial-advertise-peer-urls={member.peer_url}",
+        ])  # fmt: skip
+    cluster.restart_all()
+    cluster.wait_leader()
+    ours = cluster.join(process.kvorum(), LOOSE)
+    listed = cluster.client(ours).member_list().members
+    assert {member.name for member in listed} == {first.name, returned.name, ours.name}
+    first.kill()
+    cluster.wait_leader()
+    cluster.client(ours).put(b"k", b"")
 
 
 def test_a_missing_permission_does_not_end_members_of_etcd_3_4(form: Form) -> None:

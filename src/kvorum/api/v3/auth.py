@@ -154,11 +154,12 @@ class AuthService(V3Service):
         """Return the password that a log entry needs beside the hash.
 
         Members of etcd 3.4 ignore the hash. Without the password, they would accept an empty one. While the
-        cluster version is not decided, such a member may exist, and gets a random password.
+        cluster version is not decided, such a member may still start. It gets a random password, unless
+        members of an old release are connected already.
         """
         version = self.node.cluster.version
         if version is None or parse_version(version) == MIN_CLUSTER_VERSION:
-            return secrets.token_hex()
+            return password if self.node.auth.has_old_peers() else secrets.token_hex()
         return password if parse_version(version) < Version(3, 5) else ""
 
     def authenticate(self, call: UnaryCall, body: bytes) -> None:
