@@ -1,6 +1,7 @@
 """Clusters change to another release member by member, with a Kvorum member among them all the time."""
 
 import json
+import re
 import shutil
 import subprocess
 import urllib.request
@@ -389,3 +390,24 @@ def test_kvorum_refuses_a_newer_cluster(form: Form) -> None:
     member.start(wait=False)
     assert member.wait_exit() == 1
     assert "is not a release from 3.4 to 3.7" in member.log_tail(3)
+
+
+@pytest.mark.parametrize("how", ["conversion", "log"])
+def test_voters_count_that_were_learners_at_the_same_time(form: Form, how: str) -> None:
+    """Kvorum has the default of ``--max-learners``."""
+    cluster = form([process.etcd37()], ["--max-learners=3"])
+    first = cluster.members[0]
+    learners = [cluster.join(process.etcd37(), learner=True) for _ in range(2)]
+    cluster.wait_level()
+    for learner in learners:
+        cluster.client(first).member_promote(cluster.id_of(learner))
+    cluster.client(first).put(b"k", b"")
+    if how == "log":
+        ours = cluster.join(process.kvorum(), ["--max-learners=1"])
+    else:
+        ours = first
+        ours.stop()
+        ours.program, ours.flags = process.kvorum(), ()
+        ours.start()
+    voters = re.findall(r"voters=\(([\d ]*)\)", "".join(ours.log_lines))[-1]
+    assert {*map(int, voters.split())} == {*map(cluster.id_of, cluster.members)}

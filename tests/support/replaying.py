@@ -50,9 +50,10 @@ def _replay(log: Path, database: Path) -> bool:
             if not entries or entries[0].index != 1 or entries[-1].index < there.consistent_index:
                 return False
             ids = {"cluster_id": metadata.ClusterID, "member_id": metadata.NodeID}
-            replica = Replica(again, silent_log(), **ids)
+            replica, member = Replica(again, silent_log(), **ids), Replica(there, silent_log(), **ids)
+            replica.cluster.accepted.update(member.cluster.members)  # the log does not have --max-learners
             replica.apply(entry for entry in entries if entry.index <= there.consistent_index)
-            assert replica.digest() == Replica(there, silent_log(), **ids).digest()
+            assert replica.digest() == member.digest()
         finally:
             there.close()
             again.close()

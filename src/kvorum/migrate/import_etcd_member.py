@@ -125,7 +125,7 @@ def is_etcd_member(original: MemberFolders) -> bool:
     return original.etcd_database.exists() or not (original.member / LOCK_NAME).exists()
 
 
-def convert_if_needed(data_dir: str, wal_dir: str, max_learners: int, log: Logger) -> None:
+def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     """Convert the etcd member in the data directory, unless that was done before. Blocks until it is done.
 
     Raises:
@@ -149,7 +149,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, max_learners: int, log: Logge
     wal = layout.converted_wal_dir(wal_dir) if wal_dir else str(target / "wal")
     log.info("taking over the data directory of an etcd member", path=str(original.member), into=str(target))
     started = time.monotonic()
-    done = convert(original, MemberFolders(target, Path(wal)), max_learners)
+    done = convert(original, MemberFolders(target, Path(wal)))
     for bucket in done.left_out:
         log.warn("skipped an unknown bucket", bucket=bucket)
     log.info(
@@ -167,7 +167,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, max_learners: int, log: Logge
     )
 
 
-def convert(original: MemberFolders, target: MemberFolders, max_learners: int = 1) -> Converted:
+def convert(original: MemberFolders, target: MemberFolders) -> Converted:
     """Convert the folders of a stopped etcd member into those of a Kvorum member.
 
     After an error, nothing of the target is left. Raises the same errors as ``convert_if_needed``.
@@ -180,7 +180,7 @@ def convert(original: MemberFolders, target: MemberFolders, max_learners: int = 
     try:
         with ExitStack() as locks:
             locks.enter_context(_EtcdLocks(original))
-            done = _Conversion(original, temporary, max_learners).run()
+            done = _Conversion(original, temporary).run()
         _rename(temporary, target)
     except BaseException:
         for folder in (temporary.member, temporary.wal):
@@ -282,10 +282,9 @@ class _EtcdLocks:
 class _Conversion:
     """One conversion into new folders."""
 
-    def __init__(self, original: MemberFolders, target: MemberFolders, max_learners: int) -> None:
+    def __init__(self, original: MemberFolders, target: MemberFolders) -> None:
         self._original: Final = original
         self._target: Final = target
-        self._max_learners: Final = max_learners
 
     def run(self) -> Converted:
         """Create and sync all files."""
@@ -367,7 +366,6 @@ class _Conversion:
                 [entry for entry in entries if entry.index <= index],
                 cluster_id=metadata.ClusterID,
                 member_id=metadata.NodeID,
-                max_learners=self._max_learners,
             )
             revision = store.revision
         except ReplayError as error:

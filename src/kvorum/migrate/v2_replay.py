@@ -50,7 +50,6 @@ def replay(
     *,
     cluster_id: int,
     member_id: int,
-    max_learners: int,
 ) -> None:
     """Apply the missing entries to the v2 tree, the members and the configuration. Doesn't commit the store.
 
@@ -60,28 +59,27 @@ def replay(
         entries: the entries between the snapshot and the database's consistent index.
         cluster_id: the cluster's ID.
         member_id: this member's ID.
-        max_learners: the limit for learners.
 
     Raises:
         ReplayError: an entry can't be applied.
     """
-    _Replay(store, snapshot, cluster_id, member_id, max_learners).run(entries)
+    _Replay(store, snapshot, cluster_id, member_id).run(entries)
 
 
 @final
 class _Replay:
-    def __init__(
-        self, store: Store, snapshot: Snapshot, cluster_id: int, member_id: int, max_learners: int
-    ) -> None:
+    def __init__(self, store: Store, snapshot: Snapshot, cluster_id: int, member_id: int) -> None:
         self._store: Final = store
         self._term = snapshot.metadata.term
         self._v2: Final = V2Store(store, lambda: 0)
         self._tree_has_members: Final = snapshot.is_empty() or any(
             node.path.startswith(_V2_MEMBERS) for node in Records(store).nodes()
         )
+        accepted = [int(key, 16) for name in (MEMBERS, REMOVED) for key, _ in store.table(name).iterate()]
         if self._tree_has_members:
             self._reset_members()
-        self._cluster: Final = Cluster(cluster_id, member_id, store, max_learners=max_learners)
+        self._cluster: Final = Cluster(cluster_id, member_id, store)
+        self._cluster.accepted.update(accepted)
         if self._tree_has_members:
             self._cluster.mirror = V2Members(self._v2)
         self._applier: Final = V2Applier(self._v2, self._cluster)
