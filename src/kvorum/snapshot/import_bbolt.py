@@ -92,7 +92,8 @@ def import_database(
                 load_v2(v2, writer)
             else:
                 copy_v2(v2, writer, _complete_up_to(v2))
-                writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd has not kept it up to date
+            if position is None or not isinstance(v2, bytes):
+                writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd does not keep it up to date
             _import_members(writer, position)
             started = time.perf_counter()
             writer.finish()
