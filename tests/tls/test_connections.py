@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import psutil
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given, settings
@@ -405,6 +406,22 @@ def test_a_server_may_send_more_in_its_handshake(authority: Authority, server_pa
         server.do_handshake()
     assert outgoing.pending > limits.TLS_HANDSHAKE_BYTES
     assert client.handshake(outgoing.read())
+
+
+def test_a_session_keeps_no_buffer_for_its_longest_write(authority: Authority, server_pair: Pair) -> None:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(server_pair.cert, server_pair.key)
+    trusting, data, servers = authority.context(), bytes(2_000_000), []
+    before = psutil.Process().memory_info().rss
+    for _ in range(60):
+        server = Channel(context, server_side=True)
+        client = Channel(trusting, server_side=False, server_name="localhost")
+        while not client.handshake(server.take_output()):
+            server.handshake(client.take_output())
+        assert server.handshake(client.take_output())
+        assert client.decrypt(server.encrypt(data)) == data
+        servers.append(server)
+    assert psutil.Process().memory_info().rss - before < 20 * len(data)
 
 
 def test_without_tls_there_is_no_name() -> None:

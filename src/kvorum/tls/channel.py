@@ -109,6 +109,7 @@ class Channel:
                 self.ended = True
                 break
             pieces.append(piece)
+        self._add(b"")  # frees the bytes that OpenSSL has
         self._useful += len(pieces)
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
@@ -137,10 +138,16 @@ class Channel:
         if self._useless > limits.MAX_TLS_RECORDS_WITHOUT_DATA:
             raise _TooManyRecordsError
 
-    def encrypt(self, data: bytes) -> None:
-        """Encrypt bytes for the peer. Raises ssl.SSLError."""
-        sent = self.session.write(data) if data else 0
-        assert sent == len(data), "a buffer in memory has no size limit"
+    def encrypt(self, data: bytes | bytearray | memoryview) -> bytes:
+        """Encrypt bytes, and return all output for the peer. Raises ssl.SSLError.
+
+        OpenSSL gets one record at a time, because its buffer never shrinks.
+        """
+        view, records = memoryview(data), []
+        for at in range(0, len(view), RECORD_BYTES):
+            self.session.write(view[at : at + RECORD_BYTES])
+            records.append(self._outgoing.read())
+        return b"".join(records)
 
     def send_close_notify(self) -> None:
         """Tell the peer that no more data follows.

@@ -93,11 +93,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if self._closing or not data:
             return
         try:
-            self._channel.encrypt(cast("bytes", data))
+            output = self._channel.encrypt(data)
         except ssl.SSLError:
             self.abort()
             return
-        self._flush()
+        self._transport.write(output)
 
     def can_write_eof(self) -> bool:
         """Return False: TLS has no half-closed connections."""
