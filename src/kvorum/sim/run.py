@@ -48,6 +48,7 @@ SETTLE_SYNCS: Final = 100
 
 logging.getLogger("kvorum").addHandler(logging.NullHandler())
 
+LAST_SYNC_SECONDS: Final = 0.02
 LAST_PATIENCE_SECONDS: Final = 8.0
 ALONE_SECONDS: Final = 3.0
 """How long clients use the surviving member after the cluster lost its majority."""
@@ -327,6 +328,9 @@ class Run:
         cluster = self._cluster
         dice = random.Random(self._dice.random())
         client = SimulatedClient(cluster, "last", dice, patience_seconds=LAST_PATIENCE_SECONDS)
+        if len(self._current_members()) > 1:  # a lone member's slow disk would cost a cluster its leader
+            for member in self._current_members():
+                member.machine.sync_seconds = min(member.machine.sync_seconds, LAST_SYNC_SECONDS)
         await self._repair()
         for member in self._current_members():
             if member.require().node.is_learner:
