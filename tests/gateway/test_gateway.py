@@ -201,7 +201,9 @@ def test_a_call_ends_at_its_deadline(members: list[Member]) -> None:
             assert ask(member.endpoint, "/v3/lock/lock", {"name": b64(b"late"), "lease": 11})[0] == 200
             waiting = {"name": b64(b"late")}
             status, answer = ask(member.endpoint, "/v3/lock/lock", waiting, Grpc_Timeout="200m")
-            assert (status, answer["message"]) == (504, "context deadline exceeded")
+            # In etcd, the lock may notice the deadline before the gateway does.
+            assert status == 504 or (status == 500 and member.program.name != "kvorum")
+            assert answer["message"] == "context deadline exceeded"
             assert ask(member.endpoint, "/v3/kv/range", {"key": b64(b"a")}, Grpc_Timeout="9H")[0] == 200
             client.revoke(11)
 
