@@ -109,6 +109,7 @@ class JsonStream:
                     pieces.clear()
                     self._count_unsent(-len(message))
                     self._connection.consumed(self._call, len(message) + PREFIX_BYTES)
+                    del message  # it may be long, and the next one may never come
                 if self._status is not None:
                     break
                 self._changed.clear()
@@ -151,10 +152,10 @@ class JsonStream:
             for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
                 kept = len(splitter)
                 await self._turn_for(kept)
-                texts = splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES])
+                texts = deque(splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES]))
                 body.hold(len(splitter) - kept)
-                for text in texts:
-                    await self._send(text)
+                while texts:  # no text may stay in memory after it was sent
+                    await self._send(texts.popleft())
                     if not self._method.client_streaming:
                         return
             if len(splitter) > self._max_request_bytes:
@@ -168,6 +169,7 @@ class JsonStream:
         await self._turn_for(len(text))
         message = parse(message_class(self._method.input_type), first_value(text))
         self._connection.send(self._call, message.SerializeToString())
+        del text, message
         await self._connection.sent(self._call)
 
     async def _turn_for(self, size: int) -> None:

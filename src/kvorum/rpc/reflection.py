@@ -12,7 +12,8 @@ from typing import Final, final
 
 from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
 
-from kvorum.errors import INVALID_ARGUMENT, NOT_FOUND, EtcdError
+from kvorum.errors import INVALID_ARGUMENT, NOT_FOUND, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.limits import SHORT_REQUEST_BYTES
 from kvorum.proto import grpc_health_v1_pb2 as _health
 from kvorum.proto import grpc_reflection_v1_pb2 as pb
 from kvorum.proto import grpc_reflection_v1alpha_pb2 as _alpha
@@ -120,6 +121,8 @@ class ReflectionService:
     async def _info(self, call: StreamCall) -> None:
         sent: set[str] = set()
         while (body := await call.read()) is not None:
+            if len(body) > SHORT_REQUEST_BYTES:  # it would stay in memory, and its answer repeats it
+                raise EtcdError(RESOURCE_EXHAUSTED, "grpc: the request is too large for reflection")
             question = parse_small(pb.ServerReflectionRequest, body)
             await call.write(self.answer(question, sent).SerializeToString())
 

@@ -97,6 +97,7 @@ class UnaryCall(Stream):
         counters.sent_bytes += len(message)
         if self.started < counters.reported_before:
             counters.report(self, OK, [message])
+        self.message = b""  # the answer may wait for long
         connection.engine.respond(self, message)
         if not connection.flush_pending:
             connection.flush_soon()
@@ -117,6 +118,7 @@ class UnaryCall(Stream):
             counters.sent_bytes += length
             if self.started < counters.reported_before:
                 counters.report(self, OK, pieces)
+            self.message = b""
             connection.engine.respond_in_pieces(self, pieces, length)
             connection.flush_soon()
 

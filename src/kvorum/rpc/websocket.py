@@ -273,6 +273,7 @@ class WebSocket(asyncio.Protocol):
             data = bytes(frame.data) + b"\n" * frame.fin
             for at in range(0, len(data), limits.HTTP1_PIECE_BYTES):
                 self._messages.feed(data[at : at + limits.HTTP1_PIECE_BYTES])
+        frame.data = b""  # the parser keeps its last frame
 
     def _flush(self) -> None:
         """Write the frames that wait. After a close frame, only the client's end is awaited."""

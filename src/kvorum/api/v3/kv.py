@@ -296,6 +296,7 @@ class KvService(V3Service):
                 chunk = min(request.limit * 2, MAX_STREAM_CHUNK_LIMIT)
             elif len(out) > self._chunk_bytes * 2:
                 chunk = max(1, request.limit // 2)
+            del kvs, out  # the client may never read on
 
 
 def _key_bytes(request: RangeRequest) -> int:
