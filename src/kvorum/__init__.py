@@ -5,6 +5,7 @@ The packages are the stages of a request's path. Start with ARCHITECTURE.md, whi
 PYTEST_DONT_REWRITE: without this word, pytest warns if a program imports Kvorum before it runs tests.
 """
 
+import importlib
 import os
 import re
 
@@ -18,3 +19,12 @@ ETCD_VERSION = _ASKED if re.fullmatch(r"3\.[4-7]\.[0-9]{1,4}", _ASKED) else "3.7
 ``KVORUM_ETCD_VERSION`` sets an older one. Members of that release can then join the cluster, as long as all
 members report it.
 """
+
+TYPE_CHECKING = False  # importing ``typing`` would delay every command
+if not TYPE_CHECKING:
+
+    def __getattr__(name):
+        """Import the packages for Python programs when they are first used (PEP 562)."""
+        if name not in ("client", "embed"):
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return importlib.import_module(f"{__name__}.{name}")

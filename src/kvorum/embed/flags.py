@@ -20,6 +20,8 @@ def kept_directory(
 ) -> str | None:
     """Return where a member keeps its data, or None if that is temporary. Move it out of the flags."""
     chosen = flags.pop("data-dir", data_dir)
+    if chosen == "":
+        raise ValueError("the name of the data directory is empty; use None for temporary data")
     if in_memory and chosen is not None:
         raise ValueError("in_memory=True cannot be combined with a data directory")
     return None if chosen is None else os.path.abspath(chosen)

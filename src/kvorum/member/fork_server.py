@@ -50,8 +50,7 @@ class ForkServer:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self._child_ended, warn_on_full_buffer=False)
         while os.getppid() == self._program:
-            sources = [self._requests.fileno(), self._children]
-            ready, _, _ = select.select(sources, (), (), _PARENT_CHECK_SECONDS)
+            ready = _readable(self._requests.fileno(), self._children)
             if self._children in ready:
                 os.read(self._children, 4096)
                 self._reap()
@@ -100,10 +99,18 @@ class ForkServer:
                 os.kill(pid, number)
         deadline = time.monotonic() + _STOP_SECONDS
         while self._running and time.monotonic() < deadline:
-            select.select((self._children,), (), (), _PARENT_CHECK_SECONDS)
+            _readable(self._children)
             self._reap()
         for pid in self._running:
             os.kill(pid, signal.SIGKILL)
+
+
+def _readable(*descriptors: int) -> list[int]:
+    """Wait a while for descriptors to be readable. ``select`` would refuse the numbers above 1023."""
+    poll = select.poll()
+    for descriptor in descriptors:
+        poll.register(descriptor, select.POLLIN)
+    return [descriptor for descriptor, _ in poll.poll(_PARENT_CHECK_SECONDS * 1000)]
 
 
 def _tell(pipe: int, number: int) -> None:
@@ -131,6 +138,7 @@ def serve(descriptor: int, directory: str) -> bool:
 
     ``directory`` is removed when this process and all members have ended.
     """
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())  # the program may have blocked signals
     remove_at_end(directory)
     clock_steps.install()
     server = ForkServer(socket.socket(fileno=descriptor))

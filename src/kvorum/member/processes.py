@@ -13,7 +13,7 @@ import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final, final
+from typing import Final, cast, final
 
 from kvorum.member.fork_server import LENGTH_BYTES, NUMBER_BYTES
 
@@ -124,8 +124,13 @@ class Starter:
         self.directory: Final = temporary_directory(in_memory=in_memory)
         """For temporary data. It is removed when this program and all members have ended."""
         self._socket, theirs = socket.socketpair()
+        path = [entry for entry in cast("list[object]", sys.path) if isinstance(entry, str)]  # as imports do
         with theirs:
-            begin = _BEGIN.format(path=sys.path, fd=theirs.fileno(), data=self.directory)
+            begin = _BEGIN.format(
+                path=path,
+                fd=theirs.fileno(),
+                data=self.directory,
+            )
             self._process: Final = subprocess.Popen(
                 [sys.executable, "-P", "-c", begin],
                 stdin=subprocess.DEVNULL,
@@ -176,6 +181,8 @@ class Starter:
         """Stop all members and the process itself. In a fork of the program, do nothing."""
         if self._program != os.getpid():
             return
+        with suppress(OSError):  # it is closed already
+            self._socket.shutdown(socket.SHUT_RDWR)  # forks of the program keep the socket open
         self._socket.close()
         if not self._has_started:
             self._process.kill()  # it may still import the server
