@@ -6,7 +6,6 @@ from contextlib import AsyncExitStack
 from typing import Any, Final
 
 from kvorum.client import AsyncClient, prefix
-from kvorum.proto import rpc_pb2 as pb
 from tests.support.process import Member
 
 SECONDS: Final = 60.0
@@ -45,6 +44,4 @@ async def wait_keys(client: AsyncClient, start: str, count: int) -> None:
 async def expire(client: AsyncClient, start: str, position: int = 0) -> None:
     """End the lease of the key that was created first, or at a later position, as if it had expired."""
     line = await client.range(prefix(start), sort_by="create_revision")
-    await client.call(
-        "Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=line[position].lease), pb.LeaseRevokeResponse
-    )
+    await client.leases.revoke(line[position].lease)

@@ -7,9 +7,11 @@ import threading
 import time
 from contextlib import closing, suppress
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 
+from kvorum import embed
 from kvorum.client import (
     AsyncClient,
     Client,
@@ -19,6 +21,7 @@ from kvorum.client import (
     EtcdError,
     FutureRevisionError,
     Get,
+    LeaseNotFoundError,
     Put,
     RequestTooLargeError,
     Txn,
@@ -31,7 +34,9 @@ from kvorum.client import (
     value,
     version,
 )
+from kvorum.proto import rpc_pb2 as pb
 from tests.client.asynchronous import with_clients
+from tests.client.root import enable_root
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
@@ -336,3 +341,59 @@ def test_tasks_that_grant_a_lease_together_get_the_same_one(member: Member) -> N
             assert await client.count(prefix("granted/")) == 0
 
     asyncio.run(run())
+
+
+def test_leases_by_their_ids(client: Client) -> None:
+    with client.lease(60) as lease:
+        client.put("by-id", "", lease=lease)
+        assert lease.id in client.leases.list()
+        assert client.leases.renew(lease.id) == 60
+        status = client.leases.status(lease.id, keys=True)
+        assert status is not None
+        assert (status.ttl, status.keys, 0 < status.remaining <= 60) == (60, (b"by-id",), True)
+        client.leases.revoke(lease.id)
+        assert (client.get("by-id"), client.leases.status(lease.id)) == (None, None)
+        for call in (client.leases.renew, client.leases.revoke):
+            with pytest.raises(LeaseNotFoundError):
+                call(lease.id)
+
+
+def test_keys_are_left_out_by_their_revisions(client: Client) -> None:
+    a, b, _ = (client.put(f"filtered/{name}", "").revision for name in "abc")
+    last = client.put("filtered/a", "").revision
+    keys = prefix("filtered/")
+    reads = [
+        Get(keys, min_create_revision=b),
+        Get(keys, max_create_revision=a),
+        Get(keys, min_mod_revision=last),
+        Get(keys, max_mod_revision=b),
+    ]
+    found: Any = client.txn(then=reads).results
+    assert ["".join(kv.name[-1] for kv in kvs) for kvs in found] == ["bc", "a", "a", "b"]
+
+
+def test_the_state_of_authentication_and_a_downgrade() -> None:
+    with embed.Member() as etcd, etcd.client() as client:
+        wait_until(lambda: b"3.7.0" in urlopen(f"{etcd.endpoint}/version").read())
+        for version, is_enabled in (("3.6", True), (None, False)):
+            client.maintenance.downgrade(version)
+            status = client.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
+            assert status.downgradeInfo.enabled == is_enabled
+        assert not client.users.is_auth_enabled()
+        enable_root(etcd.endpoint)
+        assert client.users.is_auth_enabled()
+
+
+@with_clients(2)
+async def test_a_resumed_watch_skips_no_deletion_of_the_compacted_revision(
+    client: AsyncClient, other: AsyncClient
+) -> None:
+    """Older releases of etcd would continue without the event."""
+    await other.put("resumed/a", "")
+    async with client.watch(prefix("resumed/")) as watch:
+        assert watch._call is not None
+        watch._call.cancel()  # as if the connection had failed
+        await other.compact((await other.delete("resumed/a")).revision, physical=True)
+        await other.put("resumed/b", "")
+        with pytest.raises(CompactedError):
+            await anext(watch)

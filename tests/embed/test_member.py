@@ -362,6 +362,53 @@ def test_a_child_process_ends_without_the_member(program: str) -> None:
     subprocess.run([sys.executable, "-c", program], timeout=30, check=True)
 
 
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("", "pool = multiprocessing.get_context('fork').Pool(1)"),
+        ("sys.path.append(pathlib.Path('/nowhere'))", ""),
+        ("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM, signal.SIGCHLD])", ""),
+        ("raise_descriptor_limit(); files = [open(os.devnull) for _ in range(1100)]", ""),
+    ],
+    ids=["a fork that lives on", "a path object", "blocked signals", "many open files"],
+)
+def test_a_program_starts_and_ends_with(before: str, after: str) -> None:
+    program = f"""
+import multiprocessing.pool, os, pathlib, signal, sys
+import kvorum
+from kvorum.rpc.connection_limit import raise_descriptor_limit
+{before}
+with kvorum.embed.Member() as etcd:
+    etcd.client().put("a", "1")
+{after}
+"""
+    subprocess.run([sys.executable, "-c", program], timeout=15, check=True)
+
+
+def test_an_empty_name_is_no_data_directory() -> None:
+    with pytest.raises(ValueError, match="empty"):
+        Member(data_dir="")
+
+
+CACHED_IN_A_FORK = """
+import os
+from kvorum.embed import Member
+
+with Member() as etcd, etcd.client().cached("config/") as config:
+    if not os.fork():
+        try:
+            config.get("a")
+        except RuntimeError:
+            os._exit(0)
+        os._exit(1)
+    assert os.wait()[1] == 0
+"""
+
+
+def test_a_fork_cannot_read_a_mapping_that_only_its_parent_follows() -> None:
+    subprocess.run([sys.executable, "-c", CACHED_IN_A_FORK], timeout=30, check=True)
+
+
 INTERRUPTED = """
 import os, signal, time
 from kvorum.embed import Member

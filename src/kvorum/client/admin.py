@@ -1,4 +1,4 @@
-"""Calls for the people who run a cluster: members, maintenance, users and roles."""
+"""Calls for the people who run a cluster: members, maintenance, leases, users and roles."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -8,9 +8,10 @@ from math import inf
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, final
 
 from kvorum.client import limits
-from kvorum.client.errors import AuthenticationError, EtcdError
+from kvorum.client.errors import AuthenticationError, EtcdError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.operations import one_of
+from kvorum.errors import ERR_LEASE_NOT_FOUND
 from kvorum.proto import auth_pb2
 from kvorum.proto import rpc_pb2 as pb
 
@@ -62,6 +63,20 @@ class Alarm:
 
     member_id: int
     kind: str
+
+
+@final
+@dataclass(frozen=True, slots=True)
+class LeaseStatus:
+    """What the leader says about a lease."""
+
+    id: int
+    ttl: int
+    """How long the lease lives after a renewal, in seconds."""
+    remaining: int
+    """The seconds until it expires, rounded down."""
+    keys: Sequence[bytes]
+    """Its keys, if they were requested."""
 
 
 Access: TypeAlias = Literal["read", "write", "readwrite"]
@@ -175,6 +190,12 @@ class AsyncMaintenance(_Service):
             "Maintenance/MoveLeader", leader, pb.MoveLeaderResponse, self._timeout, endpoint=endpoint
         )
 
+    async def downgrade(self, version: str | None) -> None:
+        """Let members of the previous release join, such as ``3.6``. None takes that back. Needs etcd 3.6."""
+        action = pb.DowngradeRequest.CANCEL if version is None else pb.DowngradeRequest.ENABLE
+        request = pb.DowngradeRequest(action=action, version=version)
+        await self._session.call("Maintenance/Downgrade", request, pb.DowngradeResponse, self._timeout)
+
     async def alarms(self) -> Sequence[Alarm]:
         """Return the alarms of all members."""
         return await self._alarm(pb.AlarmRequest(action=pb.AlarmRequest.GET))
@@ -253,6 +274,49 @@ class AsyncMaintenance(_Service):
 
 
 @final
+class AsyncLeases(_Service):
+    """The leases of all clients, by their IDs. For a lease of this client, use ``lease``."""
+
+    async def list(self) -> Sequence[int]:
+        """Return the IDs of all leases. A member that is behind may not have the newest ones."""
+        response = await self._session.call(
+            "Lease/LeaseLeases",
+            pb.LeaseLeasesRequest(),
+            pb.LeaseLeasesResponse,
+            self._timeout,
+            repeatable=True,
+        )
+        return [lease.ID for lease in response.leases]
+
+    async def status(self, lease_id: int, *, keys: bool = False) -> LeaseStatus | None:
+        """Return the time that a lease has left, and its keys if they are requested. None if it has ended."""
+        request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
+        found = await self._session.call(
+            "Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse, self._timeout, repeatable=True
+        )
+        return (
+            LeaseStatus(lease_id, found.grantedTTL, max(found.TTL, 0), tuple(found.keys))
+            if found.grantedTTL
+            else None
+        )
+
+    async def renew(self, lease_id: int) -> int:
+        """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it has ended."""
+        request = pb.LeaseKeepAliveRequest(ID=lease_id)
+        response = await self._session.call(
+            "Lease/LeaseKeepAlive", request, pb.LeaseKeepAliveResponse, self._timeout, repeatable=True
+        )
+        if response.TTL <= 0:
+            raise error_of(ERR_LEASE_NOT_FOUND.code, ERR_LEASE_NOT_FOUND.message)
+        return response.TTL
+
+    async def revoke(self, lease_id: int) -> None:
+        """End a lease, and delete its keys. Raises LeaseNotFoundError if it has ended already."""
+        request = pb.LeaseRevokeRequest(ID=lease_id)
+        await self._session.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, self._timeout)
+
+
+@final
 class AsyncUsers(_Service):
     """The users, and the switch for the checks of their permissions."""
 
@@ -267,6 +331,13 @@ class AsyncUsers(_Service):
         await self._session.call(
             "Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse, self._timeout
         )
+
+    async def is_auth_enabled(self) -> bool:
+        """Return whether permissions are checked. Needs etcd 3.5."""
+        response = await self._session.call(
+            "Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse, self._timeout, repeatable=True
+        )
+        return response.enabled
 
     async def list(self) -> Sequence[str]:
         """Return the names of all users."""

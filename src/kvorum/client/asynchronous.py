@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from kvorum.client import limits
 from kvorum.client.address import parse_endpoints
-from kvorum.client.admin import AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
+from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, AsyncRoles, AsyncUsers
 from kvorum.client.connection import ConnectionOptions
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
@@ -323,7 +323,8 @@ class AsyncClient:
         """Return a lock, which one client at a time can have.
 
         Args:
-            name: The lock's name. As in etcd, a lock ``a`` also waits for the owners of a lock ``a/b``.
+            name: The lock's name. As in etcd, a lock ``a`` waits for all keys below ``a/``, also for those of
+                a lock ``a/b``.
             ttl: After how many seconds the lock is free if its owner dies.
         """
         return AsyncLock(self, name, ttl)
@@ -386,6 +387,11 @@ class AsyncClient:
     def maintenance(self) -> AsyncMaintenance:
         """Status, alarms, backups and defragmentation."""
         return AsyncMaintenance(self._session, self._timeout)
+
+    @property
+    def leases(self) -> AsyncLeases:
+        """The leases of all clients, by their IDs."""
+        return AsyncLeases(self._session, self._timeout)
 
     @property
     def users(self) -> AsyncUsers:

@@ -54,13 +54,20 @@ class Get(Operation):
     """Read from any member without asking the others. The result may be old."""
     max_create_revision: int = 0
     """Leave out keys that were created after this revision. 0 leaves out none."""
+    min_create_revision: int = 0
+    """Leave out keys that were created before this revision."""
+    max_mod_revision: int = 0
+    """Leave out keys that were changed after this revision. 0 leaves out none."""
+    min_mod_revision: int = 0
+    """Leave out keys that were last changed before this revision."""
 
     def message(self) -> pb.RangeRequest:
         """Return the request."""
         start, end = key_range(self.keys)
         request = pb.RangeRequest(key=start, range_end=end)
         for name in (
-            "limit", "revision", "keys_only", "count_only", "serializable", "max_create_revision"
+            "limit", "revision", "keys_only", "count_only", "serializable", "max_create_revision",
+            "min_create_revision", "max_mod_revision", "min_mod_revision",
         ):  # fmt: skip
             chosen = getattr(self, name)
             if chosen:

@@ -2,16 +2,18 @@
 
 from kvorum.client.admin import (
     Alarm,
+    AsyncLeases,
     AsyncMaintenance,
     AsyncMembers,
     AsyncRoles,
     AsyncUsers,
+    LeaseStatus,
     Member,
     Permission,
     Status,
 )
 from kvorum.client.asynchronous import AsyncClient
-from kvorum.client.blocking.admin import Maintenance, Members, Roles, Users
+from kvorum.client.blocking.admin import Leases, Maintenance, Members, Roles, Users
 from kvorum.client.blocking.asynchronous import Client
 from kvorum.client.blocking.lease import Lease
 from kvorum.client.blocking.recipes.barrier import Barrier
@@ -69,15 +71,15 @@ from kvorum.client.watch import AsyncWatch, Event
 
 __all__ = [
     "Alarm", "AsyncBarrier", "AsyncCached", "AsyncChanges", "AsyncClient", "AsyncElection",
-    "AsyncInstances", "AsyncJob", "AsyncLeaders", "AsyncLease", "AsyncLock", "AsyncMaintenance",
-    "AsyncMembers", "AsyncQueue", "AsyncRegistration", "AsyncRegistry", "AsyncRoles", "AsyncSemaphore",
-    "AsyncTransaction", "AsyncUsers", "AsyncWatch", "AuthenticationError", "Barrier", "Cached",
-    "Changes", "Client", "CompactedError", "Comparison", "ConflictError", "DeadlineExceededError",
-    "Delete", "DeleteResult", "EVERYTHING", "Election", "EtcdError", "Event", "FutureRevisionError",
-    "Get", "Instance", "Instances", "Job", "KeyNotFoundError", "KeyRange", "KeyValue", "KeyValues",
-    "Keys", "Leaders", "Lease", "LeaseNotFoundError", "Lock", "Maintenance", "Member", "Members",
-    "NoSpaceError", "Operation", "Permission", "PermissionDeniedError", "Put", "PutResult", "Queue",
-    "Registration", "Registry", "RequestTooLargeError", "Roles", "Semaphore", "Status", "Tls",
+    "AsyncInstances", "AsyncJob", "AsyncLeaders", "AsyncLease", "AsyncLeases", "AsyncLock",
+    "AsyncMaintenance", "AsyncMembers", "AsyncQueue", "AsyncRegistration", "AsyncRegistry", "AsyncRoles",
+    "AsyncSemaphore", "AsyncTransaction", "AsyncUsers", "AsyncWatch", "AuthenticationError", "Barrier",
+    "Cached", "Changes", "Client", "CompactedError", "Comparison", "ConflictError", "DeadlineExceededError",
+    "Delete", "DeleteResult", "EVERYTHING", "Election", "EtcdError", "Event", "FutureRevisionError", "Get",
+    "Instance", "Instances", "Job", "KeyNotFoundError", "KeyRange", "KeyValue", "KeyValues", "Keys",
+    "Leaders", "Lease", "LeaseNotFoundError", "LeaseStatus", "Leases", "Lock", "Maintenance", "Member",
+    "Members", "NoSpaceError", "Operation", "Permission", "PermissionDeniedError", "Put", "PutResult",
+    "Queue", "Registration", "Registry", "RequestTooLargeError", "Roles", "Semaphore", "Status", "Tls",
     "Transaction", "Txn", "TxnResult", "UnavailableError", "Users", "Watch", "create_revision", "exists",
     "from_environment", "from_key", "lease_of", "missing", "mod_revision", "prefix", "span", "value",
     "version",

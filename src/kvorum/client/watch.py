@@ -78,7 +78,7 @@ class AsyncWatch:
     fails, the watch continues at another member where it stopped. A slow reader delays only its own events.
 
     Raises, while it is read:
-        CompactedError: Events that the watch needs were compacted.
+        CompactedError: Events that the watch may need were compacted, for example while it had no member.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
@@ -242,8 +242,11 @@ class AsyncWatch:
     async def _begin(self) -> None:
         self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         self._be_patient()
+        # Older releases of etcd lose the deletions of the compacted revision without an error (issue 19179).
+        # From one revision earlier, they report the compaction. A response in parts may be too long for that.
+        is_earlier = self._created and self._next > 1 and not self._fragments
+        self._create.start_revision = self._next - 1 if is_earlier else self._next
         self._fragments.clear()
-        self._create.start_revision = self._next
         self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
 
     def _timeout_error(self) -> EtcdError:

@@ -109,10 +109,7 @@ class Shared(Generic[S]):
             client.members.list(),
         )
         await asyncio.gather(
-            *(
-                client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease.ID), pb.LeaseRevokeResponse)
-                for lease in leases.leases
-            ),
+            *(client.leases.revoke(lease.ID) for lease in leases.leases),
             *map(client.users.remove, users),
             *map(client.roles.remove, roles),
         )

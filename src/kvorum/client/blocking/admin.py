@@ -6,10 +6,12 @@ from typing import final
 from kvorum.client.admin import (
     Access,
     Alarm,
+    AsyncLeases,
     AsyncMaintenance,
     AsyncMembers,
     AsyncRoles,
     AsyncUsers,
+    LeaseStatus,
     Member,
     Permission,
     Status,
@@ -59,6 +61,10 @@ class Maintenance(Blocking[AsyncMaintenance]):
         """Make another member the leader."""
         self._portal.run(self._inner.move_leader(member_id))
 
+    def downgrade(self, version: str | None) -> None:
+        """Let members of the previous release join, such as ``3.6``. None takes that back. Needs etcd 3.6."""
+        self._portal.run(self._inner.downgrade(version))
+
     def alarms(self) -> Sequence[Alarm]:
         """Return the alarms of all members."""
         return self._portal.run(self._inner.alarms())
@@ -77,6 +83,27 @@ class Maintenance(Blocking[AsyncMaintenance]):
 
 
 @final
+class Leases(Blocking[AsyncLeases]):
+    """The leases of all clients, by their IDs. For a lease of this client, use ``lease``."""
+
+    def list(self) -> Sequence[int]:
+        """Return the IDs of all leases. A member that is behind may not have the newest ones."""
+        return self._portal.run(self._inner.list())
+
+    def status(self, lease_id: int, *, keys: bool = False) -> LeaseStatus | None:
+        """Return the time that a lease has left, and its keys if they are requested. None if it has ended."""
+        return self._portal.run(self._inner.status(lease_id, keys=keys))
+
+    def renew(self, lease_id: int) -> int:
+        """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it has ended."""
+        return self._portal.run(self._inner.renew(lease_id))
+
+    def revoke(self, lease_id: int) -> None:
+        """End a lease, and delete its keys. Raises LeaseNotFoundError if it has ended already."""
+        self._portal.finish(self._inner.revoke(lease_id))
+
+
+@final
 class Users(Blocking[AsyncUsers]):
     """The users, and the switch for the checks of their permissions."""
 
@@ -87,6 +114,10 @@ class Users(Blocking[AsyncUsers]):
     def disable_auth(self) -> None:
         """Check no permissions."""
         self._portal.run(self._inner.disable_auth())
+
+    def is_auth_enabled(self) -> bool:
+        """Return whether permissions are checked. Needs etcd 3.5."""
+        return self._portal.run(self._inner.is_auth_enabled())
 
     def list(self) -> Sequence[str]:
         """Return the names of all users."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, SupportsIndex, final, overload
 from google.protobuf.message import Message
 
 from kvorum.client import limits
-from kvorum.client.blocking.admin import Maintenance, Members, Roles, Users
+from kvorum.client.blocking.admin import Leases, Maintenance, Members, Roles, Users
 from kvorum.client.blocking.lease import Lease
 from kvorum.client.blocking.recipes.barrier import Barrier
 from kvorum.client.blocking.recipes.cached import Cached
@@ -270,7 +270,8 @@ class Client(Blocking[AsyncClient]):
         """Return a lock, which one client at a time can have.
 
         Args:
-            name: The lock's name. As in etcd, a lock ``a`` also waits for the owners of a lock ``a/b``.
+            name: The lock's name. As in etcd, a lock ``a`` waits for all keys below ``a/``, also for those of
+                a lock ``a/b``.
             ttl: After how many seconds the lock is free if its owner dies.
         """
         return Lock.wrap(self._portal, self._inner.lock(name, ttl=ttl))
@@ -333,6 +334,11 @@ class Client(Blocking[AsyncClient]):
     def maintenance(self) -> Maintenance:
         """Status, alarms, backups and defragmentation."""
         return Maintenance.wrap(self._portal, self._inner.maintenance)
+
+    @property
+    def leases(self) -> Leases:
+        """The leases of all clients, by their IDs."""
+        return Leases.wrap(self._portal, self._inner.leases)
 
     @property
     def users(self) -> Users:

@@ -22,7 +22,7 @@ class Watch(Blocking[AsyncWatch]):
     fails, the watch continues at another member where it stopped. A slow reader delays only its own events.
 
     Raises, while it is read:
-        CompactedError: Events that the watch needs were compacted.
+        CompactedError: Events that the watch may need were compacted, for example while it had no member.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 

@@ -1,6 +1,7 @@
 """A copy of the keys under a prefix, which a watch keeps up to date."""
 
 import asyncio
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
@@ -51,6 +52,7 @@ class Mirror(Generic[T]):
         """Set, and replaced, when ``revision`` has grown or the mirror has ended."""
         self._task: asyncio.Task[None] | None = None
         self._error: EtcdError | None = None
+        self._process = 0
         self.revision = 0
         self.changed_at = 0
         """The revision of the last change of an entry."""
@@ -75,6 +77,7 @@ class Mirror(Generic[T]):
         if self._task is not None:
             self._task.cancel()
         self._task = asyncio.create_task(self._follow())
+        self._process = os.getpid()
 
     def close(self) -> None:
         """Stop following the keys."""
@@ -121,6 +124,10 @@ class Mirror(Generic[T]):
             raise RuntimeError("the keys are not read yet: use `with` first")
         if self._error is not None:
             raise self._error
+        if not self.closed and self._process != os.getpid():
+            raise RuntimeError(
+                "these keys are followed only in the parent process; read them again after a fork"
+            )
 
     async def _load(self) -> None:
         """Read all keys as of one revision."""
