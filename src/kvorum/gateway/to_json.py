@@ -15,7 +15,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
 from kvorum.proto.descriptors import is_repeated, message_class
-from kvorum.proto.wire import delimited, fields, varint
+from kvorum.proto.wire import delimited, field_views, varint
 from kvorum.steps import Steps
 
 _ToText: TypeAlias = Callable[[Any], str]
@@ -28,6 +28,8 @@ _READ_BYTES: Final = 1024 * 1024
 """Bytes of a message's fields that are read at once, in about a millisecond."""
 _FIELD_BYTES: Final = 2048
 """Time to read a field, besides that for its bytes, as a number of bytes."""
+_VIEW_BYTES: Final = 200
+"""The memory of a view. Shorter fields are copied."""
 _AS_TEXT: Final = (
     FieldDescriptor.TYPE_INT64,
     FieldDescriptor.TYPE_UINT64,
@@ -91,9 +93,9 @@ def _base64(value: bytes) -> str:
 def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]) -> Steps[None]:
     """Add the JSON of a large message to ``pieces``. Its large and repeated fields are written last."""
     small: list[bytes] = []
-    large: dict[FieldDescriptor, list[bytes]] = {}
+    large: dict[FieldDescriptor, list[bytes | memoryview]] = {}
     size = 0
-    for number, content in fields(data):
+    for number, content in field_views(memoryview(data)):
         size += _FIELD_BYTES
         if size > _READ_BYTES:
             size = 0
@@ -104,9 +106,10 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
             continue
         size += len(content)
         if field is not None and _is_written_in_steps(field, content):
-            large.setdefault(field, []).append(content)
+            # Each level of a nested transaction would keep another copy.
+            large.setdefault(field, []).append(content if len(content) > _VIEW_BYTES else bytes(content))
         else:
-            small.append(delimited(varint(number << 3 | 2), content))
+            small.append(delimited(varint(number << 3 | 2), bytes(content)))
     text = write_small(kind, b"".join(small))
     pieces.append(text[:-1])
     comma = b"," if len(text) > 2 else b""
@@ -119,13 +122,15 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
     pieces.append(b"}")
 
 
-def _is_written_in_steps(field: FieldDescriptor, content: bytes) -> bool:
+def _is_written_in_steps(field: FieldDescriptor, content: memoryview) -> bool:
     if is_repeated(field):
         return field.message_type is not None or field.type in _STRINGS
     return field.message_type is not None and len(content) > STEP_BYTES
 
 
-def _write_values(field: FieldDescriptor, contents: list[bytes], pieces: list[bytes]) -> Steps[None]:
+def _write_values(
+    field: FieldDescriptor, contents: list[bytes | memoryview], pieces: list[bytes]
+) -> Steps[None]:
     """Add the JSON of a field's messages, texts or bytes to ``pieces``, separated by commas."""
     kind = field.message_type
     size = 0
@@ -134,11 +139,11 @@ def _write_values(field: FieldDescriptor, contents: list[bytes], pieces: list[by
             pieces.append(b",")
         if kind is None:
             is_bytes = field.type == FieldDescriptor.TYPE_BYTES
-            pieces.append((_base64(content) if is_bytes else _quoted(str(content, "utf-8"))).encode())
+            pieces.append((_base64(bytes(content)) if is_bytes else _quoted(str(content, "utf-8"))).encode())
         elif len(content) > STEP_BYTES:
             yield from _write_large(kind, content, pieces)
         else:
-            pieces.append(write_small(kind, content))
+            pieces.append(write_small(kind, bytes(content)))
         size += len(content) + _MESSAGE_BYTES
         if size > STEP_BYTES:
             size = 0

@@ -61,7 +61,13 @@ _HEAD_BYTES: Final = 20
 
 
 def fields(data: bytes | memoryview) -> Iterator[tuple[int, int | bytes]]:
-    """Yield the number and the content of each field: an unsigned number (varint) or bytes (delimited).
+    """Yield what ``field_views`` does, with copies instead of views. Raises ValueError."""
+    for number, content in field_views(memoryview(data)):
+        yield number, content if isinstance(content, int) else bytes(content)
+
+
+def field_views(data: memoryview) -> Iterator[tuple[int, int | memoryview]]:
+    """Yield the number and the content of each field: an unsigned number (varint) or a view (delimited).
 
     Groups and fields of fixed size are skipped, because no message read in this way has any.
 
@@ -74,13 +80,13 @@ def fields(data: bytes | memoryview) -> Iterator[tuple[int, int | bytes]]:
             head = bytes(data[at : at + _HEAD_BYTES])
             tag, end = read_varint(head, 0)
             number, kind = tag >> 3, tag & 7
-            content: int | bytes | None = None
+            content: int | memoryview | None = None
             if kind == _VARINT:
                 content, end = read_varint(head, end)
             elif kind == _DELIMITED:
                 length, start = read_varint(head, end)
                 end = start + length
-                content = bytes(data[at + start : at + end])
+                content = data[at + start : at + end]
             elif kind in _FIXED_BYTES:
                 end += _FIXED_BYTES[kind]
             elif kind in (_START_GROUP, _END_GROUP):
