@@ -206,7 +206,7 @@ HEADER_BOMB_FACTOR: Final = 4
 GOAWAY and the rest stays unread."""
 HEADER_TABLE_SIZE: Final = 4096
 """SETTINGS_HEADER_TABLE_SIZE, the protocol's default: the dynamic table of each connection's decoder."""
-HEADER_CACHE_ENTRIES: Final = 256
+HEADER_CACHE_ENTRIES: Final = 64
 """Decoded header blocks cached for each connection. A full cache is cleared."""
 HEADER_CACHE_BLOCK_BYTES: Final = 512
 """Longer header blocks are not cached. Blocks that repeat are short: they refer to the dynamic table."""

@@ -9,10 +9,13 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
+import hpack
 import pytest
 
+from kvorum.rpc import frames
 from kvorum.rpc.grpc import GrpcServer, StreamCall
 from tests.http.serving import Serving, serving
+from tests.rpc.engine_kit import REQUEST
 from tests.rpc.grpc_kit import RawClient, prefixed
 
 BOUND: Final = 500_000
@@ -131,3 +134,16 @@ def test_the_end_of_a_message_does_not_keep_all_of_it_in_memory(is_shared: bool)
             assert tracemalloc.get_traced_memory()[0] < size * calls // 4
         finally:
             tracemalloc.stop()
+
+
+def test_refusals_that_a_client_does_not_read_are_counted() -> None:
+    """Each request refers to a long path in the HPACK table, which its refusal repeats."""
+    encoder = hpack.Encoder()
+    fields = [*REQUEST[:2], (":path", "/" + "x" * 3500), *REQUEST[3:]]
+    first, later = (encoder.encode(fields, huffman=False) for _ in range(2))
+    flags = frames.END_HEADERS | frames.END_STREAM
+    requests = [frames.frame(frames.HEADERS, flags, 2 * at + 1, later if at else first) for at in range(5000)]
+    grpc = GrpcServer()
+    with serving(grpc=grpc) as server, RawClient(server.port) as client:
+        client.socket.sendall(b"".join(requests))
+        server.wait_until(lambda: grpc.unsent.total > 1_000_000)

@@ -4,15 +4,20 @@ import socket
 import tracemalloc
 from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import Final
+from typing import Final, cast
 
 import grpc
 import pytest
+from google.protobuf.descriptor import Descriptor
 from h2.settings import SettingCodes
 
+from kvorum.gateway import to_json
 from kvorum.proto import grpc_reflection_v1_pb2 as reflection
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.wire import delimited
+from kvorum.rpc.grpc import GrpcServer, UnaryCall
+from tests.http.serving import serving
 from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client
 from tests.support.inside import Inside, running_inside
@@ -108,3 +113,27 @@ def test_reflection_refuses_long_requests(inside: Inside) -> None:
                 iter([question])
             )
         )
+
+
+def test_a_nested_answer_is_not_copied_at_each_level(clients: ExitStack) -> None:
+    answer = pb.TxnResponse()
+    inner = answer
+    for _ in range(20):
+        inner = inner.responses.add().response_txn
+    inner.responses.add().response_range.kvs.extend(KeyValue(value=bytes(LONG // 10)) for _ in range(10))
+    for _ in to_json.write(cast("Descriptor", answer.DESCRIPTOR), answer.SerializeToString(), []):
+        wait_until_freed()
+
+
+def test_long_requests_of_many_waiting_calls_are_not_kept(clients: ExitStack) -> None:
+    waiting: list[UnaryCall] = []
+    grpc_server = GrpcServer()
+    grpc_server.unary("/test.Svc/Wait", lambda call, _: waiting.append(call))
+    grpc_server.unary("/test.Svc/Echo", lambda call, message: call.reply(message))
+    server = clients.enter_context(serving(grpc=grpc_server))
+    client = clients.enter_context(RawClient(server.port))
+    client.status("/test.Svc/Echo", prefixed(b""))  # the server's window has arrived
+    for _ in range(50):
+        client.request("/test.Svc/Wait", prefixed(bytes(16_000)))
+    server.wait_until(lambda: len(waiting) == 50)
+    assert sum(bool(call.message) for call in waiting) == 16

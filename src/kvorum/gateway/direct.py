@@ -53,6 +53,7 @@ class _Answers:
     congested = False
     peer_header_list = frames.MAX_WINDOW
     send_budget = 1
+    streams = ()
     unsent = 0
 
     def __init__(self) -> None:

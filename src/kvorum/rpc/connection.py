@@ -94,6 +94,7 @@ class CallEngine(Protocol):
     now: float
     peer_header_list: int
     send_budget: int
+    streams: dict[int, Stream]
     unsent: int
 
     @property
@@ -112,8 +113,11 @@ class CallEngine(Protocol):
     def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
         """Send messages of a streamed answer."""
 
+    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+        """Send one large message of a streamed answer in pieces."""
+
     def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
-        """Send one large message of a streamed answer, whose pieces other streams may send as well."""
+        """Send the same, if other streams may send its pieces as well."""
 
     def send_trailers(self, stream: Stream, block: bytes) -> None:
         """Send the status, which ends the stream."""

@@ -128,7 +128,7 @@ class HeaderDecoder:
     ``limits.HEADER_TABLE_SIZE``.
     """
 
-    __slots__ = ("capacity", "changes", "max_list_size", "size", "strings", "table")
+    __slots__ = ("capacity", "changes", "list_size", "max_list_size", "size", "strings", "table")
 
     def __init__(self, max_list_size: int) -> None:
         self.max_list_size = max_list_size
@@ -136,6 +136,8 @@ class HeaderDecoder:
         self.size = 0
         self.capacity: int = limits.HEADER_TABLE_SIZE
         self.changes = 0
+        self.list_size = 0
+        """The size of the last block's fields."""
         self.strings: dict[bytes, str] = {}
 
     def decode(self, block: bytes) -> list[Field] | None:
@@ -186,6 +188,7 @@ class HeaderDecoder:
                 fields.append(field)
             elif left < -limits.HEADER_BOMB_FACTOR * self.max_list_size:
                 raise ConnectionFailed(ENHANCE_YOUR_CALM, "header list far too large")
+        self.list_size = self.max_list_size - left
         return fields if left >= 0 else None
 
     def check_invariants(self) -> None:

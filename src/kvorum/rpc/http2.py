@@ -42,6 +42,8 @@ from kvorum.rpc.header_blocks import Field, HeaderDecoder
 from kvorum.rpc.requests import NO_CONTENT_LENGTH, Malformed, Request, build_request, check_trailers
 from kvorum.rpc.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, Stream, StreamFactory
 
+_CACHED_LIST_BYTES: Final = 2048
+"""Blocks whose fields are longer are not cached. The fields of a call with a signed token fit."""
 _FIELD_BYTES: Final = 80
 """Memory for a header field, besides its text."""
 _DATA: Final = frames.DATA
@@ -341,6 +343,7 @@ class Engine(ConnectionControl):
             else:
                 cacheable = (
                     len(block) <= limits.HEADER_CACHE_BLOCK_BYTES
+                    and self.decoder.list_size <= _CACHED_LIST_BYTES
                     and fields is not None
                     and len(fields) <= limits.HEADER_CACHE_FIELDS
                 )
@@ -368,7 +371,7 @@ class Engine(ConnectionControl):
         stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window)
         self.streams[stream_id] = stream
         if fields is not None and not cacheable:
-            self.hold_headers(stream_id, len(block) + _FIELD_BYTES * len(fields))
+            self.hold_headers(stream_id, self.decoder.list_size + _FIELD_BYTES * len(fields))
         if request.announce:
             stream.opened()
         if ended and stream.state == OPEN:

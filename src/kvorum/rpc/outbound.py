@@ -142,13 +142,13 @@ class Outbound:
             self._finish(stream, self.template.overflow)
             return
         self.send_headers(stream, self.template.headers)
-        self._send_pieces(stream, pieces, length)
+        self.send_pieces(stream, pieces, length)
         self.send_trailers(stream, self.template.trailers)
 
     def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
         """Send one large message of ``head`` and ``pieces``, which have ``size`` bytes and may be shared."""
         own = self.unsent_of(stream) + len(head) + _PIECE_BYTES * len(pieces)
-        self._send_pieces(stream, [head, *pieces], len(head) + size)
+        self.send_pieces(stream, [head, *pieces], len(head) + size)
         outgoing = stream.outgoing
         if outgoing is not None and outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
             assert outgoing.shared is None, "the stream had no room for a message"
@@ -171,7 +171,7 @@ class Outbound:
             self.shared_bytes -= size
             self.shared_saving -= outgoing.size - own
 
-    def _send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
         """Send one large message as ``send_message`` does, without joining or copying its pieces."""
         if stream.state == CLOSED:
             return

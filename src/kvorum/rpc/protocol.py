@@ -340,10 +340,16 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self.flush_soon()
         if self.held + engine.header_bytes != self._noted:
             self._note_unfinished()
-        if (engine.unsent or self._noted_unsent) and not transport.is_closing():
-            self._noted_unsent = engine.unsent
-            self._server.unsent.note(self, engine.unsent - engine.shared_saving, engine.shared_bytes)
+        if (engine.unsent or engine.paused or self._noted_unsent) and not transport.is_closing():
+            self._note_unsent(transport)
         self._note_calls()
+
+    def _note_unsent(self, transport: asyncio.Transport) -> None:
+        """Report the memory of what waits for the client. One read can cause megabytes of refusals."""
+        engine = self.engine
+        buffered = engine.queued_control + transport.get_write_buffer_size() if engine.paused else 0
+        self._noted_unsent = engine.unsent + buffered
+        self._server.unsent.note(self, self._noted_unsent - engine.shared_saving, engine.shared_bytes)
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""

@@ -123,8 +123,10 @@ class ReflectionService:
         while (body := await call.read()) is not None:
             if len(body) > SHORT_REQUEST_BYTES:  # it would stay in memory, and its answer repeats it
                 raise EtcdError(RESOURCE_EXHAUSTED, "grpc: the request is too large for reflection")
-            question = parse_small(pb.ServerReflectionRequest, body)
-            await call.write(self.answer(question, sent).SerializeToString())
+            # No variable keeps the parsed question, which may be twenty times larger.
+            await call.write(
+                self.answer(parse_small(pb.ServerReflectionRequest, body), sent).SerializeToString()
+            )
 
     def answer(self, question: pb.ServerReflectionRequest, sent: set[str]) -> pb.ServerReflectionResponse:
         """Answer one question.

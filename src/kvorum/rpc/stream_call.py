@@ -184,6 +184,16 @@ class StreamCall(Stream):
         self.connection.engine.send_shared(self, head, pieces, size)
         return True
 
+    def queue_pieces(self, pieces: list[bytes]) -> None:
+        """Send one large message after ``caught_up``, even if other calls have filled the buffers since.
+
+        The limit on unsent answers then counts it. It would not count a message whose writer waits.
+        """
+        if self.phase == RUNNING:
+            length = sum(map(len, pieces))
+            self._sending(1, length)
+            self.connection.engine.send_pieces(self, pieces, length)
+
     def _has_room(self) -> bool:
         engine = self.connection.engine
         return engine.send_budget > 0 and engine.unsent_of(self) < limits.STREAM_SEND_BUFFER_BYTES

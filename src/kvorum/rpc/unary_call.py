@@ -33,6 +33,9 @@ from kvorum.rpc.messages import StatusError, metadata_of
 from kvorum.rpc.requests import Request
 from kvorum.rpc.streams import OPEN, Stream
 
+_ALWAYS_KEPT_BYTES: Final = 1024
+_CALLS_WITH_LONG_REQUESTS: Final = 16
+"""Longer requests are kept for the log only while a connection has so few calls. No limit counts them."""
 _CONGESTED: Final = limits.CONGESTED_BYTES
 
 
@@ -193,7 +196,10 @@ class UnaryCall(Stream):
         plan.client.unary += 1
         size = len(message)
         connection.call_counters.received_bytes += size
-        self.message = message if size <= limits.REPORTED_REQUEST_BYTES else b""
+        is_kept = size <= _ALWAYS_KEPT_BYTES or (
+            size <= limits.REPORTED_REQUEST_BYTES and len(engine.streams) <= _CALLS_WITH_LONG_REQUESTS
+        )
+        self.message = message if is_kept else b""
         try:
             plan.unary_handler(self, message)
         except EtcdError as refusal:

@@ -25,7 +25,7 @@ from kvorum.proto.rpc_pb2 import (
     RangeRequest,
     TxnRequest,
 )
-from kvorum.proto.wire import delimited, varint
+from kvorum.proto.wire import varint
 from kvorum.rpc.grpc import StreamCall, UnaryCall
 from kvorum.server import requests
 from kvorum.server.node import Node
@@ -238,8 +238,7 @@ class KvService(V3Service):
             revision, pieces = await self._read(call, request, ranges.execute_in_steps)
             pieces = [self.header.encode(revision, self.node.term), *pieces]
             head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
-            while not call.write_pieces(head, pieces):
-                await call.drained()
+            call.queue_pieces([head, *pieces])
             return
         await self._stream(call, request)
 
@@ -287,7 +286,7 @@ class KvService(V3Service):
             out = ranges.encode(kvs, sent + count if done else 0, more and done)
             if done:
                 out = self.header.encode(head_revision, self.node.term) + out
-            await call.write(delimited(_RANGE_RESPONSE_TAG, out))
+            call.queue_pieces([_RANGE_RESPONSE_TAG + varint(len(out)), out])
             if done:
                 return
             sent += len(kvs)
