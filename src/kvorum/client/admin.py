@@ -301,7 +301,10 @@ class AsyncLeases(_Service):
         )
 
     async def renew(self, lease_id: int) -> int:
-        """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it has ended."""
+        """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it has ended.
+
+        The gRPC proxy of etcd cancels this call before its answer.
+        """
         request = pb.LeaseKeepAliveRequest(ID=lease_id)
         response = await self._session.call(
             "Lease/LeaseKeepAlive", request, pb.LeaseKeepAliveResponse, self._timeout, repeatable=True

@@ -120,6 +120,8 @@ class AsyncWatch:
         self._has_new_login = False
         self._fragments: Final[list[Event]] = []
         """The events of a revision whose end is missing."""
+        self._is_in_parts = False
+        """Whether further parts of the last response with events were to follow."""
         self._events: Final[deque[Event]] = deque()
         self._closed = False
 
@@ -244,7 +246,7 @@ class AsyncWatch:
         self._be_patient()
         # Older releases of etcd lose the deletions of the compacted revision without an error (issue 19179).
         # From one revision earlier, they report the compaction. A response in parts may be too long for that.
-        is_earlier = self._created and self._next > 1 and not self._fragments
+        is_earlier = self._created and self._next > 1 and not self._is_in_parts
         self._create.start_revision = self._next - 1 if is_earlier else self._next
         self._fragments.clear()
         self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
@@ -310,6 +312,8 @@ class AsyncWatch:
         new = (event for event in response.events if event.kv.mod_revision >= self._next)
         events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()
+        if response.events:
+            self._is_in_parts = response.fragment
         if response.fragment and events:
             last = events[-1].revision
             self._fragments.extend(event for event in events if event.revision == last)

@@ -95,7 +95,10 @@ class Leases(Blocking[AsyncLeases]):
         return self._portal.run(self._inner.status(lease_id, keys=keys))
 
     def renew(self, lease_id: int) -> int:
-        """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it has ended."""
+        """Renew a lease once, and return its TTL. Raises LeaseNotFoundError if it has ended.
+
+        The gRPC proxy of etcd cancels this call before its answer.
+        """
         return self._portal.run(self._inner.renew(lease_id))
 
     def revoke(self, lease_id: int) -> None:
