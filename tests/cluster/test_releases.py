@@ -18,6 +18,7 @@ import pytest
 from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderKey, ResignRequest, ResignResponse
+from kvorum.utl.convert import convert_directory
 from tests.auth.users import Users
 from tests.cluster.conftest import Form
 from tests.support import process
@@ -392,22 +393,41 @@ def test_kvorum_refuses_a_newer_cluster(form: Form) -> None:
     assert "is not a release from 3.4 to 3.7" in member.log_tail(3)
 
 
-@pytest.mark.parametrize("how", ["conversion", "log"])
-def test_voters_count_that_were_learners_at_the_same_time(form: Form, how: str) -> None:
-    """Kvorum has the default of ``--max-learners``."""
+def check_converted_voters(cluster: Cluster, voters: list[Member]) -> None:
+    """Convert the first member with the command, and compare the voters of its Raft."""
+    member = cluster.members[0]
+    cluster.client(member).put(b"k", b"")
+    wanted = {*map(cluster.id_of, voters)}
+    member.stop()
+    converted = member.data_dir.with_name("converted")
+    convert_directory(member.data_dir, "", converted, "")
+    shutil.rmtree(member.data_dir)
+    converted.rename(member.data_dir)
+    member.program = process.kvorum()
+    member.start()
+    assert {*map(int, re.findall(r"voters=\(([\d ]*)\)", "".join(member.log_lines))[-1].split())} == wanted
+
+
+def test_a_conversion_keeps_voters_that_were_learners_at_the_same_time(form: Form) -> None:
     cluster = form([process.etcd37()], ["--max-learners=3"])
-    first = cluster.members[0]
     learners = [cluster.join(process.etcd37(), learner=True) for _ in range(2)]
     cluster.wait_level()
     for learner in learners:
-        cluster.client(first).member_promote(cluster.id_of(learner))
-    cluster.client(first).put(b"k", b"")
-    if how == "log":
-        ours = cluster.join(process.kvorum(), ["--max-learners=1"])
-    else:
-        ours = first
-        ours.stop()
-        ours.program, ours.flags = process.kvorum(), ()
-        ours.start()
-    voters = re.findall(r"voters=\(([\d ]*)\)", "".join(ours.log_lines))[-1]
-    assert {*map(int, voters.split())} == {*map(cluster.id_of, cluster.members)}
+        cluster.client(cluster.members[0]).member_promote(cluster.id_of(learner))
+    check_converted_voters(cluster, cluster.members)
+
+
+def test_a_conversion_keeps_a_voter_that_was_refused_as_a_learner(form: Form) -> None:
+    """Both additions have the same ID if they are made in the same second, which is nearly always so."""
+    cluster = form([process.etcd36()])
+    first = cluster.members[0]
+    cluster.join(process.etcd36(), learner=True)
+    voter = cluster.make(process.etcd36())
+    with refused_with(errors.ERR_TOO_MANY_LEARNERS()):
+        cluster.client(first).member_add(voter.peer_url, learner=True)
+    cluster.client(first).member_add(voter.peer_url)
+    cluster.members.append(voter)
+    voter.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in cluster.members)
+    voter.initial_cluster_state = "existing"
+    voter.start()
+    check_converted_voters(cluster, [first, voter])

@@ -315,7 +315,8 @@ class Member:
         except MemberError:
             self.kill()
         if self.program.name == "kvorum":
-            check_replay(self.data_dir)
+            limits = [flag.partition("=")[2] for flag in self.flags if flag.startswith("--max-learners=")]
+            check_replay(self.data_dir, *map(int, limits[-1:]))
 
     def rss_bytes(self) -> int:
         """Return the resident set size of the process and its children."""

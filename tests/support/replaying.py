@@ -20,7 +20,7 @@ _MAX_LOG_BYTES: Final = 1 << 20
 """Longer logs take too much time."""
 
 
-def check_replay(data_dir: Path) -> bool:
+def check_replay(data_dir: Path, max_learners: int = 1) -> bool:
     """Replay the log of a stopped member, and compare the result with its database.
 
     Returns False if the database has other sources than this log, or if a test has damaged one of them.
@@ -34,12 +34,12 @@ def check_replay(data_dir: Path) -> bool:
     if not database.exists() or any(database.parent.glob("*.snap")):
         return False  # the database may come from another member, or from a backup
     try:
-        return _replay(folder / "wal", database)
+        return _replay(folder / "wal", database, max_learners)
     except (WalError, BackendError):
         return False
 
 
-def _replay(log: Path, database: Path) -> bool:
+def _replay(log: Path, database: Path, max_learners: int) -> bool:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "db"
         shutil.copy(database, path)
@@ -49,11 +49,14 @@ def _replay(log: Path, database: Path) -> bool:
             metadata, entries = _read(log, Path(directory))
             if not entries or entries[0].index != 1 or entries[-1].index < there.consistent_index:
                 return False
-            ids = {"cluster_id": metadata.ClusterID, "member_id": metadata.NodeID}
-            replica, member = Replica(again, silent_log(), **ids), Replica(there, silent_log(), **ids)
-            replica.cluster.accepted.update(member.cluster.members)  # the log does not have --max-learners
+            ids = {
+                "cluster_id": metadata.ClusterID,
+                "member_id": metadata.NodeID,
+                "max_learners": max_learners,
+            }
+            replica = Replica(again, silent_log(), **ids)
             replica.apply(entry for entry in entries if entry.index <= there.consistent_index)
-            assert replica.digest() == member.digest()
+            assert replica.digest() == Replica(there, silent_log(), **ids).digest()
         finally:
             there.close()
             again.close()

@@ -111,9 +111,6 @@ class Cluster:
         They can apply v2 requests. Of the others, only a connection tells."""
         self.is_learner = False
         """Whether this member is a learner; cached because every request checks it."""
-        self.accepted: Final[set[int]] = set()
-        """Members that the cluster is known to have added. The limit on learners cannot refuse them: it may
-        have been higher at that time, and older releases of etcd do not count a learner after its update."""
         self._assumed: Final[set[int]] = set()
         self._log: Final = log
         self._names: Final = {"cluster-id": hex_id(cluster_id), "local-member-id": hex_id(local_id)}
@@ -172,7 +169,6 @@ class Cluster:
             if member.id not in self.members:
                 self.members[member.id] = member
                 self._assumed.add(member.id)
-                self.accepted.add(member.id)
         self._update_is_learner()
 
     # --- reading ------------------------------------------------------------------------------------------
@@ -228,8 +224,7 @@ class Cluster:
         members = self.applied
         removed = set(self.removed)
         for change in changes:
-            max_learners = len(members) + 1 if change.member_id in self.accepted else self._max_learners
-            check(members, removed, change, max_learners)
+            check(members, removed, change, self._max_learners)
             members = members_after(members, change)
             if change.kind == CONF_CHANGE_REMOVE_NODE:
                 removed.add(change.member_id)

@@ -7,16 +7,20 @@ This module does the same once, when an etcd member is converted.
 If the snapshot contains members, or the log starts with its first entry, the v2 tree has the valid member
 list (``snapshot/import_members.py``). Snapshots of etcd 3.7 and later contain none; then the database's list
 is valid.
+
+etcd may have had a higher limit on learners, and older releases do not count a learner after its update. So
+the database decides whether a further learner was added.
 """
 
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterable, Sequence
 from typing import Final, final
 
 from google.protobuf.message import DecodeError
 
 from kvorum.cluster import conf_changes
 from kvorum.cluster.membership import Cluster
-from kvorum.errors import EtcdError
+from kvorum.errors import ERR_TOO_MANY_LEARNERS, EtcdError
 from kvorum.mvcc.store import Store
 from kvorum.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from kvorum.raft import confchange
@@ -75,11 +79,12 @@ class _Replay:
         self._tree_has_members: Final = snapshot.is_empty() or any(
             node.path.startswith(_V2_MEMBERS) for node in Records(store).nodes()
         )
-        accepted = [int(key, 16) for name in (MEMBERS, REMOVED) for key, _ in store.table(name).iterate()]
+        self._ever_added: Final = {
+            int(key, 16) for name in (MEMBERS, REMOVED) for key, _ in store.table(name).iterate()
+        }
         if self._tree_has_members:
             self._reset_members()
         self._cluster: Final = Cluster(cluster_id, member_id, store)
-        self._cluster.accepted.update(accepted)
         if self._tree_has_members:
             self._cluster.mirror = V2Members(self._v2)
         self._applier: Final = V2Applier(self._v2, self._cluster)
@@ -87,10 +92,14 @@ class _Replay:
 
     def run(self, entries: Sequence[Entry]) -> None:
         """Apply the entries, and store the resulting term and configuration."""
+        changes = deque(entry for entry in entries if entry.type in (ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2))
         for entry in entries:
             self._term = entry.term
             try:
-                self._apply(entry)
+                if changes and entry is changes[0]:
+                    self._change(changes.popleft(), changes)
+                elif entry.data:
+                    self._request(entry.data)
             except _INVALID_ENTRY as error:
                 raise ReplayError(f"entry {entry.index} of the log: {error}") from error
         self._store.term = self._term
@@ -105,23 +114,27 @@ class _Replay:
                 table.delete(key)
         adopt_members(self._store)
 
-    def _apply(self, entry: Entry) -> None:
-        if entry.type in (ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2):
-            self._change(entry)
-        elif entry.data:
-            self._request(entry.data)
-
-    def _change(self, entry: Entry) -> None:
+    def _change(self, entry: Entry, later: Iterable[Entry]) -> None:
         change = conf_change_of(entry)
         steps = conf_changes.decode_steps(change)
         if self._tree_has_members:
             try:
                 self._cluster.check(steps)
+            except ERR_TOO_MANY_LEARNERS:
+                if not self._was_added(steps[0].member_id, later):
+                    return
             except EtcdError:
                 return  # the change was no longer valid when etcd applied it, so it had no effect
             for step in steps:
                 self._cluster.apply(step)
         self._configuration = confchange.apply(self._configuration, change.as_v2())
+
+    def _was_added(self, member_id: int, later: Iterable[Entry]) -> bool:
+        """Return whether etcd has accepted an addition. Another one in the same second has the same ID."""
+        steps = (step for entry in later for step in conf_changes.decode_steps(conf_change_of(entry)))
+        return member_id in self._ever_added and not any(
+            step.member_id == member_id and step.is_addition for step in steps
+        )
 
     def _request(self, data: bytes) -> None:
         _, number, body, _ = requests.decode(data)
