@@ -375,8 +375,8 @@ def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.
             for _ in range(4):
                 stack.enter_context(asked(inside.endpoint, "/v3/kv/range", keys))
             wait_until(lambda: len(http.connections) == 2, "the end of two")
-            # Two answers, and what the transports hold of them.
-            assert 20_000_000 < inside.call(lambda: unsent.total) < 22_000_000
+            # Two answers, and in each transport at most the JSON of one value.
+            assert 20_000_000 < inside.call(lambda: unsent.total) < 23_000_000
         wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the others")
         with asked(inside.endpoint, "/v3/watch", {"create_request": {**keys, "start_revision": 1}}):
             wait_until(lambda: inside.call(lambda: unsent.total) > 1_000_000, "unread events")

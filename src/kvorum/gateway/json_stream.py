@@ -102,11 +102,10 @@ class JsonStream:
                     if self._is_wrapped:
                         pieces.append(b'{"result":')
                     for _ in to_json.write(self._method.output_type, message, pieces):
-                        yield b"".join(pieces)
-                        pieces.clear()
+                        yield to_json.take(pieces)
                         await self._steps.next()
-                    yield b"".join((*pieces, b"}\n" if self._is_wrapped else b"\n"))
-                    pieces.clear()
+                    pieces.append(b"}\n" if self._is_wrapped else b"\n")
+                    yield to_json.take(pieces)
                     self._count_unsent(-len(message))
                     self._connection.consumed(self._call, len(message) + PREFIX_BYTES)
                     del message  # it may be long, and the next one may never come

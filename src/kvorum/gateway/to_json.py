@@ -45,6 +45,13 @@ def write(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]) -> St
         yield from _write_large(kind, data, pieces)
 
 
+def take(pieces: list[bytes]) -> bytes:
+    """Return the pieces joined, and remove them. They would stay in memory while a client does not read."""
+    text = b"".join(pieces)
+    pieces.clear()
+    return text
+
+
 def write_small(kind: Descriptor, data: bytes) -> bytes:
     """Return the JSON of a serialized message of at most STEP_BYTES."""
     return _text(_class_of(kind).FromString(data)).encode()

@@ -27,9 +27,8 @@ async def write_in_steps(
             message += answer.pop()
         for _ in to_json.write(kind, memoryview(message), pieces):
             if pieces:
-                yield b"".join(pieces)
-                pieces.clear()
+                yield to_json.take(pieces)
             await steps.next()
-        yield b"".join(pieces)
+        yield to_json.take(pieces)
     finally:
         unsent.forget(client)
