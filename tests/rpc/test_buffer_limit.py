@@ -136,7 +136,7 @@ def test_the_end_of_a_message_does_not_keep_all_of_it_in_memory(is_shared: bool)
             tracemalloc.stop()
 
 
-def test_refusals_that_a_client_does_not_read_are_counted() -> None:
+def test_refusals_that_a_client_does_not_read_stop_its_requests() -> None:
     """Each request refers to a long path in the HPACK table, which its refusal repeats."""
     encoder = hpack.Encoder()
     fields = [*REQUEST[:2], (":path", "/" + "x" * 3500), *REQUEST[3:]]
@@ -146,4 +146,10 @@ def test_refusals_that_a_client_does_not_read_are_counted() -> None:
     grpc = GrpcServer()
     with serving(grpc=grpc) as server, RawClient(server.port) as client:
         client.socket.sendall(b"".join(requests))
-        server.wait_until(lambda: grpc.unsent.total > 1_000_000)
+        server.wait_until(lambda: any(connection.engine.stop_reading for connection in grpc.connections))
+        (connection,) = grpc.connections
+        assert server.thread.call(lambda: sum(map(len, connection.engine.out))) < BOUND
+        left = 3500 * len(requests)
+        while left > 0:
+            left -= len(client.socket.recv(1 << 20))
+        server.wait_until(lambda: connection.engine.requests == len(requests))

@@ -273,9 +273,14 @@ class Outbound:
         return self.send_budget <= 0 or self.unsent > limits.CONGESTED_BYTES
 
     @property
+    def must_flush(self) -> bool:
+        """Whether so many control frames are queued that the client's next frames should wait."""
+        return self.queued_control > limits.MAX_QUEUED_CONTROL_BYTES
+
+    @property
     def stop_reading(self) -> bool:
         """Whether the client makes us queue control frames without reading them."""
-        return self.paused and self.queued_control > limits.MAX_QUEUED_CONTROL_BYTES
+        return self.paused and self.must_flush
 
     def flushed(self, paused: bool) -> None:
         """Note that ``out`` was written to the transport. ``paused``: the transport's buffer is full."""

@@ -161,7 +161,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._note_unfinished()
 
     def _has_time(self) -> bool:
-        return self._loop.time() < self._until
+        return self._loop.time() < self._until and not self.engine.must_flush
 
     def _take_turn(self) -> None:
         """Continue with waiting requests and a long read, now or after other connections."""
@@ -173,10 +173,14 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """Run a request that waited, or handle a piece of a long read. Returns whether there are more."""
         if self._can_resume():
             self.resume_first()
-        else:
+        elif self._can_handle():
             self._handle_piece()
-        self._scheduled = self._can_resume() or bool(self._unhandled)
+        self._scheduled = self._can_resume() or self._can_handle()
         return self._scheduled
+
+    def _can_handle(self) -> bool:
+        """Return whether there are bytes to handle now. Without flushes, refusals would take megabytes."""
+        return bool(self._unhandled) and not self.engine.must_flush
 
     def _can_resume(self) -> bool:
         """Return whether requests have waited for the client to read, and it has."""
@@ -334,22 +338,18 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._close_when_done(transport)
         if (self.waiting or self.writers) and engine.send_budget > 0:
             self._resume_waiting()
+        if self._unhandled and not engine.must_flush:
+            self._take_turn()
         if engine.paused or self._unhandled or not self._reading:
             self._pause_or_resume_reading(transport)
         if out and not engine.paused:
             self.flush_soon()
         if self.held + engine.header_bytes != self._noted:
             self._note_unfinished()
-        if (engine.unsent or engine.paused or self._noted_unsent) and not transport.is_closing():
-            self._note_unsent(transport)
+        if (engine.unsent or self._noted_unsent) and not transport.is_closing():
+            self._noted_unsent = engine.unsent
+            self._server.unsent.note(self, engine.unsent - engine.shared_saving, engine.shared_bytes)
         self._note_calls()
-
-    def _note_unsent(self, transport: asyncio.Transport) -> None:
-        """Report the memory of what waits for the client. One read can cause megabytes of refusals."""
-        engine = self.engine
-        buffered = engine.queued_control + transport.get_write_buffer_size() if engine.paused else 0
-        self._noted_unsent = engine.unsent + buffered
-        self._server.unsent.note(self, self._noted_unsent - engine.shared_saving, engine.shared_bytes)
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""
