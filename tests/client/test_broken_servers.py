@@ -327,9 +327,11 @@ def test_a_watch_keeps_the_parts_that_have_arrived() -> None:
 
     answered: list[bool] = []
 
-    def answer(served: Served, stream: int, _: str) -> None:
+    def answer(served: Served, stream: int, path: str) -> None:
         created = pb.WatchResponse(created=True)
-        if not answered:
+        if path.endswith("Range"):
+            served.reply(stream, pb.RangeResponse())
+        elif not answered:
             answered.append(True)
             part = pb.WatchResponse(fragment=True, events=events((5, b"a"), (6, b"a")))
             served.reply(stream, created, part, status="14")
@@ -346,27 +348,8 @@ def test_a_watch_keeps_the_parts_that_have_arrived() -> None:
             watch = client.watch("a", start_revision=5)
             seen = [await anext(watch) for _ in range(3)]
             assert [(event.revision, event.key) for event in seen] == [(5, b"a"), (6, b"a"), (6, b"b")]
-            request = pb.WatchRequest.FromString(accepted[1].requests[0])
+            request = pb.WatchRequest.FromString(accepted[1].requests[-1])
             assert request.create_request.start_revision == 6
-
-    asyncio.run(run())
-
-
-def test_a_watch_asks_only_once_for_a_revision_that_it_has_if_that_comes_in_parts() -> None:
-    """The connection has become too bad for that revision."""
-    starts: list[int] = []
-
-    def answer(served: Served, stream: int, _: str) -> None:
-        starts.append(pb.WatchRequest.FromString(served.requests[-1]).create_request.start_revision)
-        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=starts[-1]))
-        response = pb.WatchResponse(fragment=starts == [5, 5], events=[event])
-        served.reply(stream, pb.WatchResponse(created=True), response, status="14")
-
-    async def run() -> None:
-        async with asyncio.timeout(5), serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
-            watch = client.watch("a", start_revision=5)
-            assert [(await anext(watch)).revision for _ in range(2)] == [5, 6]
-            assert starts == [5, 5, 6]
 
     asyncio.run(run())
 
@@ -545,7 +528,7 @@ def test_a_mapping_never_returns_to_an_older_revision() -> None:
             reply(await reads.get(), found(100, same))
             assert await waiting
             reply(slow, found(60, same, deleted_later))
-            assert [await watches.get(), await watches.get()] == [10, 100]
+            assert [await watches.get(), await watches.get()] == [11, 101]
             assert (cached.revision, list(cached)) == (100, ["b"])
             cached.close()
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 from kvorum.client import limits
 from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
-from kvorum.client.errors import CompactedError, EtcdError, error_of
+from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
@@ -120,8 +120,6 @@ class AsyncWatch:
         self._has_new_login = False
         self._fragments: Final[list[Event]] = []
         """The events of a revision whose end is missing."""
-        self._is_in_parts = False
-        """Whether further parts of the last response with events were to follow."""
         self._events: Final[deque[Event]] = deque()
         self._closed = False
 
@@ -242,14 +240,33 @@ class AsyncWatch:
         self._patient_until = asyncio.get_running_loop().time() + seconds if has_others else None
 
     async def _begin(self) -> None:
+        start_revision = await self._revision_to_resume() if self._created else self._next
         self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         self._be_patient()
-        # Older releases of etcd lose the deletions of the compacted revision without an error (issue 19179).
-        # From one revision earlier, they report the compaction. A response in parts may be too long for that.
-        is_earlier = self._created and self._next > 1 and not self._is_in_parts
-        self._create.start_revision = self._next - 1 if is_earlier else self._next
         self._fragments.clear()
+        self._create.start_revision = start_revision
         self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
+
+    async def _revision_to_resume(self) -> int:
+        """Return the next revision, or the one before it if that was compacted, so that the watch fails.
+
+        etcd before 3.5.16 accepts a watch from the compacted revision, but leaves out its deletions.
+        """
+        before = max(self._next - 1, 1)
+        try:
+            await self._count_key(before)
+        except CompactedError:
+            return before
+        except FutureRevisionError:
+            pass
+        return self._next
+
+    async def _count_key(self, revision: int = 0) -> pb.RangeResponse:
+        """Read as little as possible of the watched keys, as of a revision."""
+        request = pb.RangeRequest(key=self._create.key, count_only=True, revision=revision)
+        return await self._session.call(
+            "KV/Range", request, pb.RangeResponse, self._timeout_seconds, repeatable=True
+        )
 
     def _timeout_error(self) -> EtcdError:
         """Return the error for a watch that has not begun in time, and avoid its member."""
@@ -266,10 +283,7 @@ class AsyncWatch:
 
         A read confirms that the cluster has this revision. It may have been restored from an older backup.
         """
-        request = pb.RangeRequest(key=self._create.key, count_only=True)
-        now = await self._session.call(
-            "KV/Range", request, pb.RangeResponse, self._timeout_seconds, repeatable=True
-        )
+        now = await self._count_key()
         if now.header.revision >= written:
             self._next = written + 1
 
@@ -312,8 +326,6 @@ class AsyncWatch:
         new = (event for event in response.events if event.kv.mod_revision >= self._next)
         events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()
-        if response.events:
-            self._is_in_parts = response.fragment
         if response.fragment and events:
             last = events[-1].revision
             self._fragments.extend(event for event in events if event.revision == last)

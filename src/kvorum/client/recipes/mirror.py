@@ -151,8 +151,7 @@ class Mirror(Generic[T]):
                 if must_load:
                     await self._load()
                     must_load = False
-                # From the next revision, older releases of etcd would miss its deletions if it is compacted.
-                async with self._client.watch(self._range, start_revision=self.revision) as watch:
+                async with self._client.watch(self._range, start_revision=self.revision + 1) as watch:
                     while True:
                         events = await watch.batch()
                         self._apply(events, watch.revision)
@@ -172,7 +171,6 @@ class Mirror(Generic[T]):
         """
         if revision <= self.revision:
             return
-        events = [event for event in events if event.revision > self.revision]
         for event in events:
             if event.deleted:
                 self._entries.pop(self._name(event.key), None)
