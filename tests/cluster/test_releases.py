@@ -431,3 +431,13 @@ def test_a_conversion_keeps_a_voter_that_was_refused_as_a_learner(form: Form) ->
     voter.initial_cluster_state = "existing"
     voter.start()
     check_converted_voters(cluster, [first, voter])
+
+
+def test_a_conversion_keeps_a_learner_that_was_refused_as_a_voter(form: Form) -> None:
+    cluster = form([process.etcd36()], ["--max-learners=3"])
+    client = cluster.client(cluster.members[0])
+    for url in ("http://127.0.0.1:1", "http://127.0.0.1:2"):
+        client.member_add(url, learner=True)
+    with pytest.raises(grpc.RpcError, match="already exist"):
+        client.member_add("http://127.0.0.1:2")
+    check_converted_voters(cluster, cluster.members)

@@ -79,9 +79,8 @@ class _Replay:
         self._tree_has_members: Final = snapshot.is_empty() or any(
             node.path.startswith(_V2_MEMBERS) for node in Records(store).nodes()
         )
-        self._ever_added: Final = {
-            int(key, 16) for name in (MEMBERS, REMOVED) for key, _ in store.table(name).iterate()
-        }
+        self._final: Final = Cluster(cluster_id, member_id, store)
+        """The members and removed members as the database has them."""
         if self._tree_has_members:
             self._reset_members()
         self._cluster: Final = Cluster(cluster_id, member_id, store)
@@ -130,11 +129,15 @@ class _Replay:
         self._configuration = confchange.apply(self._configuration, change.as_v2())
 
     def _was_added(self, member_id: int, later: Iterable[Entry]) -> bool:
-        """Return whether etcd has accepted an addition. Another one in the same second has the same ID."""
+        """Return whether etcd has accepted the addition of a learner.
+
+        After a refusal, it may have added a voter with the same ID, which depends on the URLs and the second.
+        """
+        member = self._final.member(member_id)
+        if member is None:
+            return self._final.is_removed(member_id)
         steps = (step for entry in later for step in conf_changes.decode_steps(conf_change_of(entry)))
-        return member_id in self._ever_added and not any(
-            step.member_id == member_id and step.is_addition for step in steps
-        )
+        return member.is_learner or any(step.member_id == member_id and step.is_promotion for step in steps)
 
     def _request(self, data: bytes) -> None:
         _, number, body, _ = requests.decode(data)
