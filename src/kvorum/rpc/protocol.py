@@ -473,7 +473,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             return now < self._made_at + options.handshake_seconds
         if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
             return True
-        if self._unhandled:  # the client may have answered: reading is paused until these bytes are handled
+        if self._unhandled and not self.engine.stop_reading:  # its answer may be behind these bytes
             self._last_read = now
         if self._last_read >= self._ping_at or self._ping_at == NO_DEADLINE:
             self._ping_at = NO_DEADLINE
