@@ -134,29 +134,16 @@ def test_a_client_disconnects_while_its_hash_is_computed(inside: Inside) -> None
     serves(inside)
 
 
-def closed(*numbers: int) -> Callable[[], None]:
-    """Return a function that closes descriptors in the process that becomes the member."""
+@pytest.mark.parametrize(
+    "redirection",
+    ["2>&-", "<&- >&- 2>&-", "2>/dev/full", ""],
+    ids=["closed", "all closed", "full disk", "broken pipe"],
+)
+def test_a_member_that_cannot_log_continues_to_serve(tmp_path: Path, redirection: str) -> None:
+    """Also, no log line is written to a file that reuses a closed descriptor.
 
-    def close() -> None:
-        for number in numbers:
-            os.close(number)
-
-    return close
-
-
-def full_disk() -> None:
-    os.dup2(os.open("/dev/full", os.O_WRONLY), 2)
-
-
-def broken_pipe() -> None:
-    reading, writing = os.pipe()
-    os.close(reading)
-    os.dup2(writing, 2)
-
-
-@pytest.mark.parametrize("prepare", [closed(2), closed(0, 1, 2), full_disk, broken_pipe])
-def test_a_member_that_cannot_log_continues_to_serve(tmp_path: Path, prepare: Callable[[], None]) -> None:
-    """Also, no log line is written to a file that reuses a closed descriptor."""
+    A shell redirects the streams. With ``preexec_fn``, grpcio sometimes aborts the fork of this process.
+    """
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     command = [
         sys.executable, "-m", "kvorum.main", f"--data-dir={tmp_path}/d", "--log-level=debug",
@@ -164,7 +151,10 @@ def test_a_member_that_cannot_log_continues_to_serve(tmp_path: Path, prepare: Ca
         f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
         f"--initial-cluster=default={peer}",
     ]  # fmt: skip
-    running = subprocess.Popen(command, preexec_fn=prepare)
+    reading, writing = os.pipe()
+    os.close(reading)
+    running = subprocess.Popen(["sh", "-c", f'exec "$@" {redirection}', "sh", *command], stderr=writing)
+    os.close(writing)
     try:
         wait_until(lambda: _is_ready(client) or running.poll() is not None, "it starts")
         assert running.poll() is None
