@@ -441,3 +441,15 @@ def test_a_conversion_keeps_a_learner_that_was_refused_as_a_voter(form: Form) ->
     with pytest.raises(grpc.RpcError, match="already exist"):
         client.member_add("http://127.0.0.1:2")
     check_converted_voters(cluster, cluster.members)
+
+
+def test_a_conversion_keeps_learners_that_etcd_3_4_has_updated(form: Form) -> None:
+    """It no longer counts them as learners, and its database has them as voters."""
+    cluster = form([process.etcd34()])
+    client = cluster.client(cluster.members[0])
+    for port in (1, 2):
+        added = client.member_add(f"http://127.0.0.1:{port}", learner=True).member
+        client.member_update(added.ID, f"http://127.0.0.2:{port}")
+    check_converted_voters(cluster, cluster.members)
+    assert len(client.member_list().members) == 3
+    cluster.members[0].flags += ("--max-learners=2",)  # for the replay of its log at the end of the test

@@ -360,13 +360,7 @@ class _Conversion:
                     f" {self._original.wal} ends at {last}: restore the member's directory as a whole"
                 )
             store.consistent_index = index
-            replay(
-                store,
-                snapshot,
-                [entry for entry in entries if entry.index <= index],
-                cluster_id=metadata.ClusterID,
-                member_id=metadata.NodeID,
-            )
+            replay(store, snapshot, entries, cluster_id=metadata.ClusterID, member_id=metadata.NodeID)
             revision = store.revision
         except ReplayError as error:
             store.backend.abandon()

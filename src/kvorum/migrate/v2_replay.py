@@ -25,7 +25,7 @@ from kvorum.mvcc.store import Store
 from kvorum.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from kvorum.raft import confchange
 from kvorum.raft.codec import CodecError, conf_change_of, encode_conf_state
-from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, Entry, Snapshot
+from kvorum.raft.types import CONF_CHANGE_ADD_NODE, ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, Entry, Snapshot
 from kvorum.server import requests
 from kvorum.snapshot.import_members import MEMBERS, REMOVED, adopt_members
 from kvorum.v2.apply import UnknownMethodError, V2Applier
@@ -60,7 +60,7 @@ def replay(
     Args:
         store: contains the database's keys and the snapshot's v2 tree.
         snapshot: the snapshot, for its index, term and configuration.
-        entries: the entries between the snapshot and the database's consistent index.
+        entries: the entries after the snapshot. Those up to the database's consistent index are applied.
         cluster_id: the cluster's ID.
         member_id: this member's ID.
 
@@ -93,6 +93,8 @@ class _Replay:
         """Apply the entries, and store the resulting term and configuration."""
         changes = deque(entry for entry in entries if entry.type in (ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2))
         for entry in entries:
+            if entry.index > self._store.consistent_index:
+                break
             self._term = entry.term
             try:
                 if changes and entry is changes[0]:
@@ -137,7 +139,8 @@ class _Replay:
         if member is None:
             return self._final.is_removed(member_id)
         steps = (step for entry in later for step in conf_changes.decode_steps(conf_change_of(entry)))
-        return member.is_learner or any(step.member_id == member_id and step.is_promotion for step in steps)
+        votes = [step for step in steps if (step.kind, step.member_id) == (CONF_CHANGE_ADD_NODE, member_id)]
+        return member.is_learner or not votes or any(step.is_promotion for step in votes)
 
     def _request(self, data: bytes) -> None:
         _, number, body, _ = requests.decode(data)
