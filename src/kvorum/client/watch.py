@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 from kvorum.client import limits
 from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
-from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
+from kvorum.client.errors import CompactedError, EtcdError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
@@ -110,6 +110,8 @@ class AsyncWatch:
         """The client's newest write, until a watch from now on has skipped it."""
         self._work: asyncio.Task[None] | None = None
         """What the reader waits for while there is no stream."""
+        self._check: asyncio.Task[int] | None = None
+        """Finds the revision for the next stream. It continues while a reader that polls is away."""
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
         self._patient_until: float | None = None
@@ -179,8 +181,9 @@ class AsyncWatch:
         self._closed = True
         if self._call is not None:
             self._call.cancel()
-        if self._work is not None:
-            self._work.cancel()
+        for task in (self._work, self._check):
+            if task is not None:
+                task.cancel()
 
     def __del__(self) -> None:
         if self._call is not None and not self._call.closed:
@@ -214,7 +217,7 @@ class AsyncWatch:
                 return ()
             raise error_of(UNAVAILABLE, "the member has ended the watch")
         except EtcdError as error:
-            self._call = None
+            self._call = self._check = None
             if call is not None:
                 call.cancel()
             await self._recover(error, call)
@@ -240,7 +243,10 @@ class AsyncWatch:
         self._patient_until = asyncio.get_running_loop().time() + seconds if has_others else None
 
     async def _begin(self) -> None:
-        start_revision = await self._revision_to_resume() if self._created else self._next
+        if self._created and self._check is None:
+            self._check = asyncio.create_task(self._revision_to_resume())
+            self._check.add_done_callback(lambda task: task.cancelled() or task.exception())
+        start_revision = self._next if self._check is None else await asyncio.shield(self._check)
         self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         self._be_patient()
         self._fragments.clear()
@@ -257,13 +263,14 @@ class AsyncWatch:
             await self._count_key(before)
         except CompactedError:
             return before
-        except FutureRevisionError:
-            pass
+        except EtcdError as error:
+            if error.code in _TRANSIENT:  # the watch itself reports the other errors, if they concern it
+                raise
         return self._next
 
     async def _count_key(self, revision: int = 0) -> pb.RangeResponse:
         """Read as little as possible of the watched keys, as of a revision."""
-        request = pb.RangeRequest(key=self._create.key, count_only=True, revision=revision)
+        request = pb.RangeRequest(key=self._create.key or b"\0", count_only=True, revision=revision)
         return await self._session.call(
             "KV/Range", request, pb.RangeResponse, self._timeout_seconds, repeatable=True
         )
