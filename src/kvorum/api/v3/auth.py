@@ -1,8 +1,8 @@
 """The Auth service. Changes go through Raft; passwords are hashed and compared beforehand, in a thread.
 
-The log contains no password, except in a cluster with members of etcd 3.4 (``_password_for_log``). A new
-password is hashed here, and the log entry of Authenticate only names the user whose password was right. If
-users change during the comparison, it is repeated. Source: etcd ``server/etcdserver/api/v3rpc/auth.go``,
+The log contains no password, except if the cluster may have members of etcd 3.4 (``_password_for_log``). A
+new password is hashed here, and the log entry of Authenticate only names the user whose password was right.
+If users change during the comparison, it is repeated. Source: etcd ``server/etcdserver/api/v3rpc/auth.go``,
 ``server/etcdserver/v3_server.go`` (Authenticate, UserAdd, UserChangePassword).
 """
 
