@@ -194,6 +194,13 @@ def test_headers_that_http2_limits(members: list[Member]) -> None:
     assert ask(members[1].endpoint, "/v3/kv/range", {}, Grpc_Metadata_Long="a" * 70_000)[0] == 429
 
 
+@pytest.mark.parametrize("size", [100, 5000, 50_000])
+def test_a_put_of_any_size(members: list[Member], size: int) -> None:
+    """The size decides whether a call keeps its request for the log."""
+    for member in members:
+        assert ask(member.endpoint, "/v3/kv/put", {"key": b64(b"sized"), "value": b64(bytes(size))})[0] == 200
+
+
 def test_a_call_ends_at_its_deadline(members: list[Member]) -> None:
     for member in members:
         with Client(member.endpoint) as client:

@@ -53,11 +53,11 @@ class _Answers:
     congested = False
     peer_header_list = frames.MAX_WINDOW
     send_budget = 1
-    streams = ()
     unsent = 0
 
     def __init__(self) -> None:
         self.now = 0.0
+        self.streams: dict[int, UnaryCall] = {}
 
     def respond(self, call: UnaryCall, message: bytes) -> None:
         cast("DirectConnection", call.connection).ended(OK, "", [message])
