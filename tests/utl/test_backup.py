@@ -14,7 +14,7 @@ import pytest
 from kvorum.golang import MAX_INT64
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.bbolt_writer import BboltWriter
-from kvorum.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
+from kvorum.tables import CLUSTER_TABLE
 from kvorum.utl.backup import read_backup
 from tests.support import peers
 from tests.support.client import Client
@@ -222,7 +222,7 @@ def test_invalid_restorations_are_refused(backup: tuple[Path, int], tmp_path: Pa
 
 def test_a_damaged_record_is_reported(tmp_path: Path, kvorumutl: Run) -> None:
     revision = bytes(7) + b"\x01_" + bytes(8)
-    for bucket, record in ((b"key", (revision, b"\n")), (CLUSTER_TABLE, (V2_MEMBERS_KEY, b"[1"))):
+    for bucket, record in ((b"key", (revision, b"\n")), (CLUSTER_TABLE, (b"downgrade", b"[1"))):
         with (tmp_path / bucket.decode()).open("wb") as file:
             writer = BboltWriter(file)
             writer.bucket(bucket, [record])
