@@ -375,8 +375,13 @@ def test_a_compaction_ends_beside_many_later_ones(tmp_path: Path) -> None:
         assert finished.wait(WAIT_SECONDS)
 
 
-def test_later_entries_and_snapshots_wait_for_a_long_entry(inside: Inside) -> None:
-    with Client(inside.endpoint) as client, Client(inside.endpoint) as other:
+def test_later_entries_and_snapshots_wait_for_a_long_entry(tmp_path: Path) -> None:
+    """The history of the shared member would take many seconds to hash."""
+    with (
+        running_inside(tmp_path / "member") as inside,
+        Client(inside.endpoint) as client,
+        Client(inside.endpoint) as other,
+    ):
         fill(client)
         before = client.status().header.revision
         deleting = threading.Thread(target=client.delete, args=(b"k", b"l"))
