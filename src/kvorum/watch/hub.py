@@ -37,7 +37,7 @@ do not read.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import islice, repeat
 from operator import attrgetter
 from typing import Final, final
 
@@ -302,7 +302,8 @@ class WatchHub:
         """Return the subscriber lists for a batch of one event. They are searched during the delivery."""
         (event,) = batch.events
         event.field(True, self)  # a compaction may remove the previous value
-        return ((subscribers, batch) for subscribers in group.match_lazily(event.key, self._catch_up_steps))
+        # mypyc would evaluate a generator expression at once.
+        return zip(group.match_lazily(event.key, self._catch_up_steps), repeat(batch))
 
     def _begin_delivery(self, matched: Iterable[tuple[list[Watcher], EventBatch]]) -> None:
         """Deliver the hub's revision to synced watchers, in steps if there are very many."""
