@@ -145,7 +145,9 @@ class Channel:
         """
         view, records = memoryview(data), []
         for at in range(0, len(view), RECORD_BYTES):
-            self.session.write(view[at : at + RECORD_BYTES])
+            plain = view[at : at + RECORD_BYTES]
+            sent = self.session.write(plain)
+            assert sent == len(plain), "a buffer in memory has no size limit"
             records.append(self._outgoing.read())
         return b"".join(records)
 
