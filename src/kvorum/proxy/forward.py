@@ -21,6 +21,7 @@ from kvorum.peer.connection import NotSentError
 from kvorum.proxy.director import Director, Endpoint
 from kvorum.proxy.limits import GATEWAY_PIECE_BYTES, PROXY_RETRY_SECONDS, PROXY_WHOLE_BODY_BYTES
 from kvorum.proxy.metrics import HttpProxyMetrics
+from kvorum.rpc.http1_router import path_of_absolute
 from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
 
 _HOP_BY_HOP: Final = frozenset(
@@ -170,9 +171,8 @@ class Forwarder:
                         return  # the client has its event
                     self._log.info("watch resumed on another member", index=index, error=error)
             answer = await self._retry(request, _from_index(request, index))
-            if (
-                answer.status != 200
-            ):  # the client already has status 200, and would take an error for an event
+            # The client already has status 200, and would take an error for an event.
+            if answer.status != 200:
                 answer.close()
                 return
 
@@ -265,4 +265,4 @@ def _from_index(request: HttpRequest, index: int) -> str:
 def _raw_path(request: HttpRequest) -> str:
     """Return the path with its escapes. Clients of a forward proxy send a scheme and a host before it."""
     path = request.target.decode("latin-1").partition("?")[0]
-    return path if path.startswith("/") else "/" + path.partition("://")[2].partition("/")[2]
+    return path if path.startswith("/") else path_of_absolute(path)

@@ -124,7 +124,7 @@ class Router:
                 return NOT_FOUND
             if raw_path == "*" and request.method == "OPTIONS":
                 return HttpResponse(200, b"", ())
-            raw_path = _path_of_absolute(raw_path)
+            raw_path = path_of_absolute(raw_path)
         path = unescape_path(raw_path) if "%" in raw_path else raw_path
         for prefix, target in self._aliases.items():
             if path.startswith(prefix):
@@ -144,7 +144,8 @@ class Router:
         return NOT_FOUND
 
 
-def _path_of_absolute(target: str) -> str:
+def path_of_absolute(target: str) -> str:
+    """Return the path of a target with a scheme and a host. Raises ValueError for any other target."""
     scheme, colon, rest = target.partition("://")
     if not colon or scheme.lower() not in ("http", "https"):
         raise ValueError("invalid request target")
