@@ -110,8 +110,8 @@ class AsyncWatch:
         """The client's newest write, until a watch from now on has skipped it."""
         self._work: asyncio.Task[None] | None = None
         """What the reader waits for while there is no stream."""
-        self._check: asyncio.Task[int] | None = None
-        """Finds the revision for the next stream. It continues while a reader that polls is away."""
+        self._resuming: asyncio.Task[None] | None = None
+        """Opens the stream after a failed one."""
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
         self._patient_until: float | None = None
@@ -181,7 +181,7 @@ class AsyncWatch:
         self._closed = True
         if self._call is not None:
             self._call.cancel()
-        for task in (self._work, self._check):
+        for task in (self._work, self._resuming):
             if task is not None:
                 task.cancel()
 
@@ -205,7 +205,7 @@ class AsyncWatch:
         call = self._call
         try:
             if call is None:
-                await self._unless_closed(self._begin())
+                await self._unless_closed(self._resume() if self._created else self._begin())
                 call = self._call
             message = None if call is None else await self._read(call)
             if message is not None:
@@ -217,7 +217,7 @@ class AsyncWatch:
                 return ()
             raise error_of(UNAVAILABLE, "the member has ended the watch")
         except EtcdError as error:
-            self._call = self._check = None
+            self._call = self._resuming = None
             if call is not None:
                 call.cancel()
             await self._recover(error, call)
@@ -242,11 +242,15 @@ class AsyncWatch:
         has_others = len(self._session.channel.addresses) > 1
         self._patient_until = asyncio.get_running_loop().time() + seconds if has_others else None
 
+    async def _resume(self) -> None:
+        """Wait for the next stream. It also opens while a reader that polls is away."""
+        if self._resuming is None:
+            self._resuming = asyncio.create_task(self._begin())
+            self._resuming.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.shield(self._resuming)
+
     async def _begin(self) -> None:
-        if self._created and self._check is None:
-            self._check = asyncio.create_task(self._revision_to_resume())
-            self._check.add_done_callback(lambda task: task.cancelled() or task.exception())
-        start_revision = self._next if self._check is None else await asyncio.shield(self._check)
+        start_revision = await self._revision_to_resume() if self._created else self._next
         self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         self._be_patient()
         self._fragments.clear()
