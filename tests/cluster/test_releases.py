@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+import time
 import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -16,6 +17,7 @@ import grpc
 import pytest
 
 from kvorum import errors
+from kvorum.migrate.import_etcd_member import TakeoverError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderKey, ResignRequest, ResignResponse
 from kvorum.utl.convert import convert_directory
@@ -453,3 +455,35 @@ def test_a_conversion_keeps_learners_that_etcd_3_4_has_updated(form: Form) -> No
     check_converted_voters(cluster, cluster.members)
     assert len(client.member_list().members) == 3
     cluster.members[0].flags += ("--max-learners=2",)  # for the replay of its log at the end of the test
+
+
+@pytest.mark.parametrize("attempt", ["promotion", "addition"])
+def test_a_conversion_refuses_an_updated_learner_that_may_have_a_vote(form: Form, attempt: str) -> None:
+    """The log has an entry that would make a voter of it. etcd 3.4 has refused that entry."""
+    cluster = form([process.etcd34()])
+    member, client = cluster.members[0], cluster.client(cluster.members[0])
+    if attempt == "promotion":
+        doubtful = cluster.id_of(learner := cluster.join(process.etcd34(), learner=True))
+        client.member_update(doubtful, learner.peer_url.replace("127.0.0.1", "localhost"))
+        cluster.wait_level()
+        with refused_with(errors.ERR_MEMBER_NOT_LEARNER()):
+            client.member_promote(doubtful)
+    else:
+        client.member_update(client.member_add("http://127.0.0.1:1", learner=True).member.ID, "http://h:1")
+        time.sleep(1 - time.time() % 1)  # both additions have the same ID only within a second
+        doubtful = client.member_add("http://127.0.0.1:2", learner=True).member.ID
+        with refused_with(errors.ERR_MEMBER_EXIST()):
+            client.member_add("http://127.0.0.1:2")
+        client.member_update(doubtful, "http://127.0.0.2:2")
+    for reason in (
+        "the log ends with changes of members",
+        f"the member {doubtful:x} was updated as a learner",
+    ):
+        member.stop()
+        with pytest.raises(TakeoverError, match=reason):
+            convert_directory(member.data_dir, "", member.data_dir.with_name("converted"), "")
+        member.start()
+        client.put(b"k", b"")
+    client.member_remove(doubtful)
+    check_converted_voters(cluster, [member])
+    member.flags += ("--max-learners=2",)  # for the replay of its log at the end of the test

@@ -9,11 +9,13 @@ list (``snapshot/import_members.py``). Snapshots of etcd 3.7 and later contain n
 is valid.
 
 etcd may have had a higher limit on learners, and older releases do not count a learner after its update. So
-the database decides whether a further learner was added.
+the database decides whether a further learner was added. These releases also store an updated learner as a
+voter, and refuse its promotion. If it remains unclear whether such a member votes, the conversion is refused.
 """
 
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Final, final
 
 from google.protobuf.message import DecodeError
@@ -21,11 +23,21 @@ from google.protobuf.message import DecodeError
 from kvorum.cluster import conf_changes
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_TOO_MANY_LEARNERS, EtcdError
+from kvorum.logging import hex_id
 from kvorum.mvcc.store import Store
 from kvorum.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from kvorum.raft import confchange
-from kvorum.raft.codec import CodecError, conf_change_of, encode_conf_state
-from kvorum.raft.types import CONF_CHANGE_ADD_NODE, ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, Entry, Snapshot
+from kvorum.raft.codec import CodecError, conf_change_of, decode_conf_state, encode_conf_state
+from kvorum.raft.types import (
+    CONF_CHANGE_ADD_LEARNER_NODE,
+    CONF_CHANGE_ADD_NODE,
+    CONF_CHANGE_REMOVE_NODE,
+    CONF_CHANGE_UPDATE_NODE,
+    ENTRY_CONF_CHANGE,
+    ENTRY_CONF_CHANGE_V2,
+    Entry,
+    Snapshot,
+)
 from kvorum.server import requests
 from kvorum.snapshot.import_members import MEMBERS, REMOVED, adopt_members
 from kvorum.v2.apply import UnknownMethodError, V2Applier
@@ -44,7 +56,7 @@ _INVALID_ENTRY: Final = (
 
 
 class ReplayError(Exception):
-    """An entry that etcd's members don't write. The text is one line."""
+    """An entry that etcd's members don't write, or whose effect is unknown. The text is one line."""
 
 
 def replay(
@@ -88,6 +100,9 @@ class _Replay:
             self._cluster.mirror = V2Members(self._v2)
         self._applier: Final = V2Applier(self._v2, self._cluster)
         self._configuration = confchange.restore(snapshot.metadata.conf_state)
+        self._maybe_learners: Final[set[int]] = set()
+        """The members whose addition as a learner was skipped. etcd may have accepted it."""
+        self._updated_learners: Final[set[int]] = set()
 
     def run(self, entries: Sequence[Entry]) -> None:
         """Apply the entries, and store the resulting term and configuration."""
@@ -103,9 +118,42 @@ class _Replay:
                     self._request(entry.data)
             except _INVALID_ENTRY as error:
                 raise ReplayError(f"entry {entry.index} of the log: {error}") from error
+        self._check_later_changes(changes)
+        self._check_voters()
         self._store.term = self._term
         if self._tree_has_members or not self._store.conf_state:
             self._store.conf_state = encode_conf_state(self._configuration.conf_state())
+
+    def _check_later_changes(self, entries: Iterable[Entry]) -> None:
+        """Refuse additions and promotions after the update of a learner that are left to the member.
+
+        The member could decide them differently from etcd. The consistent index of etcd 3.4 is that of the
+        last change of a key, so etcd may have applied them long ago.
+        """
+        learners = {*self._maybe_learners, *self._configuration.conf_state().learners}
+        was_updated = not learners.isdisjoint(self._updated_learners)
+        for entry in entries:
+            with suppress(CodecError, conf_changes.BadContextError):  # the member ignores such an entry
+                for step in conf_changes.decode_steps(conf_change_of(entry)):
+                    if step.kind == CONF_CHANGE_UPDATE_NODE:
+                        was_updated |= step.member_id in learners
+                    elif step.kind != CONF_CHANGE_REMOVE_NODE and was_updated:
+                        raise ReplayError(
+                            "the log ends with changes of members after the update of a learner: start etcd"
+                            " again, put a key, and stop it"
+                        )
+                    elif step.kind == CONF_CHANGE_ADD_LEARNER_NODE:
+                        learners.add(step.member_id)
+
+    def _check_voters(self) -> None:
+        """Refuse a voter that was updated as a learner, unless the database has it as a voter of Raft."""
+        doubtful = self._updated_learners.intersection(self._configuration.conf_state().voters)
+        doubtful.difference_update(decode_conf_state(self._store.conf_state).voters, self._final.removed)
+        if doubtful:
+            raise ReplayError(
+                f"the member {hex_id(min(doubtful))} was updated as a learner, and the files do not show"
+                " whether it has a vote: start etcd again, and remove that member from the cluster"
+            )
 
     def _reset_members(self) -> None:
         """Reset the member tables to the snapshot's v2 tree. The database's tables are newer."""
@@ -123,12 +171,18 @@ class _Replay:
                 self._cluster.check(steps)
             except ERR_TOO_MANY_LEARNERS:
                 if not self._was_added(steps[0].member_id, later):
+                    self._maybe_learners.add(steps[0].member_id)
                     return
             except EtcdError:
                 return  # the change was no longer valid when etcd applied it, so it had no effect
             for step in steps:
+                if step.kind == CONF_CHANGE_UPDATE_NODE and self._may_be_learner(step.member_id):
+                    self._updated_learners.add(step.member_id)
                 self._cluster.apply(step)
         self._configuration = confchange.apply(self._configuration, change.as_v2())
+
+    def _may_be_learner(self, member_id: int) -> bool:
+        return member_id in self._maybe_learners or member_id in self._configuration.conf_state().learners
 
     def _was_added(self, member_id: int, later: Iterable[Entry]) -> bool:
         """Return whether etcd has accepted the addition of a learner.
