@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -14,6 +15,7 @@ import pytest
 from kvorum import errors, limits
 from kvorum.proto import rpc_pb2 as pb
 from tests.cluster.conftest import Form, programs
+from tests.support import process
 from tests.support.client import Client, refused_with
 from tests.support.cluster import Cluster
 from tests.support.load import Load
@@ -231,6 +233,26 @@ def test_a_learner_is_added_and_promoted(form: Form) -> None:
     wait_until(lambda: not client.status().isLearner, "the learner applied its promotion")
     cluster.lead(learner)
     cluster.check_equal()
+
+
+def test_a_new_member_needs_the_limit_of_learners_that_its_cluster_has_had(form: Form) -> None:
+    """With a lower limit it refuses the second learner in the log, and would never count its vote."""
+    cluster = form(1, ["--max-learners=2"])
+    learners = [cluster.join(process.kvorum(), learner=True) for _ in range(2)]
+    client, second = cluster.client(cluster.members[0]), cluster.id_of(learners[1])
+    cluster.wait_level()
+    client.member_promote(cluster.id_of(learners[0]))
+    new = cluster.announce(process.kvorum(), ["--max-learners=1"], learner=True)
+    new.start(wait=False).wait_log("membership: too many learner members in cluster")
+    assert new.wait_exit() == 1
+    client.member_promote(second)
+    for _ in range(2):
+        new.start(wait=False).wait_log(f"the cluster has accepted the member {second:x}, but this member has")
+        assert new.wait_exit() == 1
+    cluster.remove(new)
+    shutil.rmtree(new.data_dir)
+    added = cluster.join(process.kvorum(), learner=True)
+    assert not list(added.data_dir.glob("member/expected-members"))
 
 
 def test_a_learner_does_not_count_towards_the_quorum(form: Form) -> None:

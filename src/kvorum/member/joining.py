@@ -207,6 +207,8 @@ async def find_cluster(
         members = initial_members(config.initial_members(), config.initial_cluster_token)
         if existing:
             remote, local = await join_cluster(members, config.name, client, log)
+            if sum(member.is_learner for member in remote.members) > config.max_learners:
+                raise JoinError("membership: too many learner members in cluster: raise --max-learners")
             others = tuple(member for member in remote.members if member.id != local.id)
             return config, JoinedCluster(remote.id, local, others)
         local = next(member for member in members if member.name == config.name)

@@ -33,6 +33,7 @@ from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.files import MemberFiles
+from kvorum.member.join_check import check_members, expect_members
 from kvorum.member.joining import find_cluster
 from kvorum.member.local_address import choose_local_address
 from kvorum.member.memory import lock_memory
@@ -127,6 +128,8 @@ class Member:
         bootstrap, joined = await self._bootstrap(security)
         had_data = bootstrap.has_data
         self._open(bootstrap, joined)
+        if joined is not None:
+            expect_members(config, joined)
         if had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
@@ -136,6 +139,7 @@ class Member:
         self._cluster_services.begin(self._ports.peer_http)
         self._ports.serve_peers()
         await Publisher(self.config, self.node, self.node.cluster.id, self.failed, self.log).publish()
+        check_members(config, self.node.cluster)
         self.log.info("ready to serve client requests")
         self._ports.serve_clients()
 
