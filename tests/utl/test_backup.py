@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.golang import MAX_INT64
+from kvorum.mvcc.revision import MAX_MAIN
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.bbolt_writer import BboltWriter
 from kvorum.tables import CLUSTER_TABLE
@@ -120,13 +121,20 @@ def test_a_member_continues_from_a_backup(
         assert client.put(b"and", b"on").header.revision == revision + 1
 
 
+@pytest.mark.parametrize(
+    ("failpoint", "has_wal_dir"),
+    [("backend_before_commit", False), ("snap_before_write", False), ("snap_before_write", True)],
+)
 def test_an_interrupted_restoration_is_repeated(
-    backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run
+    backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run, failpoint: str, has_wal_dir: bool
 ) -> None:
+    """A member that started without the snapshot would send later members a log without the keys."""
     with not_started(tmp_path, kvorum()) as (member,):
-        words = ["snapshot", "restore", str(backup[0]), *flags_of(member)]
+        wal_flags = (f"--wal-dir={tmp_path / 'log'}",) if has_wal_dir else ()
+        member.flags += wal_flags
+        words = ["snapshot", "restore", str(backup[0]), *flags_of(member), *wal_flags]
         command = [str(Path(sys.executable).with_name("kvorumutl")), *words]
-        environment = clean_environment({"KVORUM_FAILPOINTS": "backend_before_commit=kill"})
+        environment = clean_environment({"KVORUM_FAILPOINTS": f"{failpoint}=kill"})
         assert subprocess.run(command, env=environment, check=False).returncode == -signal.SIGKILL
         assert member.start(wait=False).wait_exit() == 1
         assert "convert or restore the directory again" in member.log_tail()
@@ -211,9 +219,9 @@ def test_invalid_restorations_are_refused(backup: tuple[Path, int], tmp_path: Pa
     assert "--initial-cluster has default=" in refused(
         kvorumutl, saved, target, "--initial-advertise-peer-urls=http://localhost:1"
     )
-    assert "cannot grow by" in refused(
-        kvorumutl, saved, target, f"--bump-revision={MAX_INT64}", "--mark-compacted"
-    )
+    for bump in (MAX_INT64, MAX_MAIN):
+        flags = (f"--bump-revision={bump}", "--mark-compacted")
+        assert "cannot grow by" in refused(kvorumutl, saved, target, *flags)
     assert kvorumutl("snapshot", "restore", bare, f"--data-dir={target}", "--skip-hash-check").status == 0
     done = kvorumutl("snapshot", "restore", saved, f"--data-dir={target}")
     assert "not empty or could not be read" in done.stderr

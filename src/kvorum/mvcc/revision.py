@@ -17,7 +17,7 @@ from typing import Final
 REVISION_BYTES: Final = 12
 MAX_SUB: Final = (1 << 31) - 1
 """The maximum number of changes in a transaction: sub has 31 bits."""
-_MAX_MAIN: Final = 1 << 62
+MAX_MAIN: Final = 1 << 62
 """The largest main revision accepted from elsewhere. Responses carry it in 63 bits, and it still grows."""
 
 _REVISION: Final = Struct(">QI")
@@ -69,6 +69,6 @@ def from_etcd_key(key: bytes) -> bytes:
     if not (len(key) == 17 or tombstone) or key[8:9] != b"_":
         raise ValueError(f"not a revision: {key!r}")
     main, _, sub = _ETCD_KEY.unpack_from(key)
-    if main > _MAX_MAIN or sub > MAX_SUB:
+    if main > MAX_MAIN or sub > MAX_SUB:
         raise ValueError(f"revision {main}.{sub} is too large")
     return _REVISION.pack(main, sub << 1 | tombstone)

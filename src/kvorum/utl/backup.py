@@ -22,12 +22,12 @@ from kvorum import layout, request_ids
 from kvorum.cli.terminal import ProgressLine
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
-from kvorum.golang import MAX_INT64, human_bytes
+from kvorum.golang import human_bytes
 from kvorum.member.joining import JoinError, initial_members
 from kvorum.mvcc.backend import lock_path
 from kvorum.mvcc.install import sync_directory
 from kvorum.mvcc.keyvalue import key_of
-from kvorum.mvcc.revision import from_etcd_key, is_tombstone, main_of
+from kvorum.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_change, encode_conf_state
@@ -59,6 +59,8 @@ _SECTOR_BYTES: Final = 512
 _DIGEST_BYTES: Final = 32
 _READ_BYTES: Final = 1 << 20
 _TERM: Final = 1
+_MAX_BUMPED_REVISION: Final = MAX_MAIN // 2
+"""The other half of the revisions remains for later writes."""
 _DAMAGE: Final = (BboltError, SchemaError, ValueError, IndexError)
 """What reading a damaged backup raises."""
 
@@ -134,7 +136,8 @@ class Restore:
     def run(self) -> MemberInfo:
         """Create the directory. Returns its member.
 
-        If the process is killed while it copies the data, the call can be repeated.
+        The files get their names only when they are complete. So a member cannot start with a part of them,
+        and the call can be repeated if the process is killed before.
 
         Raises:
             BackupError: The backup or the flags are invalid. The directory is removed.
@@ -150,18 +153,21 @@ class Restore:
         if self.wal_dir and data.wal.exists():
             raise BackupError(f'wal-dir "{data.wal}" exists')
         self._check_digest()
-        shutil.rmtree(unfinished, ignore_errors=True)
+        snap = unfinished / data.snap.name
+        wal = layout.unfinished(data.wal) if self.wal_dir else unfinished / data.wal.name
+        _remove(unfinished, wal)
         try:
-            for folder in (data.root, unfinished, unfinished / data.snap.name):
+            for folder in (data.root, unfinished, snap):
                 OsDisk().make_dirs(str(folder))
-            self._make_database(unfinished / data.database.relative_to(data.member), members)
+            self._make_database(snap / layout.DATABASE_FILE, members)
+            _make_log(wal, snap, members, local)
             unfinished.rename(data.member)
             sync_directory(str(data.root))
-            _make_log(data, members, local)  # without a log, a member does not start on the database
+            if self.wal_dir:  # last, because a member starts with a log alone, but not with a database alone
+                wal.rename(data.wal)
+                sync_directory(str(data.wal.parent))
         except BaseException as error:
-            shutil.rmtree(unfinished, ignore_errors=True)
-            shutil.rmtree(data.member, ignore_errors=True)
-            shutil.rmtree(data.wal, ignore_errors=True)
+            _remove(data.wal, data.member, unfinished, wal)
             if isinstance(error, _DAMAGE):
                 raise _damaged(self.source, error) from error
             raise
@@ -215,7 +221,7 @@ class Restore:
             cluster.mirror = V2Members(V2Store(store, time.time_ns))
             for member in members:
                 cluster.add(member)
-            if store.revision + self.bump_revision > MAX_INT64:
+            if self.bump_revision and store.revision + self.bump_revision > _MAX_BUMPED_REVISION:
                 raise BackupError(f"revision {store.revision} cannot grow by {self.bump_revision}")
             if self.bump_revision:
                 store.skip_revisions(self.bump_revision)
@@ -230,8 +236,16 @@ def _conf_state(members: Sequence[MemberInfo]) -> ConfState:
     return ConfState(tuple(member.id for member in members))
 
 
-def _make_log(data: DataDir, members: Sequence[MemberInfo], local: MemberInfo) -> None:
-    """Create a log whose first entries add the members, and a snapshot after them."""
+def _remove(*folders: Path) -> None:
+    for folder in folders:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: MemberInfo) -> None:
+    """Create a log whose first entries add the members, and a snapshot after them.
+
+    Without the snapshot, a later member would get only the log, which does not contain the backup's data.
+    """
     cluster_id = request_ids.cluster_id(member.id for member in members)
     metadata = Metadata(NodeID=local.id, ClusterID=cluster_id)
     changes = [ConfChange(CONF_CHANGE_ADD_NODE, member.id, member.to_json()) for member in members]
@@ -240,11 +254,11 @@ def _make_log(data: DataDir, members: Sequence[MemberInfo], local: MemberInfo) -
         for index, change in enumerate(changes, 1)
     ]
     last = len(entries)
-    wal = Wal.create(str(data.wal), metadata.SerializeToString())
+    wal = Wal.create(str(folder), metadata.SerializeToString())
     try:
         wal.flush(wal.prepare(HardState(_TERM, members[0].id, last), entries))
         state = _conf_state(members)
-        Snapshotter(str(data.snap)).save(Snapshot(metadata=SnapshotMetadata(state, last, _TERM)))
+        Snapshotter(str(snap)).save(Snapshot(metadata=SnapshotMetadata(state, last, _TERM)))
         wal.save_snapshot(WalSnapshot(last, _TERM, state))
     finally:
         wal.close()
