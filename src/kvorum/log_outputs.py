@@ -9,6 +9,8 @@ lumberjack package does: a full file is renamed to ``name-<time>.ext`` and a new
 import gzip
 import json
 import os
+import queue
+import re
 import select
 import shutil
 import socket
@@ -38,6 +40,10 @@ ROTATION_NEEDS_FILE: Final = (
     "--log-outputs requires a single file path when --log-rotate-config-json is defined"
 )
 _PRIORITIES: Final = {DEBUG: 7, INFO: 6, WARN: 4, ERROR: 3}  # syslog(3); panic and fatal are 2 (critical)
+_STAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
+_ROTATED_MODE: Final = 0o600
+_GZIP_LEVEL: Final = 6
+"""Go's default. Python's is 9, which takes half a second for a megabyte of some texts."""
 
 
 @final
@@ -162,7 +168,7 @@ class RotationConfig:
 class RotatingFileOutput:
     """A file that is renamed and replaced before it grows beyond ``maxsize`` megabytes.
 
-    Compressing and deleting old files is slow, so a separate thread does it, one rotation at a time.
+    Compressing and deleting old files is slow, so a separate thread does it. A write never waits for it.
 
     Invariant: ``_size`` is the length of the open file.
     """
@@ -173,7 +179,12 @@ class RotatingFileOutput:
         self._limit_bytes: Final = (config.maxsize or 100) * 1024 * 1024
         self._clock: Final = clock
         self._lost = 0
+        self._backup_pattern: Final = re.compile(
+            rf"{re.escape(self._path.stem)}-{_STAMP}{re.escape(self._path.suffix)}(\.gz)?"
+        )
         self._janitor: threading.Thread | None = None
+        self._cleanups: Final[queue.Queue[None]] = queue.Queue(1)
+        """One waiting cleanup is enough, because each one handles all files."""
         self._fd = -1
         self._size = 0
         self._path.parent.mkdir(parents=True, exist_ok=True)
@@ -197,11 +208,10 @@ class RotatingFileOutput:
 
     def wait_for_cleanup(self) -> None:
         """Wait until the files rotated so far are compressed and surplus ones are deleted."""
-        if self._janitor is not None:
-            self._janitor.join()
+        self._cleanups.join()
 
     def _open(self) -> None:
-        self._fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, _ROTATED_MODE)
         self._size = os.fstat(self._fd).st_size
 
     def _rotate(self) -> None:
@@ -209,9 +219,12 @@ class RotatingFileOutput:
         self._fd = -1
         os.rename(self._path, self._backup_name())
         self._open()
-        self.wait_for_cleanup()
-        self._janitor = threading.Thread(target=self._clean_up, name="log-rotation", daemon=True)
-        self._janitor.start()
+        if self._janitor is None:
+            janitor = threading.Thread(target=self._run_cleanups, name="log-rotation", daemon=True)
+            janitor.start()
+            self._janitor = janitor
+        with suppress(queue.Full):
+            self._cleanups.put_nowait(None)
 
     def _backup_name(self) -> Path:
         now = datetime.fromtimestamp(self._clock(), UTC)
@@ -222,13 +235,14 @@ class RotatingFileOutput:
 
     def _backups(self) -> list[Path]:
         """Return rotated files, newest first. Their names sort by time."""
-        prefix, suffix = f"{self._path.stem}-", self._path.suffix
-        found = [
-            entry
-            for entry in self._path.parent.iterdir()
-            if entry.name.startswith(prefix) and entry.name.removesuffix(".gz").endswith(suffix)
-        ]
+        found = [entry for entry in self._path.parent.iterdir() if self._backup_pattern.fullmatch(entry.name)]
         return sorted(found, key=lambda entry: entry.name, reverse=True)
+
+    def _run_cleanups(self) -> None:
+        while True:
+            self._cleanups.get()
+            self._clean_up()
+            self._cleanups.task_done()
 
     def _clean_up(self) -> None:
         config = self._config
@@ -249,7 +263,11 @@ class RotatingFileOutput:
 
 def _compress(path: Path) -> None:
     packed = path.with_name(path.name + ".gz")
-    with path.open("rb") as source, gzip.open(packed, "wb") as target:
+    with (
+        path.open("rb") as source,
+        open(packed, "wb", opener=lambda name, flags: os.open(name, flags, _ROTATED_MODE)) as file,
+        gzip.open(file, "wb", compresslevel=_GZIP_LEVEL) as target,
+    ):
         shutil.copyfileobj(source, target)
     path.unlink()
 

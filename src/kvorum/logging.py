@@ -44,6 +44,8 @@ CONSOLE: Final = "console"
 
 LONGEST_TEXT: Final = 16 * 1024
 """Characters of a field. Otherwise, a client could fill the disk with names of 2 MB (etcd: no bound)."""
+REPEATED_LINE_BYTES: Final = 256 * 1024
+"""What lines with one message may take in a second. Refused logins could write 10 MB (etcd: no bound)."""
 
 Fields = Mapping[str, object]
 
@@ -81,14 +83,17 @@ def hex_id(number: int) -> str:
 class Sampler:
     """Drops repeated lines: of each level and message, the first 100 in a second pass, then every 100th.
 
-    Invariant: ``_counts`` holds only lines of the second ``_second``.
+    None passes after they have taken REPEATED_LINE_BYTES in that second.
+
+    Invariant: ``_counts`` and ``_bytes`` hold only lines of the second ``_second``.
     """
 
-    __slots__ = ("_counts", "_second")
+    __slots__ = ("_bytes", "_counts", "_second")
 
     def __init__(self) -> None:
         self._second = -1
         self._counts: dict[tuple[int, str], int] = {}
+        self._bytes: dict[tuple[int, str], int] = {}
 
     def admit(self, now_seconds: float, level: int, message: str) -> bool:
         """Return whether to write this line, and count it."""
@@ -96,12 +101,19 @@ class Sampler:
         if second != self._second:
             self._second = second
             self._counts.clear()
+            self._bytes.clear()
         key = (level, message)
+        if self._bytes.get(key, 0) >= REPEATED_LINE_BYTES:
+            return False
         count = self._counts.get(key, 0) + 1
         self._counts[key] = count
         if count <= LOG_SAMPLE_FIRST:
             return True
         return (count - LOG_SAMPLE_FIRST) % LOG_SAMPLE_THEREAFTER == 0
+
+    def count_bytes(self, level: int, message: str, size: int) -> None:
+        """Count the size of a line that was admitted."""
+        self._bytes[level, message] = self._bytes.get((level, message), 0) + size
 
 
 @final
@@ -272,10 +284,12 @@ class Logger:
             named = {**self._fields, **named}
         if level >= ERROR:
             _add_stacktrace(named)
-        message = without_credentials(message)
+        shown = without_credentials(message)
         form = _console_line if sink.format == CONSOLE else _json_line
-        line = form(LEVEL_NAMES[level], sink.timestamp(now), self._name, caller, message, named)
+        line = form(LEVEL_NAMES[level], sink.timestamp(now), self._name, caller, shown, named)
         data = line.encode("utf-8", "backslashreplace")  # a lone surrogate becomes a valid JSON escape
+        if sink.sampler is not None:
+            sink.sampler.count_bytes(level, message, len(data))
         for output in sink.outputs:
             output.write(level, data)
 

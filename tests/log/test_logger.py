@@ -207,6 +207,18 @@ def test_an_exception_brings_its_traceback_at_error() -> None:
     assert "stacktrace" not in lines.last
 
 
+def test_long_lines_with_one_message_have_a_budget_of_bytes() -> None:
+    lines, clock = Lines(), Clock(0)
+    log = Logger([lines], clock=clock)
+    for _ in range(1000):
+        log.warn("refused", user="\1" * LONGEST_TEXT)
+    assert len(lines.raw) == 3, "98 kB each"
+    log.warn("other")
+    clock.now = 1
+    log.warn("refused")
+    assert len(lines.raw) == 5
+
+
 def test_repeated_lines_are_sampled() -> None:
     lines, clock = Lines(), Clock(0)
     log = Logger([lines], clock=clock)

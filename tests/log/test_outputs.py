@@ -236,6 +236,32 @@ def test_files_are_deleted_after_maxage(tmp_path: Path) -> None:
     assert foreign.exists()
 
 
+def test_files_with_similar_names_are_not_taken_for_rotated_ones(tmp_path: Path) -> None:
+    others = {"etcd-2.log", "etcd-audit.log", "etcd-audit-2001-01-01T00-00-00.000.log"}
+    for name in others:
+        (tmp_path / name).touch()
+    rotate(tmp_path / "etcd.log", RotationConfig(maxsize=1, maxbackups=1, compress=True), 2)
+    packed = tmp_path / "etcd-2021-12-01T10-00-01.000.log.gz"
+    assert {path.name for path in tmp_path.iterdir()} == {*others, "etcd.log", packed.name}
+    assert packed.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_rotation_does_not_wait_for_the_compression(tmp_path: Path) -> None:
+    """The compression of a pipe lasts until its writer closes it."""
+    slow = tmp_path / "etcd-2001-01-01T00-00-00.000.log"
+    os.mkfifo(slow)
+    output = RotatingFileOutput(
+        str(tmp_path / "etcd.log"), RotationConfig(maxsize=1, compress=True), clock=Clock()
+    )
+    for _ in range(2):
+        output.write(INFO, b"." * MEGABYTE)
+    with ThreadPoolExecutor(1) as pool, slow.open("wb"):
+        for _ in range(3):
+            pool.submit(output.write, INFO, b"." * MEGABYTE).result(timeout=20)
+    output.wait_for_cleanup()
+    assert [path.suffix for path in sorted(tmp_path.iterdir())] == [".gz"] * 5 + [".log"]
+
+
 def test_a_folder_that_vanishes_loses_lines_only(tmp_path: Path) -> None:
     path = tmp_path / "sub" / "log"
     output = RotatingFileOutput(str(path), RotationConfig(maxsize=1))
