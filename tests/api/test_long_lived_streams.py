@@ -19,6 +19,7 @@ class Member:
     """A member whose leader and time the test controls."""
 
     election_seconds = 1.0
+    stalled_seconds = 0.0
 
     def __init__(self) -> None:
         self.leader = 1

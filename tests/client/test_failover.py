@@ -533,6 +533,28 @@ def test_a_watch_from_now_on_has_no_earlier_write_of_its_client(by_recipe: bool)
                     assert next(events).value == b"after"
 
 
+def test_a_watch_leaves_a_follower_whose_disk_hangs() -> None:
+    async def run(leader: embed.Member, follower: embed.Member) -> None:
+        async with (
+            asyncio.timeout(30),
+            AsyncClient(leader.endpoint) as writer,
+            AsyncClient([follower.endpoint, leader.endpoint]) as client,
+        ):
+            for member in (leader, follower):
+                await client.maintenance.status(member.endpoint)
+            async with client.watch("k") as first, client.watch("k") as second:  # one at each member
+                follower.slow_disk(600)
+                await writer.put("other", "")
+                await writer.put("k", "v")
+                assert (await anext(first)).value == (await anext(second)).value == b"v"
+
+    with embed.Cluster(3) as cluster:
+        leader = cluster.leader()
+        follower = next(member for member in cluster.members if member is not leader)
+        asyncio.run(run(leader, follower))
+        cluster.kill(follower)
+
+
 def test_the_leader_is_moved_through_the_endpoints_of_the_client() -> None:
     """Behind a tunnel or a container's port mapping, the client cannot reach the advertised URLs."""
     with embed.Cluster(3, advertise_client_urls="http://127.0.0.1:1") as cluster:

@@ -180,6 +180,11 @@ class Node:
         """The election timeout."""
         return self._options.election_seconds
 
+    @property
+    def stalled_seconds(self) -> float:
+        """How long the running sync of the log has taken; 0 if the cluster has no other member."""
+        return 0.0 if self._snapshots.is_alone() else self._loop.stalled_seconds
+
     def view(self) -> ReadView:
         """Return the current state of the store for reading; valid until the next entry is applied."""
         return self.store.read()
@@ -495,7 +500,7 @@ class Node:
         A leader whose disk stalls for a whole election timeout steps down.
         """
         stalled_seconds = self._loop.stalled_seconds
-        if stalled_seconds >= self._options.election_seconds and not self._snapshots.is_alone():
+        if self.stalled_seconds >= self._options.election_seconds:
             self._give_up_leadership()
         if stalled_seconds < limits.SLOW_FSYNC_SECONDS:
             self._warned_of_slow_disk = False

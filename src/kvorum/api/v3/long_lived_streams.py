@@ -1,8 +1,9 @@
 """Streams that stay open, such as watches and keepalives, and the reasons for the member to end them.
 
 The member ends a stream when it loses the leader, if the client requires one ("hasleader" in the metadata),
-and when it stops. The stream ends with UNAVAILABLE, so that the client continues at another member. Source:
-etcd ``server/etcdserver/api/v3rpc/interceptor.go`` (monitorLeader).
+and when it stops. The stream ends with UNAVAILABLE, so that the client continues at another member. A member
+whose disk hangs cannot follow its leader, so it counts as a member without one. Source: etcd
+``server/etcdserver/api/v3rpc/interceptor.go`` (monitorLeader).
 """
 
 from collections.abc import Callable, Iterator
@@ -38,6 +39,10 @@ class StreamingMember(HasLeader, Protocol):
     def election_seconds(self) -> float:
         """The election timeout."""
 
+    @property
+    def stalled_seconds(self) -> float:
+        """How long the running sync of the log has taken; 0 if the cluster has no other member."""
+
 
 @final
 class LongLivedStreams:
@@ -68,7 +73,7 @@ class LongLivedStreams:
             raise ERR_STOPPED
         needs_leader = requires_leader(call)
         if needs_leader:
-            if not self._member.leader:
+            if not self._member.leader or self._disk_hangs():
                 raise ERR_NO_LEADER
             self._schedule_leader_check()
         self._open[call] = needs_leader
@@ -85,6 +90,9 @@ class LongLivedStreams:
         for callback in self._when_stopped:
             callback()
 
+    def _disk_hangs(self) -> bool:
+        return self._member.stalled_seconds >= limits.MAX_NO_LEADER_ELECTIONS * self._member.election_seconds
+
     def _schedule_leader_check(self) -> None:
         if not self._check_scheduled:
             self._check_scheduled = True
@@ -99,7 +107,7 @@ class LongLivedStreams:
         self._check_scheduled = False
         self._elections_without_leader = 0 if self._member.leader else self._elections_without_leader + 1
         calls = [call for call, needs_leader in self._open.items() if needs_leader]
-        if self._elections_without_leader >= limits.MAX_NO_LEADER_ELECTIONS:
+        if self._elections_without_leader >= limits.MAX_NO_LEADER_ELECTIONS or self._disk_hangs():
             for call in calls:
                 self._ending.add(partial(call.close, ERR_NO_LEADER.code, ERR_NO_LEADER.message))
             self._elections_without_leader = 0
