@@ -143,6 +143,7 @@ async def test_a_registry_lists_the_running_instances(one: AsyncClient, other: A
             assert await anext(followed) == (first,)
             async with web.register(second.address):
                 await other.put("services/web/stranger", "of another program")
+                await other.put("services/web/deep", "[" * 100_000)
                 assert await web.instances() == (first, second)
             assert await web.instances() == (first,)
         while await anext(followed):

@@ -1,13 +1,16 @@
-"""A watch whose stream has failed, at a scripted server."""
+"""A watch whose stream has failed."""
 
 import asyncio
+import shutil
+from pathlib import Path
 
 import pytest
 
-from kvorum.client import AsyncClient
+from kvorum.client import AsyncClient, DeadlineExceededError, FutureRevisionError, prefix
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
+from tests.support.process import Member, kvorum
 
 
 def test_a_watch_resumes_for_a_reader_that_polls() -> None:
@@ -45,3 +48,76 @@ def test_a_watch_resumes_for_a_reader_that_polls() -> None:
             assert (await anext(watch)).revision == 5
 
     asyncio.run(run())
+
+
+def test_a_batch_is_empty_only_after_progress_or_at_the_end() -> None:
+    streams: list[int] = []
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        if path.endswith("Range"):
+            served.reply(stream, pb.RangeResponse())
+            return
+        streams.append(stream)
+        created, progress = pb.WatchResponse(created=True), pb.WatchResponse(header={"revision": 9})
+        if len(streams) < 3:
+            served.reply(stream, created, status="14")
+        else:
+            served.reply(stream, created, progress, status=None)
+
+    async def run() -> None:
+        async with asyncio.timeout(20), serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
+            watch = client.watch("a", start_revision=5)
+            assert (await watch.batch(), watch.revision, watch.closed) == ((), 9, False)
+            assert (await watch.batch(wait_seconds=0.01), watch.revision) == ((), 9)
+            watch.close()
+            other = asyncio.create_task(asyncio.Event().wait())
+            other.cancel()
+            assert (await watch.batch(), watch.closed, other.done()) == ((), True, True)
+
+    asyncio.run(run())
+
+
+def test_a_stream_that_ends_with_a_deadline_is_not_taken_for_a_silent_member() -> None:
+    def answer(served: Served, stream: int, _: str) -> None:
+        served.reply(stream, status="4", text="too late")
+
+    async def run() -> None:
+        async with (
+            serving(answer) as (first, _),
+            serving(answer) as (second, _),
+            AsyncClient([first, second], timeout=1) as client,
+        ):
+            with pytest.raises(DeadlineExceededError, match="too late"):
+                await client.watch("a").batch()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("asks", [False, True])
+def test_a_store_that_goes_back_is_noticed(tmp_path: Path, asks: bool) -> None:
+    """A member that starts again without its data has the same effect as a restored backup."""
+
+    def go_back(member: Member) -> None:
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        member.start()
+
+    async def run(member: Member) -> None:
+        async with asyncio.timeout(30), AsyncClient(member.endpoint) as client:
+            for _ in range(5):
+                await client.put("c/gone", "")
+            async with client.cached("c/") as cached, client.watch(prefix("c/")) as watch:
+                changes = cached.changes()
+                await anext(changes)
+                await asyncio.to_thread(go_back, member)
+                await client.put("c/new", "")
+                if asks:
+                    assert await cached.wait()
+                while not asks and "new" not in cached:
+                    await anext(changes)
+                assert list(cached) == ["new"]
+                with pytest.raises(FutureRevisionError):
+                    await anext(watch)
+
+    with Member(kvorum(), tmp_path / "member") as member:
+        asyncio.run(run(member))

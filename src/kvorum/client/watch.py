@@ -3,14 +3,13 @@
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
 from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
-from kvorum.client.errors import CompactedError, EtcdError, error_of
+from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
@@ -79,6 +78,7 @@ class AsyncWatch:
 
     Raises, while it is read:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
+        FutureRevisionError: The cluster was restored from a backup that is older than the watch.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
@@ -106,6 +106,8 @@ class AsyncWatch:
             self._create.filters.append(pb.WatchCreateRequest.NODELETE)
         self._next = start_revision
         """The first revision that was not read. 0 before a watch from now on has begun."""
+        self._reached = 0
+        """The highest revision of the store that a member has reported."""
         self._written = 0
         """The client's newest write, until a watch from now on has skipped it."""
         self._work: asyncio.Task[None] | None = None
@@ -129,6 +131,11 @@ class AsyncWatch:
     def revision(self) -> int:
         """The revision up to which all events have arrived."""
         return self._next - 1
+
+    @property
+    def closed(self) -> bool:
+        """Whether the watch has ended, and all its events were read."""
+        return self._closed and not self._events
 
     async def __aenter__(self) -> "AsyncWatch":
         if not self._next:
@@ -161,20 +168,28 @@ class AsyncWatch:
             self._events.extend(await self.batch())
         return self._events.popleft()
 
-    async def batch(self) -> Sequence[Event]:
+    async def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
-        An empty batch means that the watch was closed, or that ``revision`` has grown without a change of the
-        keys.
+        An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
+        keys, or that ``wait_seconds`` have passed. None is no limit.
         """
-        if self._events:
-            found = tuple(self._events)
-            self._events.clear()
-            return found
+        if self.closed:
+            await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
+        start = self._next
         if not self._created or self._written:
             await self.__aenter__()
-            return ()
-        return () if self._closed else await self._receive()
+        try:
+            async with asyncio.timeout(wait_seconds) as waiting:
+                while not self._events and not self._closed and self._next == start:
+                    if events := await self._receive():
+                        return events
+        except TimeoutError:
+            if not waiting.expired():
+                raise
+        found = tuple(self._events)
+        self._events.clear()
+        return found
 
     def close(self) -> None:
         """End the watch. Events that have arrived can still be read."""
@@ -226,14 +241,18 @@ class AsyncWatch:
     async def _read(self, call: ClientStream) -> bytes | None:
         """Return the next message of a stream. Raises UnavailableError if its member hangs at first."""
         while self._patient_until is not None:
-            with suppress(TimeoutError):
+            try:
                 async with asyncio.timeout_at(self._patient_until):
                     message = await call.read()
+            except EtcdError:  # a DeadlineExceededError is also a TimeoutError
+                raise
+            except TimeoutError:
+                if is_silent(call.connection, patience_seconds(self._timeout_seconds)):
+                    raise error_of(UNAVAILABLE, _NOT_BEGUN) from None
+                self._be_patient()
+            else:
                 self._patient_until = None
                 return message
-            if is_silent(call.connection, patience_seconds(self._timeout_seconds)):
-                raise error_of(UNAVAILABLE, _NOT_BEGUN)
-            self._be_patient()
         return await call.read()
 
     def _be_patient(self) -> None:
@@ -267,6 +286,9 @@ class AsyncWatch:
             await self._count_key(before)
         except CompactedError:
             return before
+        except FutureRevisionError:
+            if before <= self._reached:  # the store has gone back
+                raise
         except EtcdError as error:
             if error.code in _TRANSIENT:  # the watch itself reports the other errors, if they concern it
                 raise
@@ -334,6 +356,7 @@ class AsyncWatch:
         If further parts of the response follow, the last revision waits for them. The others do not, because
         all parts together can be larger than what a bad connection ever carries.
         """
+        self._reached = max(self._reached, response.header.revision)
         new = (event for event in response.events if event.kv.mod_revision >= self._next)
         events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()

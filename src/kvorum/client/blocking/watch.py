@@ -23,6 +23,7 @@ class Watch(Blocking[AsyncWatch]):
 
     Raises, while it is read:
         CompactedError: Events that the watch may need were compacted, for example while it had no member.
+        FutureRevisionError: The cluster was restored from a backup that is older than the watch.
         EtcdError: The user may not read the keys, or the member refuses the watch for another reason.
     """
 
@@ -30,6 +31,11 @@ class Watch(Blocking[AsyncWatch]):
     def revision(self) -> int:
         """The revision up to which all events have arrived."""
         return self._inner.revision
+
+    @property
+    def closed(self) -> bool:
+        """Whether the watch has ended, and all its events were read."""
+        return self._inner.closed
 
     def __enter__(self) -> "Watch":
         self._portal.enter(self._inner)
@@ -45,13 +51,13 @@ class Watch(Blocking[AsyncWatch]):
     def __next__(self) -> Event:
         return self._portal.next(self._inner.__anext__(), self._inner._unread)
 
-    def batch(self) -> Sequence[Event]:
+    def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
-        An empty batch means that the watch was closed, or that ``revision`` has grown without a change of the
-        keys.
+        An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
+        keys, or that ``wait_seconds`` have passed. None is no limit.
         """
-        return self._portal.run(self._inner.batch(), self._inner._unread_batch)
+        return self._portal.run(self._inner.batch(wait_seconds=wait_seconds), self._inner._unread_batch)
 
     def close(self) -> None:
         """End the watch. Events that have arrived can still be read."""

@@ -24,9 +24,10 @@ class AsyncCached(Mapping[str, T]):
 
     The names are the keys without the prefix. Reading costs no call to the members.
 
-    The mapping shows the store as it was at one revision. It never returns to an older one, and contains each
-    transaction completely or not at all. Usually it is some milliseconds behind. While the members cannot be
-    reached, or the process is paused, it becomes older without a sign. ``wait`` makes it new enough.
+    The mapping shows the store as it was at one revision. It contains each transaction completely or not at
+    all. It never returns to an older revision, unless the cluster is restored from a backup. Usually it is
+    some milliseconds behind. While the members cannot be reached, or the process is paused, it becomes older
+    without a sign. ``wait`` makes it new enough.
 
     In a program with threads, the mapping can change between two reads. So use ``copy``, ``items`` or
     ``values`` to read several keys, and not ``dict(config)``.

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import CompactedError, DeadlineExceededError, UnavailableError
+from kvorum.client.errors import CompactedError, DeadlineExceededError, FutureRevisionError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Put
 from kvorum.client.recipes.leases import lost
@@ -56,7 +56,7 @@ class AsyncElection:
 
     @property
     def lost(self) -> bool:
-        """Whether the client was elected, and may not be the leader any more."""
+        """Whether the client was elected, and may not be the leader any more. ``resign`` resets it."""
         return self._place is not None and self._place.lost
 
     async def __aenter__(self) -> "AsyncElection":
@@ -193,7 +193,7 @@ class AsyncLeaders:
         keys = found[0].key if found else prefix(encode(self._name) + b"/")
         self._watch = self._client.watch(keys, start_revision=found.revision + 1)
         try:
-            with suppress(CompactedError, StopAsyncIteration):
+            with suppress(CompactedError, FutureRevisionError, StopAsyncIteration):
                 await anext(self._watch)
         finally:
             self._watch.close()

@@ -7,7 +7,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
 
 from kvorum.client import limits
-from kvorum.client.errors import CompactedError, DeadlineExceededError, EtcdError, UnavailableError
+from kvorum.client.errors import (
+    CompactedError,
+    DeadlineExceededError,
+    EtcdError,
+    FutureRevisionError,
+    UnavailableError,
+)
 from kvorum.client.keys import KeyRange, Text, encode, prefix
 from kvorum.client.watch import Event
 
@@ -54,6 +60,7 @@ class Mirror(Generic[T]):
         self._error: EtcdError | None = None
         self._process = 0
         self.revision = 0
+        """0 while the entries are not those of any revision of the store."""
         self.changed_at = 0
         """The revision of the last change of an entry."""
         self.closed = False
@@ -74,9 +81,7 @@ class Mirror(Generic[T]):
             await self._load()
         self.closed = False
         self._error = None
-        if self._task is not None:
-            self._task.cancel()
-        self._task = asyncio.create_task(self._follow())
+        self._follow_again()
         self._process = os.getpid()
 
     def close(self) -> None:
@@ -106,9 +111,13 @@ class Mirror(Generic[T]):
         A watch tells nothing while its keys do not change. But if the store has as many keys as the mirror,
         and none of them has changed since ``revision``, they are the same keys with the same values.
         """
+        shown = self.revision
         newest = await self._client.range(
             self._range, limit=1, sort_by="mod_revision", descending=True, keys_only=True
         )
+        if newest.revision < shown <= self.revision and not self.closed:  # an older backup was restored
+            self.revision = 0
+            self._follow_again()
         is_same = newest.total == len(self._entries) and all(
             kv.mod_revision <= self.revision for kv in newest
         )
@@ -143,9 +152,14 @@ class Mirror(Generic[T]):
         self.revision = self.changed_at = first.revision
         self._wake()
 
+    def _follow_again(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        self._task = asyncio.create_task(self._follow())
+
     async def _follow(self) -> None:
-        """Apply all changes. Read the keys again if the history that the watch needs is compacted."""
-        must_load = False
+        """Apply all changes. Read the keys again if the store lacks the history that the watch needs."""
+        must_load = not self.revision
         while True:
             try:
                 if must_load:
@@ -157,6 +171,8 @@ class Mirror(Generic[T]):
                         self._apply(events, watch.revision)
             except CompactedError:
                 must_load = True
+            except FutureRevisionError:  # an older backup was restored
+                must_load, self.revision = True, 0
             except (UnavailableError, DeadlineExceededError):
                 await asyncio.sleep(limits.LONGEST_REPEAT_SECONDS)
             except EtcdError as error:

@@ -103,7 +103,7 @@ class AsyncJob:
 
     Raises, at the beginning of the block:
         DeadlineExceededError: There was no item in time.
-        EtcdError: No member answers.
+        EtcdError: No member answers, or a member has failed during the call. No item is lost.
     """
 
     def __init__(self, client: "AsyncClient", items: Items, ttl: int, wait_seconds: float | None) -> None:

@@ -41,7 +41,7 @@ class AsyncRegistry:
 
     An instance is registered while its program runs and reaches the members. ``ttl`` seconds after it has
     died, or was paused or cut off, it is missing from the list. So the list can contain instances that do not
-    answer. An instance that is back registers itself again.
+    answer. An instance that is back registers itself again, but not one whose key another client has deleted.
 
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
@@ -174,7 +174,7 @@ def _instance(value: bytes) -> Instance | None:
     """Return what a key says, or None if another program has written something else."""
     try:
         fields = json.loads(value)
-    except ValueError:
+    except (ValueError, RecursionError):
         return None
     if not isinstance(fields, dict) or not isinstance(fields.get("Addr"), str):
         return None

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from kvorum.client.errors import CompactedError
+from kvorum.client.errors import CompactedError, FutureRevisionError
 from kvorum.client.keys import Keys
 from kvorum.client.watch import Event
 
@@ -42,10 +42,10 @@ async def wait_change(
         wanted: Tells which changes matter.
 
     Returns:
-        False if the time has come, or if the changes are compacted. Then the caller must read the keys again.
+        False if the time has come, or if the store lacks the history. The caller then reads the keys again.
     """
     watch = client.watch(keys, start_revision=revision + 1)
-    with suppress(TimeoutError, CompactedError):
+    with suppress(TimeoutError, CompactedError, FutureRevisionError):
         async with asyncio.timeout_at(None if until == math.inf else until), watch:
             async for event in watch:
                 if wanted(event):

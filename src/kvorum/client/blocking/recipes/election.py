@@ -42,7 +42,7 @@ class Election(Blocking[AsyncElection]):
 
     @property
     def lost(self) -> bool:
-        """Whether the client was elected, and may not be the leader any more."""
+        """Whether the client was elected, and may not be the leader any more. ``resign`` resets it."""
         return self._inner.lost
 
     def __enter__(self) -> "Election":

@@ -86,7 +86,7 @@ class Job(Blocking[AsyncJob]):
 
     Raises, at the beginning of the block:
         DeadlineExceededError: There was no item in time.
-        EtcdError: No member answers.
+        EtcdError: No member answers, or a member has failed during the call. No item is lost.
     """
 
     @property

@@ -21,7 +21,7 @@ class Registry(Blocking[AsyncRegistry]):
 
     An instance is registered while its program runs and reaches the members. ``ttl`` seconds after it has
     died, or was paused or cut off, it is missing from the list. So the list can contain instances that do not
-    answer. An instance that is back registers itself again.
+    answer. An instance that is back registers itself again, but not one whose key another client has deleted.
 
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
