@@ -1,9 +1,10 @@
 """Membership changes while the cluster serves, most of them through the official etcdctl."""
 
+import json
 import os
 import re
-import shutil
 import time
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -235,24 +236,46 @@ def test_a_learner_is_added_and_promoted(form: Form) -> None:
     cluster.check_equal()
 
 
-def test_a_new_member_needs_the_limit_of_learners_that_its_cluster_has_had(form: Form) -> None:
-    """With a lower limit it refuses the second learner in the log, and would never count its vote."""
-    cluster = form(1, ["--max-learners=2"])
+def test_a_new_member_has_the_voters_that_a_higher_limit_of_learners_allowed(form: Form) -> None:
+    """From the log, it would refuse the second learner, and never count its vote."""
+    cluster = form([process.kvorum()], ["--max-learners=2"])
+    first = cluster.members[0]
     learners = [cluster.join(process.kvorum(), learner=True) for _ in range(2)]
-    client, second = cluster.client(cluster.members[0]), cluster.id_of(learners[1])
     cluster.wait_level()
-    client.member_promote(cluster.id_of(learners[0]))
+    cluster.client(first).member_promote(cluster.id_of(learners[0]))
     new = cluster.announce(process.kvorum(), ["--max-learners=1"], learner=True)
     new.start(wait=False).wait_log("membership: too many learner members in cluster")
     assert new.wait_exit() == 1
-    client.member_promote(second)
-    for _ in range(2):
-        new.start(wait=False).wait_log(f"the cluster has accepted the member {second:x}, but this member has")
-        assert new.wait_exit() == 1
-    cluster.remove(new)
-    shutil.rmtree(new.data_dir)
-    added = cluster.join(process.kvorum(), learner=True)
-    assert not list(added.data_dir.glob("member/expected-members"))
+    cluster.client(first).member_promote(cluster.id_of(learners[1]))
+    listed = cluster.client(first).member_list().members
+    assert [(each.ID, each.isLearner) for each in listed] == roles_at(new.start())
+    assert not list(new.data_dir.glob("member/expected-members"))
+
+
+def test_a_learner_that_was_refused_can_join_after_the_limit_was_raised(form: Form) -> None:
+    """From the log, it would accept its first addition, which has another ID, and refuse the second one."""
+    cluster = form([process.kvorum()])
+    first, new = cluster.members[0], cluster.make(process.kvorum(), ["--max-learners=2"])
+    cluster.join(process.kvorum(), learner=True)
+    with refused_with(errors.ERR_TOO_MANY_LEARNERS()):
+        cluster.client(first).member_add(new.peer_url, learner=True)
+    refused_at = int(time.time())
+    for member in cluster.members:
+        member.stop()
+        member.flags += ("--max-learners=2",)
+        member.start()
+    wait_until(lambda: int(time.time()) > refused_at, "the next second, which gives another ID")
+    listed = cluster.client(first).member_add(new.peer_url, learner=True).members
+    cluster.members.append(new)
+    new.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in cluster.members)
+    new.initial_cluster_state = "existing"
+    assert [(each.ID, each.isLearner) for each in listed] == roles_at(new.start())
+
+
+def roles_at(member: Member) -> list[tuple[int, bool]]:
+    """Return the members that a learner has. It lists them only at its peer port."""
+    with urllib.request.urlopen(f"{member.peer_url}/members", timeout=20) as response:
+        return [(each["id"], each.get("isLearner", False)) for each in json.load(response)]
 
 
 def test_a_learner_does_not_count_towards_the_quorum(form: Form) -> None:

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import signal
 import subprocess
 import time
 import urllib.request
@@ -395,6 +396,21 @@ def test_kvorum_refuses_a_newer_cluster(form: Form) -> None:
     assert "is not a release from 3.4 to 3.7" in member.log_tail(3)
 
 
+def promote(cluster: Cluster, learner: Member) -> None:
+    """Promote a learner. The leader refuses that until the learner's acknowledgement has arrived."""
+
+    def is_promoted() -> bool:
+        try:
+            cluster.client(cluster.members[0]).member_promote(cluster.id_of(learner))
+        except grpc.RpcError as error:
+            if errors.ERR_LEARNER_NOT_READY.message not in str(error):
+                raise
+            return False
+        return True
+
+    wait_until(is_promoted, "the promotion")
+
+
 def check_converted_voters(cluster: Cluster, voters: list[Member]) -> None:
     """Convert the first member with the command, and compare the voters of its Raft."""
     member = cluster.members[0]
@@ -415,7 +431,7 @@ def test_a_conversion_keeps_voters_that_were_learners_at_the_same_time(form: For
     learners = [cluster.join(process.etcd37(), learner=True) for _ in range(2)]
     cluster.wait_level()
     for learner in learners:
-        cluster.client(cluster.members[0]).member_promote(cluster.id_of(learner))
+        promote(cluster, learner)
     check_converted_voters(cluster, cluster.members)
 
 
@@ -487,3 +503,26 @@ def test_a_conversion_refuses_an_updated_learner_that_may_have_a_vote(form: Form
     client.member_remove(doubtful)
     check_converted_voters(cluster, [member])
     member.flags += ("--max-learners=2",)  # for the replay of its log at the end of the test
+
+
+def test_a_new_member_that_refuses_a_voter_in_the_log_of_etcd_neither_serves_nor_leads(form: Form) -> None:
+    """It has a lower limit of learners. With the first member, it would have two of its three votes."""
+    cluster = form([process.etcd36()], ["--max-learners=2"])
+    first = cluster.members[0]
+    others = [cluster.join(process.etcd36(), learner=True) for _ in range(2)]
+    cluster.wait_level()
+    for member in others:
+        promote(cluster, member)
+    refused = f"the cluster has accepted the member {cluster.id_of(others[1]):x}, but this member has refused"
+    new = cluster.announce(process.kvorum(), ["--max-learners=1"])
+    assert new.start(wait=False, failpoints="wal_create_after_rename=kill").wait_exit() == -signal.SIGKILL
+    new.start(wait=False).wait_log(refused)
+    assert new.wait_exit() == 1
+    new.start(wait=False).wait_log(refused)
+    assert new.wait_exit() == 1
+    for member in others:
+        member.kill()
+    first.wait_log("stepped down to follower")
+    new.start(wait=False)
+    wait_until(lambda: "".join(new.log_lines).count("cast MsgPreVote") >= 3, "three elections")
+    assert "is starting a new election" not in "".join(new.log_lines)

@@ -200,6 +200,9 @@ class Machine:
     def schedule_round(self) -> None:
         pass
 
+    def drop_log(self, index: int) -> None:
+        """Do nothing: no other member gets the log."""
+
     def set_conf_state(self, encoded: bytes) -> None:
         self.conf_state = decode_conf_state(encoded)
 

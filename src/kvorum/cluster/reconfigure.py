@@ -37,6 +37,7 @@ from kvorum.raft.confchange import ConfChangeError
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import Status
 from kvorum.raft.types import (
+    CONF_CHANGE_ADD_LEARNER_NODE,
     CONF_CHANGE_REMOVE_NODE,
     CONF_CHANGE_UPDATE_NODE,
     ENTRY_CONF_CHANGE,
@@ -108,6 +109,9 @@ class ReconfigureHost(Protocol):
 
     def set_conf_state(self, encoded: bytes) -> None:
         """Store Raft's configuration in the open transaction, together with the data."""
+
+    def drop_log(self, index: int) -> None:
+        """Send members that lack the entry at ``index`` a snapshot instead of the log."""
 
     def timeout_error(self, started: float) -> EtcdError:
         """Return the error for a call that has waited since ``started`` and timed out."""
@@ -429,8 +433,20 @@ class Reconfigure:
             self._host.set_conf_state(encode_conf_state(conf_state))
             for step in steps:
                 self._apply_step(step)
+        if self._depended_on_limit(steps, error):
+            self._host.drop_log(entry.index)
         if isinstance(change, ConfChange):
             self._answer(change.id, error)
+
+    def _depended_on_limit(self, steps: Sequence[Change], error: EtcdError | None) -> bool:
+        """Return whether a member with another ``--max-learners`` could apply a change differently.
+
+        The limit of a cluster may change, so a new member must not get such an entry.
+        """
+        if error is not None:
+            return isinstance(error, errors.ERR_TOO_MANY_LEARNERS)
+        adds_learner = any(step.kind == CONF_CHANGE_ADD_LEARNER_NODE for step in steps)
+        return adds_learner and sum(member.is_learner for member in self._cluster.applied.values()) > 1
 
     def _apply_step(self, step: Change) -> None:
         """Update the list of members and the connections."""

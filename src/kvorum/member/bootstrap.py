@@ -13,12 +13,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, final
 
-from kvorum import failpoint, request_ids
+from kvorum import failpoint, layout, request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.config import Config
 from kvorum.limits import WAL_SEGMENT_BYTES
 from kvorum.logging import Logger, hex_id
 from kvorum.member.files import make_private
+from kvorum.member.join_check import expect_members
 from kvorum.metrics import histogram
 from kvorum.migrate import force_new_cluster
 from kvorum.mvcc.store import Store
@@ -191,11 +192,13 @@ class Bootstrap:
 
     def _start_new(self, lock: DirectoryLock, joined: JoinedCluster | None) -> MemberParts:
         config = self._config
-        if config.database_path.exists():
-            raise BootstrapError(
-                f"{config.database_path} exists but the log in {config.wal_path} is missing: restore the"
-                " member's directory as a whole, or start with an empty one"
-            )
+        for database in (config.database_path, config.snap_path / layout.ETCD_DATABASE_FILE):
+            if database.exists():
+                raise BootstrapError(
+                    f"{database} exists but the log in {config.wal_path} is missing: check --wal-dir, restore"
+                    " the member's directory as a whole, or start with an empty one"
+                )
+        expect_members(config, () if joined is None else joined.remotes)
         members: list[MemberInfo] = []
         if joined is not None:
             cluster_id, local = joined.cluster_id, joined.local

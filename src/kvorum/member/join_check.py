@@ -2,56 +2,74 @@
 
 The log contains accepted and refused additions of learners alike. Each member decides again, by its own
 ``--max-learners``. So a new member can refuse a learner that the cluster accepted long ago, and then also its
-promotion. As a leader, it would commit entries with too few voters.
+promotion. As a leader, it would commit entries with too few voters. A leader of Kvorum sends a snapshot
+instead of such entries (``Snapshots.drop_log``), but a leader of etcd does not.
 
-A new member therefore writes the IDs of the members to a file. It compares them with its own members before
-it serves clients. The file stays until they agree, so a restart does not skip the check.
+A new member therefore writes the IDs of the members to a file, before it creates its log. It does not
+campaign until it has applied all of them, and ends if it lacks one after it has caught up. The file stays
+until then, so a restart does not skip the check.
 """
 
 import os
 import re
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, final
 
-from kvorum.cluster.membership import Cluster
+from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.config import Config
 from kvorum.logging import hex_id
-from kvorum.member.bootstrap import BootstrapError, JoinedCluster
 from kvorum.mvcc.install import sync_directory
 
 _WHOLE_LINE: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
-"""A crash can leave a part of the last line."""
 
 
-def expect_members(config: Config, joined: JoinedCluster) -> None:
-    """Record the members that the cluster has when this member joins it. Raises OSError."""
+class JoinCheckError(Exception):
+    """This member has other members than its cluster. The text says what to do."""
+
+
+def expect_members(config: Config, members: Sequence[MemberInfo]) -> None:
+    """Record the other members of the cluster that this member joins, or none. Raises OSError."""
+    if not members:
+        _path(config).unlink(missing_ok=True)
+        return
     with open(_path(config), "w", encoding="ascii") as file:
-        file.writelines(f"{hex_id(member.id)}\n" for member in (joined.local, *joined.remotes))
+        file.writelines(f"{hex_id(member.id)}\n" for member in members)
         file.flush()
         if not config.unsafe_no_fsync:
             os.fsync(file.fileno())
             sync_directory(str(config.member_path))
 
 
-def check_members(config: Config, cluster: Cluster) -> None:
-    """Compare the recorded members with the applied ones. The member must have published itself.
+@final
+class JoinCheck:
+    """Compares the recorded members with the applied ones. Raises OSError if the file cannot be read."""
 
-    Raises:
-        BootstrapError: this member has refused the addition of a member of its cluster.
-    """
-    path = _path(config)
-    if not path.exists():
-        return
-    expected = {int(line, 16) for line in _WHOLE_LINE.findall(path.read_bytes())}
-    missing = expected - cluster.applied.keys() - cluster.removed
-    if missing and not config.force_new_cluster:
-        raise BootstrapError(
-            f"the cluster has accepted the member {hex_id(min(missing))}, but this member has refused its"
-            f" addition in the log, probably because of --max-learners={config.max_learners}: remove this"
-            " member, and add it again with an empty data directory and the highest limit that the cluster"
-            " has had"
-        )
-    path.unlink()
+    def __init__(self, config: Config, cluster: Cluster) -> None:
+        self._path: Final = _path(config)
+        self._cluster: Final = cluster
+        self._expected: Final[set[int]] = set()
+        if self._path.exists() and not config.force_new_cluster:
+            self._expected.add(cluster.local_id)
+            self._expected.update(int(line, 16) for line in _WHOLE_LINE.findall(self._path.read_bytes()))
+
+    def has_all_members(self) -> bool:
+        """Return whether each recorded member is applied or removed."""
+        return not self._missing()
+
+    def finish(self) -> None:
+        """End the check. The member must have caught up with its cluster. Raises JoinCheckError."""
+        if missing := self._missing():
+            raise JoinCheckError(
+                f"the cluster has accepted the member {hex_id(min(missing))}, but this member has refused its"
+                " addition in the log, probably because the cluster had another --max-learners then: remove"
+                " this member, and add it again with an empty data directory after the leader has compacted"
+                " its Raft log"
+            )
+        self._path.unlink(missing_ok=True)
+
+    def _missing(self) -> set[int]:
+        return self._expected - self._cluster.applied.keys() - self._cluster.removed
 
 
 def _path(config: Config) -> Path:

@@ -33,7 +33,7 @@ from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.files import MemberFiles
-from kvorum.member.join_check import check_members, expect_members
+from kvorum.member.join_check import JoinCheck
 from kvorum.member.joining import find_cluster
 from kvorum.member.local_address import choose_local_address
 from kvorum.member.memory import lock_memory
@@ -128,8 +128,9 @@ class Member:
         bootstrap, joined = await self._bootstrap(security)
         had_data = bootstrap.has_data
         self._open(bootstrap, joined)
-        if joined is not None:
-            expect_members(config, joined)
+        assert self._parts is not None, "opened before"
+        join_check = JoinCheck(config, self.node.cluster)
+        self._parts.raft.campaign_only_if(join_check.has_all_members)
         if had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
@@ -139,7 +140,7 @@ class Member:
         self._cluster_services.begin(self._ports.peer_http)
         self._ports.serve_peers()
         await Publisher(self.config, self.node, self.node.cluster.id, self.failed, self.log).publish()
-        check_members(config, self.node.cluster)
+        join_check.finish()
         self.log.info("ready to serve client requests")
         self._ports.serve_clients()
 

@@ -19,6 +19,7 @@ from kvorum.flags import FlagError
 from kvorum.logging import Logger
 from kvorum.member.bootstrap import BootstrapError
 from kvorum.member.garbage import keep_collections_short
+from kvorum.member.join_check import JoinCheckError
 from kvorum.member.member import Member
 from kvorum.member.security import SecurityError
 from kvorum.mvcc.backend import BackendError
@@ -32,8 +33,8 @@ from kvorum.systemd import notify_ready
 from kvorum.wal.errors import WalError
 
 _UNDERSTOOD: Final = (
-    BackendError, BootstrapError, ConfigError, InterruptedInstallError, OSError, SecurityError,
-    TokenOptionsError, WalError,
+    BackendError, BootstrapError, ConfigError, InterruptedInstallError, JoinCheckError, OSError,
+    SecurityError, TokenOptionsError, WalError,
 )  # fmt: skip
 """Errors at the start whose text tells the operator what to do."""
 

@@ -22,7 +22,7 @@ Intentional differences from etcd's library:
 Sources: Raft (extended version) §5-§8, Ongaro's thesis §3, §4, §6.4, §9.6, §10.2; etcd ``raft/raft.go``.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, final
 
 from kvorum import limits
@@ -121,6 +121,7 @@ class Raft:
         "lead_transferee",
         "log",
         "max_committed_size_per_ready",
+        "may_campaign",
         "messages",
         "messages_after_persist",
         "pending_conf_index",
@@ -157,6 +158,7 @@ class Raft:
         self.lead_transferee = NONE
         self.config = Configuration()
         self.is_sole_voter = False
+        self.may_campaign: Callable[[], bool] = lambda: True
         self.progress: dict[int, Progress] = {}
         self._others: list[int] = []
         self.votes: dict[int, bool] = {}
@@ -315,7 +317,7 @@ class Raft:
 
     def _is_promotable(self) -> bool:
         pr = self.progress.get(self.id)
-        return pr is not None and not pr.is_learner and self.log.can_lead()
+        return pr is not None and not pr.is_learner and self.log.can_lead() and self.may_campaign()
 
     def _pre_campaign(self) -> None:
         self._become_pre_candidate()

@@ -28,7 +28,7 @@ called in log order. A snapshot counts as applied up to its index. Until a snaps
 committed entries are returned.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import final
 
@@ -334,6 +334,10 @@ class RawNode:
     def report_snapshot(self, member: int, ok: bool) -> None:
         """Report whether the snapshot sent to ``member`` arrived."""
         self._raft.step(Message(MSG_SNAP_STATUS, from_=member, reject=not ok))
+
+    def campaign_only_if(self, condition: Callable[[], bool]) -> None:
+        """Begin no election while ``condition`` returns False. The member still votes."""
+        self._raft.may_campaign = condition
 
     def step_down(self) -> None:
         """Stop leading, without a new term; used when this member's disk stalls."""

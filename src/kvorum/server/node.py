@@ -422,6 +422,10 @@ class Node:
         """Store Raft's configuration in the open transaction, together with the data."""
         self.store.conf_state = encoded
 
+    def drop_log(self, index: int) -> None:
+        """Send members that lack the entry at ``index`` a snapshot instead of the log."""
+        self._snapshots.drop_log(index)
+
     def stop_after_removal(self) -> None:
         """Shut down: this member was removed, and the others know it.
 

@@ -87,6 +87,9 @@ class _InertHost:
     def schedule_round(self) -> None:
         pass
 
+    def drop_log(self, index: int) -> None:
+        """Do nothing: no other member gets the log."""
+
     def set_conf_state(self, encoded: bytes) -> None:
         self._store.conf_state = encoded
 

@@ -105,6 +105,8 @@ class Snapshots:
         self._in_flight: Final = in_flight
         self._index = last_index
         self._truncated_to = last_index
+        self._dropped_to = 0
+        """The newest entry that other members must not get (``drop_log``)."""
         self._saving = False
         self.is_installing = False
         """Whether a snapshot from the leader has arrived and is not installed yet."""
@@ -142,11 +144,18 @@ class Snapshots:
         self.is_installing = False
         return loaded
 
+    def drop_log(self, index: int) -> None:
+        """Send members that lack the entry at ``index`` a snapshot, also after a restart."""
+        self._dropped_to = index
+
     def after_apply(self, applied_index: int) -> None:
         """Take a snapshot or truncate the log in memory, if one is due after applying ``applied_index``."""
-        if applied_index - self._truncated_to >= limits.LONE_MEMBER_LOG_ENTRIES and self.is_alone():
+        if self._dropped_to > self._truncated_to or (
+            applied_index - self._truncated_to >= limits.LONE_MEMBER_LOG_ENTRIES and self.is_alone()
+        ):
             self._truncate_log(applied_index)
-        if applied_index - self._index >= self._options.count and not self._saving:
+        is_due = applied_index - self._index >= self._options.count or self._dropped_to > self._index
+        if is_due and not self._saving:
             self._take(applied_index)
 
     def is_alone(self) -> bool:
