@@ -144,6 +144,41 @@ def test_an_interrupted_restoration_is_repeated(
             assert client.hash_kv().hash == backup[1]
 
 
+@pytest.mark.parametrize("lost", ["snapshot", "directory"])
+def test_a_restored_member_does_not_start_from_its_log(
+    backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run, lost: str
+) -> None:
+    """The log does not contain the keys of the backup."""
+    with not_started(tmp_path, kvorum()) as (member,):
+        member.flags += (f"--wal-dir={tmp_path / 'log'}",)
+        assert kvorumutl("snapshot", "restore", backup[0], *flags_of(member), member.flags[-1]).status == 0
+        member.start().stop()
+        if lost == "directory":
+            shutil.rmtree(member.data_dir)
+        else:
+            next(member.data_dir.glob("member/snap/*.snap")).unlink()
+        assert member.start(wait=False).wait_exit() == 1
+        assert "restore" in member.log_tail(1)
+
+
+def test_the_log_of_a_restored_member_may_be_named_inside_its_directory(
+    backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run
+) -> None:
+    with not_started(tmp_path, kvorum()) as (member,):
+        member.flags += (f"--wal-dir={member.data_dir}/member/wal",)
+        assert kvorumutl("snapshot", "restore", backup[0], *flags_of(member), member.flags[-1]).status == 0
+        with Client(member.start().endpoint) as client:
+            assert client.hash_kv().hash == backup[1]
+
+
+def test_a_directory_of_etcd_without_its_log_is_not_taken_for_a_new_one(tmp_path: Path) -> None:
+    with Member(etcd(), tmp_path / "member", flags=(f"--wal-dir={tmp_path / 'log'}",)) as member:
+        member.stop()
+        member.program, member.flags = kvorum(), ()
+        assert member.start(wait=False).wait_exit() == 1
+        assert "is missing: check --wal-dir" in member.log_tail(1)
+
+
 def test_members_restored_by_both_tools_form_one_cluster(
     backup: tuple[Path, int], tmp_path: Path, kvorumutl: Run, connect: Callable[[Member], Client]
 ) -> None:

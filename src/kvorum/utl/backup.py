@@ -3,8 +3,8 @@
 A backup is the output of ``etcdctl snapshot save``, from Kvorum or etcd: a bbolt file followed by its
 SHA-256. A member's ``db`` file has no checksum. Restoring creates a new cluster. Its ID is new only if the
 peer URLs or ``--initial-cluster-token`` are. Every member is restored from the same file with the same flags.
-It starts with the keys, leases, users and alarms of the backup, and with a log that contains only the new
-members. Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
+It starts with the keys, leases, users and alarms of the backup, and with the new members.
+Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 """
 
 import hashlib
@@ -30,13 +30,9 @@ from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.codec import encode_conf_change, encode_conf_state
+from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import (
-    CONF_CHANGE_ADD_NODE,
-    ENTRY_CONF_CHANGE,
-    ConfChange,
     ConfState,
-    Entry,
     HardState,
     Snapshot,
     SnapshotMetadata,
@@ -154,7 +150,9 @@ class Restore:
             raise BackupError(f'wal-dir "{data.wal}" exists')
         self._check_digest()
         snap = unfinished / data.snap.name
-        wal = layout.unfinished(data.wal) if self.wal_dir else unfinished / data.wal.name
+        member, log = Path(os.path.realpath(data.member)), Path(os.path.realpath(data.wal))
+        is_inside = log.is_relative_to(member)
+        wal = unfinished / log.relative_to(member) if is_inside else layout.unfinished(data.wal)
         _remove(unfinished, wal)
         try:
             for folder in (data.root, unfinished, snap):
@@ -163,7 +161,7 @@ class Restore:
             _make_log(wal, snap, members, local)
             unfinished.rename(data.member)
             sync_directory(str(data.root))
-            if self.wal_dir:  # last, because a member starts with a log alone, but not with a database alone
+            if not is_inside:  # without its log, a member does not start on the database
                 wal.rename(data.wal)
                 sync_directory(str(data.wal.parent))
         except BaseException as error:
@@ -242,23 +240,19 @@ def _remove(*folders: Path) -> None:
 
 
 def _make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: MemberInfo) -> None:
-    """Create a log whose first entries add the members, and a snapshot after them.
+    """Create a snapshot and a log that begins after it.
 
-    Without the snapshot, a later member would get only the log, which does not contain the backup's data.
+    etcd also writes entries that add the members. If the snapshot file is lost, a leader sends these entries
+    to new members, which then lack the backup's data. Without them, the member does not start.
     """
     cluster_id = request_ids.cluster_id(member.id for member in members)
     metadata = Metadata(NodeID=local.id, ClusterID=cluster_id)
-    changes = [ConfChange(CONF_CHANGE_ADD_NODE, member.id, member.to_json()) for member in members]
-    entries = [
-        Entry(_TERM, index, ENTRY_CONF_CHANGE, encode_conf_change(change))
-        for index, change in enumerate(changes, 1)
-    ]
-    last = len(entries)
+    last = len(members)
     wal = Wal.create(str(folder), metadata.SerializeToString())
     try:
-        wal.flush(wal.prepare(HardState(_TERM, members[0].id, last), entries))
         state = _conf_state(members)
         Snapshotter(str(snap)).save(Snapshot(metadata=SnapshotMetadata(state, last, _TERM)))
         wal.save_snapshot(WalSnapshot(last, _TERM, state))
+        wal.flush(wal.prepare(HardState(_TERM, members[0].id, last), []))
     finally:
         wal.close()
