@@ -179,6 +179,7 @@ class RotatingFileOutput:
         self._limit_bytes: Final = (config.maxsize or 100) * 1024 * 1024
         self._clock: Final = clock
         self._lost = 0
+        self._lock: Final = threading.RLock()
         self._backup_pattern: Final = re.compile(
             rf"{re.escape(self._path.stem)}-{_STAMP}{re.escape(self._path.suffix)}(\.gz)?"
         )
@@ -198,11 +199,12 @@ class RotatingFileOutput:
     def write(self, level: int, line: bytes) -> None:
         """Append the line, to a new file if this one is full."""
         try:
-            if self._fd < 0:  # the new file could not be opened after the last rotation
-                self._open()
-            if self._size + len(line) > self._limit_bytes and self._size:
-                self._rotate()
-            self._size += os.write(self._fd, line)
+            with self._lock:
+                if self._fd < 0:  # the new file could not be opened after the last rotation
+                    self._open()
+                if self._size + len(line) > self._limit_bytes and self._size:
+                    self._rotate()
+                self._size += os.write(self._fd, line)
         except (OSError, RuntimeError):  # RuntimeError: the cleanup thread could not be started
             self._lost += 1
 
@@ -252,10 +254,10 @@ class RotatingFileOutput:
             if config.maxage:
                 oldest = self._clock() - config.maxage * 86400
                 keep = [path for path in keep if path.stat().st_mtime >= oldest]
-            for path in backups:
-                if path not in keep:
-                    path.unlink(missing_ok=True)
-                elif config.compress and path.suffix != ".gz":
+            for path in {*backups} - {*keep}:  # first, because compressing needs space
+                path.unlink(missing_ok=True)
+            for path in keep:
+                if config.compress and path.suffix != ".gz":
                     _compress(path)
         except OSError:
             self._lost += 1
@@ -263,12 +265,16 @@ class RotatingFileOutput:
 
 def _compress(path: Path) -> None:
     packed = path.with_name(path.name + ".gz")
-    with (
-        path.open("rb") as source,
-        open(packed, "wb", opener=lambda name, flags: os.open(name, flags, _ROTATED_MODE)) as file,
-        gzip.open(file, "wb", compresslevel=_GZIP_LEVEL) as target,
-    ):
-        shutil.copyfileobj(source, target)
+    try:
+        with (
+            path.open("rb") as source,
+            open(packed, "wb", opener=lambda name, flags: os.open(name, flags, _ROTATED_MODE)) as file,
+            gzip.open(file, "wb", compresslevel=_GZIP_LEVEL) as target,
+        ):
+            shutil.copyfileobj(source, target)
+    except OSError:
+        packed.unlink(missing_ok=True)
+        raise
     path.unlink()
 
 

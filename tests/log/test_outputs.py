@@ -246,6 +246,18 @@ def test_files_with_similar_names_are_not_taken_for_rotated_ones(tmp_path: Path)
     assert packed.stat().st_mode & 0o777 == 0o600
 
 
+def test_a_failed_compression_leaves_neither_a_part_nor_surplus_files(tmp_path: Path) -> None:
+    (tmp_path / "etcd-2001-01-01T00-00-00.000.log").touch()
+    unreadable = tmp_path / "etcd-2099-01-01T00-00-00.000.log"
+    unreadable.mkdir()
+    config = RotationConfig(maxsize=1, maxbackups=1, compress=True)
+    output = RotatingFileOutput(str(tmp_path / "etcd.log"), config, clock=Clock())
+    for _ in range(2):
+        output.write(INFO, b"." * MEGABYTE)
+    output.wait_for_cleanup()
+    assert sorted(path.name for path in tmp_path.iterdir()) == [unreadable.name, "etcd.log"]
+
+
 def test_a_rotation_does_not_wait_for_the_compression(tmp_path: Path) -> None:
     """The compression of a pipe lasts until its writer closes it."""
     slow = tmp_path / "etcd-2001-01-01T00-00-00.000.log"
