@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -30,6 +31,7 @@ from kvorum.snapshot.bbolt_writer import BboltWriter
 from kvorum.snapshot.export_bbolt import DATABASE_REPLACED, ExportResult, export
 from kvorum.snapshot.import_bbolt import import_database
 from kvorum.snapshot.schema import SchemaError, SnapshotPosition, conf_state_from_json, conf_state_to_json
+from kvorum.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from tests.support.client import Client, op_put, refused_with
 from tests.support.process import Member, distro_binary, etcd
 
@@ -161,6 +163,16 @@ def test_the_messages_log_position_is_used(tmp_path: Path) -> None:
         import_database(exported, str(tmp_path / "third"), SnapshotPosition(408, 3, JOINT), b"")
 
 
+def test_a_file_without_a_message_has_no_valid_list_of_v2_members(tmp_path: Path) -> None:
+    """etcd keeps this key of Kvorum, also after a member has changed to a release without v2."""
+    with opened(tmp_path / "first") as store:
+        fill(store, 3)
+        store.table(CLUSTER_TABLE).put(V2_MEMBERS_KEY, b"[1]")
+    import_database(str(export_to(tmp_path / "first", tmp_path / "db")), str(tmp_path / "second"), None, b"")
+    with opened(tmp_path / "second") as store:
+        assert store.table(CLUSTER_TABLE).get(V2_MEMBERS_KEY) is None
+
+
 def kv(key: bytes, create: int, mod: int, version: int) -> bytes:
     return encode(key, create, mod, version, b"value", 0)
 
@@ -247,6 +259,28 @@ def run_export(database: Path, identity: FileIdentity, target: Path) -> process.
         return asyncio.run(
             process.run("kvorum.snapshot.export_bbolt", ["json", str(database), *numbers], [file.fileno()])
         )
+
+
+def test_a_member_on_uvloop_starts_processes_without_copying_itself() -> None:
+    """A fork of a member with two gigabytes blocked it for 90 ms."""
+    program = """
+import asyncio, os, uvloop
+from kvorum.snapshot import process
+os.register_at_fork(before=lambda: print("fork"))
+async def main():
+    print((await process.run("this", [])).first_line)
+    waiting = asyncio.create_task(process.run("json.tool", []))
+    await asyncio.sleep(0)
+    waiting.cancel()
+    await asyncio.wait([waiting])
+    os.wait()
+uvloop.run(main())
+"""
+    done = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, check=False, timeout=60
+    )
+    assert done.stdout == "b'The Zen of Python, by Tim Peters\\n'\n"
+    assert "ChildProcessError" in done.stderr, "the cancelled process has ended"
 
 
 def test_a_process_beside_the_writer_exports_one_commit(tmp_path: Path) -> None:

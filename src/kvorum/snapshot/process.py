@@ -1,12 +1,14 @@
 """Runs long conversions in separate processes beside the member (``child.py``)."""
 
 import asyncio
-import contextlib
 import os
+import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import kvorum
 from kvorum import limits
@@ -24,39 +26,76 @@ class ProcessResult(NamedTuple):
     """The last line of standard error."""
 
 
+class _Process(NamedTuple):
+    stdout: asyncio.StreamReader
+    stderr: asyncio.StreamReader
+    wait: Callable[[], Awaitable[int]]
+
+
 async def run(module: str, arguments: Sequence[str], pass_fds: Sequence[int] = ()) -> ProcessResult:
     """Run a module of this package to its end. Cancelling the call kills the process.
 
     Raises:
         OSError: the process cannot be started.
     """
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-P",
-        "-m",
-        module,
-        *arguments,
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-        pass_fds=pass_fds,
-        start_new_session=True,  # the member handles Ctrl-C
-        env=_environment(),
-    )
+    command = (sys.executable, "-P", "-m", module, *arguments)
+    options: dict[str, Any] = {
+        "stdin": subprocess.PIPE,
+        "stdout": subprocess.PIPE,
+        "stderr": subprocess.PIPE,
+        "pass_fds": pass_fds,
+        "start_new_session": True,  # the member handles Ctrl-C
+        "env": _environment(),
+    }
+    is_of_asyncio = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
+    async with (_start_by_loop if is_of_asyncio else _start_without_fork)(command, options) as process:
+        (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
+        code = await process.wait()
+    lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
+    return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
+
+
+@asynccontextmanager
+async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[_Process]:
+    """Start a process, and kill it if it still runs at the end of the block."""
+    process = await asyncio.create_subprocess_exec(*command, **options)
+    assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
     try:
-        (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
-        code = await process.wait()
+        yield _Process(process.stdout, process.stderr, process.wait)
     finally:
         if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
+            with suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
-        assert process.stdin is not None
         process.stdin.close()
-    lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
-    return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
+
+
+@asynccontextmanager
+async def _start_without_fork(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[_Process]:
+    """Do the same for uvloop, whose own ``fork`` blocks the member for 40 ms for each gigabyte of memory."""
+    loop = asyncio.get_running_loop()
+    process = subprocess.Popen(command, **options)  # noqa: ASYNC220 - it uses vfork
+    assert process.stdin is not None
+    readers = asyncio.StreamReader(), asyncio.StreamReader()
+
+    async def wait() -> int:
+        return await asyncio.to_thread(process.wait)
+
+    with ExitStack() as pipes:
+        pipes.callback(process.stdin.close)
+        try:
+            for reader, pipe in zip(readers, (process.stdout, process.stderr), strict=True):
+                transport, _ = await loop.connect_read_pipe(
+                    partial(asyncio.StreamReaderProtocol, reader), pipe
+                )
+                pipes.callback(transport.close)
+            yield _Process(*readers, wait)
+        finally:
+            if process.returncode is None:
+                process.kill()
+                await wait()
 
 
 async def _read_output(output: asyncio.StreamReader) -> tuple[bytes, bytes]:
