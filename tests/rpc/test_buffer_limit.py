@@ -13,7 +13,7 @@ import hpack
 import pytest
 
 from kvorum.rpc import frames
-from kvorum.rpc.grpc import GrpcServer, StreamCall
+from kvorum.rpc.grpc import GrpcOptions, GrpcServer, StreamCall
 from tests.http.serving import Serving, serving
 from tests.rpc.engine_kit import REQUEST
 from tests.rpc.grpc_kit import RawClient, prefixed
@@ -136,13 +136,17 @@ def test_the_end_of_a_message_does_not_keep_all_of_it_in_memory(is_shared: bool)
             tracemalloc.stop()
 
 
-def test_refusals_that_a_client_does_not_read_stop_its_requests() -> None:
-    """Each request refers to a long path in the HPACK table, which its refusal repeats."""
+def requests_with_long_refusals() -> list[bytes]:
+    """Return requests that refer to a long path in the HPACK table, which each refusal repeats."""
     encoder = hpack.Encoder()
     fields = [*REQUEST[:2], (":path", "/" + "x" * 3500), *REQUEST[3:]]
     first, later = (encoder.encode(fields, huffman=False) for _ in range(2))
     flags = frames.END_HEADERS | frames.END_STREAM
-    requests = [frames.frame(frames.HEADERS, flags, 2 * at + 1, later if at else first) for at in range(5000)]
+    return [frames.frame(frames.HEADERS, flags, 2 * at + 1, later if at else first) for at in range(5000)]
+
+
+def test_refusals_that_a_client_does_not_read_stop_its_requests() -> None:
+    requests = requests_with_long_refusals()
     grpc = GrpcServer()
     with serving(grpc=grpc) as server, RawClient(server.port) as client:
         client.socket.sendall(b"".join(requests))
@@ -153,3 +157,11 @@ def test_refusals_that_a_client_does_not_read_stop_its_requests() -> None:
         while left > 0:
             left -= len(client.socket.recv(1 << 20))
         server.wait_until(lambda: connection.engine.requests == len(requests))
+
+
+def test_a_client_that_reads_no_refusals_is_cut_off() -> None:
+    grpc = GrpcServer(GrpcOptions(keepalive_interval=0.5, keepalive_timeout=0.5))
+    with serving(grpc=grpc) as server, RawClient(server.port) as client:
+        client.socket.sendall(b"".join(requests_with_long_refusals()))
+        assert client.socket.recv(1), "the server has accepted the connection"
+        server.wait_until(lambda: not grpc.connections)

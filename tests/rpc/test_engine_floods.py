@@ -219,6 +219,16 @@ def test_short_header_blocks_with_very_many_fields_are_not_cached() -> None:
     assert len(peer.engine.blocks) == 1
 
 
+def test_a_short_header_block_that_refers_to_a_long_field_is_counted_and_not_cached() -> None:
+    """The field would stay in memory after the HPACK table has dropped it."""
+    peer = Peer()
+    fields = [(":method", "POST"), (":scheme", "http"), (":path", "/"), ("long", "x" * 3500)]
+    peer.open(1, fields=fields)
+    peer.open(3, fields=fields)
+    assert not peer.engine.blocks
+    assert peer.engine.header_bytes > 2 * 3500
+
+
 def test_a_client_that_does_not_read_is_no_longer_read() -> None:
     """CVE-2019-9512, 9515: acknowledgements pile up while the transport is full."""
     peer = Peer()
