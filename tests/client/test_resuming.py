@@ -93,15 +93,15 @@ def test_a_stream_that_ends_with_a_deadline_is_not_taken_for_a_silent_member() -
     asyncio.run(run())
 
 
+def go_back(member: Member) -> None:
+    """Start a member without its data. For clients, that is a restored backup."""
+    member.stop()
+    shutil.rmtree(member.data_dir)
+    member.start()
+
+
 @pytest.mark.parametrize("asks", [False, True])
 def test_a_store_that_goes_back_is_noticed(tmp_path: Path, asks: bool) -> None:
-    """A member that starts again without its data has the same effect as a restored backup."""
-
-    def go_back(member: Member) -> None:
-        member.stop()
-        shutil.rmtree(member.data_dir)
-        member.start()
-
     async def run(member: Member) -> None:
         async with asyncio.timeout(30), AsyncClient(member.endpoint) as client:
             for _ in range(5):
@@ -121,3 +121,45 @@ def test_a_store_that_goes_back_is_noticed(tmp_path: Path, asks: bool) -> None:
 
     with Member(kvorum(), tmp_path / "member") as member:
         asyncio.run(run(member))
+
+
+def test_a_mapping_notices_a_restore_to_a_revision_that_its_watch_has_not_passed(tmp_path: Path) -> None:
+    async def run(member: Member) -> None:
+        async with asyncio.timeout(30), AsyncClient(member.endpoint) as client, client.cached("c/") as cached:
+            for _ in range(5):
+                await client.put("other", "")
+            assert await cached.wait()
+            await asyncio.to_thread(go_back, member)
+            await client.put("c/new", "")
+            async for _ in cached.changes():
+                if "new" in cached:
+                    break
+
+    with Member(kvorum(), tmp_path / "member") as member:
+        asyncio.run(run(member))
+
+
+def test_a_reader_that_never_waits_gets_past_a_failed_resume() -> None:
+    paths: list[str] = []
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        paths.append(path)
+        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
+        if len(paths) == 1:
+            served.reply(stream, pb.WatchResponse(created=True), status="14")
+        elif path.endswith("Watch"):
+            served.reply(stream, pb.WatchResponse(events=[event]), status=None)
+        elif len(paths) == 2:
+            served.reply(stream, status="13")
+        else:
+            served.reply(stream, pb.RangeResponse())
+
+    async def run() -> None:
+        async with asyncio.timeout(10), serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
+            watch = client.watch("a", start_revision=5)
+            while not (events := await watch.batch(wait_seconds=0)):
+                pass
+            assert [event.revision for event in events] == [5]
+            watch.close()
+
+    asyncio.run(run())

@@ -120,9 +120,9 @@ class AsyncMembers(_Service):
         )
         return _members(response.members)
 
-    async def add(self, peer_urls: Sequence[str], *, learner: bool = False) -> Member:
+    async def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> Member:
         """Add a member, which has to be started then. A learner gets the data, but has no vote yet."""
-        request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=learner)
+        request = pb.MemberAddRequest(peerURLs=_urls(peer_urls), isLearner=learner)
         response = await self._session.call("Cluster/MemberAdd", request, pb.MemberAddResponse, self._timeout)
         return _members([response.member])[0]
 
@@ -131,15 +131,19 @@ class AsyncMembers(_Service):
         request = pb.MemberPromoteRequest(ID=member_id)
         await self._session.call("Cluster/MemberPromote", request, pb.MemberPromoteResponse, self._timeout)
 
-    async def update(self, member_id: int, peer_urls: Sequence[str]) -> None:
+    async def update(self, member_id: int, peer_urls: str | Sequence[str]) -> None:
         """Change the URLs at which the other members reach a member."""
-        request = pb.MemberUpdateRequest(ID=member_id, peerURLs=peer_urls)
+        request = pb.MemberUpdateRequest(ID=member_id, peerURLs=_urls(peer_urls))
         await self._session.call("Cluster/MemberUpdate", request, pb.MemberUpdateResponse, self._timeout)
 
     async def remove(self, member_id: int) -> None:
         """Remove a member for good."""
         request = pb.MemberRemoveRequest(ID=member_id)
         await self._session.call("Cluster/MemberRemove", request, pb.MemberRemoveResponse, self._timeout)
+
+
+def _urls(urls: str | Sequence[str]) -> Sequence[str]:
+    return urls.split(",") if isinstance(urls, str) else urls
 
 
 def _members(found: Sequence[pb.Member]) -> Sequence[Member]:

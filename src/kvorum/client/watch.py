@@ -18,6 +18,7 @@ from kvorum.errors import (
     CODE_NAMES,
     DEADLINE_EXCEEDED,
     ERR_COMPACTED,
+    ERR_FUTURE_REV,
     INTERNAL,
     PERMISSION_DENIED,
     UNAVAILABLE,
@@ -172,7 +173,8 @@ class AsyncWatch:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
         An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
-        keys, or that ``wait_seconds`` have passed. None is no limit.
+        keys, or that ``wait_seconds`` have passed. None is no limit. They count from the beginning of the
+        watch, for which the client's timeout applies.
         """
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
@@ -206,6 +208,10 @@ class AsyncWatch:
 
     # -- within --------------------------------------------------------------------------------------------
 
+    def _note_revision(self, revision: int) -> None:
+        """Record a revision that the store has reached. The watch fails if it resumes at a lower one."""
+        self._reached = max(self._reached, revision)
+
     def _unread(self, event: Event) -> None:
         """Return an event once more, because its reader was interrupted."""
         self._events.appendleft(event)
@@ -220,6 +226,8 @@ class AsyncWatch:
         call = self._call
         try:
             if call is None:
+                if self._resuming is not None and self._resuming.done() and not self._closed:
+                    self._resuming.result()  # a reader that polls may never wait long enough for its error
                 await self._unless_closed(self._resume() if self._created else self._begin())
                 call = self._call
             message = None if call is None else await self._read(call)
@@ -281,17 +289,19 @@ class AsyncWatch:
 
         etcd before 3.5.16 accepts a watch from the compacted revision, but leaves out its deletions.
         """
-        before = max(self._next - 1, 1)
+        before, reached = max(self._next - 1, 1), self._reached
         try:
-            await self._count_key(before)
+            has_gone_back = (await self._count_key(before)).header.revision < reached
         except CompactedError:
             return before
         except FutureRevisionError:
-            if before <= self._reached:  # the store has gone back
-                raise
+            has_gone_back = before <= reached
         except EtcdError as error:
             if error.code in _TRANSIENT:  # the watch itself reports the other errors, if they concern it
                 raise
+            has_gone_back = False
+        if has_gone_back:
+            raise FutureRevisionError(ERR_FUTURE_REV.code, ERR_FUTURE_REV.message)
         return self._next
 
     async def _count_key(self, revision: int = 0) -> pb.RangeResponse:
@@ -356,7 +366,7 @@ class AsyncWatch:
         If further parts of the response follow, the last revision waits for them. The others do not, because
         all parts together can be larger than what a bad connection ever carries.
         """
-        self._reached = max(self._reached, response.header.revision)
+        self._note_revision(response.header.revision)
         new = (event for event in response.events if event.kv.mod_revision >= self._next)
         events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()

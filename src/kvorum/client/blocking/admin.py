@@ -28,7 +28,7 @@ class Members(Blocking[AsyncMembers]):
         """Return all members."""
         return self._portal.run(self._inner.list())
 
-    def add(self, peer_urls: Sequence[str], *, learner: bool = False) -> Member:
+    def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> Member:
         """Add a member, which has to be started then. A learner gets the data, but has no vote yet."""
         return self._portal.run(self._inner.add(peer_urls, learner=learner))
 
@@ -36,7 +36,7 @@ class Members(Blocking[AsyncMembers]):
         """Give a learner a vote."""
         self._portal.run(self._inner.promote(member_id))
 
-    def update(self, member_id: int, peer_urls: Sequence[str]) -> None:
+    def update(self, member_id: int, peer_urls: str | Sequence[str]) -> None:
         """Change the URLs at which the other members reach a member."""
         self._portal.run(self._inner.update(member_id, peer_urls))
 

@@ -15,7 +15,7 @@ from kvorum.client.errors import (
     UnavailableError,
 )
 from kvorum.client.keys import KeyRange, Text, encode, prefix
-from kvorum.client.watch import Event
+from kvorum.client.watch import AsyncWatch, Event
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -57,6 +57,7 @@ class Mirror(Generic[T]):
         self._news = asyncio.Event()
         """Set, and replaced, when ``revision`` has grown or the mirror has ended."""
         self._task: asyncio.Task[None] | None = None
+        self._watch: AsyncWatch | None = None
         self._error: EtcdError | None = None
         self._process = 0
         self.revision = 0
@@ -123,6 +124,8 @@ class Mirror(Generic[T]):
         )
         if is_same and newest.revision > self.revision:
             self.revision = newest.revision
+            if self._watch is not None:
+                self._watch._note_revision(newest.revision)
             self._wake()
         return newest.revision
 
@@ -165,7 +168,9 @@ class Mirror(Generic[T]):
                 if must_load:
                     await self._load()
                     must_load = False
-                async with self._client.watch(self._range, start_revision=self.revision + 1) as watch:
+                watch = self._watch = self._client.watch(self._range, start_revision=self.revision + 1)
+                watch._note_revision(self.revision)
+                async with watch:
                     while True:
                         events = await watch.batch()
                         self._apply(events, watch.revision)
