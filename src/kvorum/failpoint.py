@@ -192,12 +192,14 @@ class _Term:
 class _Rule:
     """The terms of one failpoint. The first term whose conditions hold is performed."""
 
-    __slots__ = ("fired", "terms", "text")
+    __slots__ = ("fired", "terms", "text", "woken")
 
     def __init__(self, text: str, terms: Sequence[_Term]) -> None:
         self.text: Final = text
         self.terms: Final = terms
         self.fired = 0
+        self.woken: Final = threading.Event()
+        """Ends the sleeps of this rule when it is set."""
 
     def take(self) -> _Term | None:
         """Return the term to perform now, or None."""
@@ -285,6 +287,13 @@ def clear_terms(name: str) -> bool:
     return found is not None
 
 
+def wake(name: str) -> None:
+    """End the sleeps of a failpoint that is about to change, by etcd's name. Raises KeyError."""
+    rule = _rules.get(ETCD_NAMES[name], {}).get(name)
+    if rule is not None:
+        rule.woken.set()
+
+
 def status(name: str) -> tuple[str, int] | None:
     """Return a failpoint's terms and how often it fired, or None if it is off.
 
@@ -316,10 +325,10 @@ def _look() -> None:
 # --- in the code under test -------------------------------------------------------------------------------
 
 
-def hit(name: str, sleep: Callable[[float], object] = time.sleep) -> bool:
+def hit(name: str, sleep: Callable[[float], object] | None = None) -> bool:
     """Perform the action configured for the place ``name``, if any.
 
-    The action ``sleep`` calls the function ``sleep`` with its seconds.
+    The action ``sleep`` calls the function ``sleep`` with its seconds. Without one, the thread waits.
 
     Returns:
         Whether the term ``return`` fired. Only a few places use this.
@@ -343,7 +352,7 @@ def listed(name: str, item: str) -> bool:
     return item in (_hit(name) or "").split(",")
 
 
-def _hit(name: str, sleep: Callable[[float], object] = time.sleep) -> str | None:
+def _hit(name: str, sleep: Callable[[float], object] | None = None) -> str | None:
     """Perform the action of ``name``. Return the value of the term ``return`` if it fired, otherwise None."""
     assert name in NAMES, name
     returned = None
@@ -351,7 +360,7 @@ def _hit(name: str, sleep: Callable[[float], object] = time.sleep) -> str | None
         with _lock:
             term = rule.take()
         if term is not None:
-            _perform(set_as, term, sleep)
+            _perform(set_as, term, sleep or rule.woken.wait)
             if term.action == "return":
                 returned = str(term.value)
     return returned

@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
@@ -22,7 +23,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kvorum.client import Client, EtcdError, Put
+from kvorum.client import Client, DeadlineExceededError, EtcdError, Put
 from kvorum.embed import Cluster, LoopMember, Member, StartError
 from kvorum.flags import FlagError
 from kvorum.rpc.sockets import ListenError
@@ -184,6 +185,44 @@ def test_a_slow_disk_and_a_pause(shared: Member) -> None:
             client.with_timeout(0.1).put("paused", "1")
         shared.heal()
         client.put("healed", "1")
+
+
+def test_healing_ends_a_sync_that_hangs(shared: Member) -> None:
+    client = shared.client()
+    shared.slow_disk(600)
+    with pytest.raises(DeadlineExceededError):
+        client.with_timeout(0.3).put("hangs", "")
+    shared.heal()
+    client.put("continues", "")
+
+
+def test_a_member_waits_for_the_end_of_the_last_one_in_its_directory(tmp_path: Path) -> None:
+    """The member of a program that has crashed runs for another second."""
+    with Member(data_dir=tmp_path) as old:
+        old.client().put("kept", "1")
+        ending = threading.Timer(0.7, old.kill)
+        ending.start()
+        with Member(data_dir=tmp_path) as new:
+            assert new.client().get("kept") is not None
+        ending.join()
+
+
+def test_a_fork_keeps_no_lock_of_a_member_in_the_loop(tmp_path: Path) -> None:
+    program = f"""
+import asyncio, os
+from kvorum.embed import LoopMember
+async def main():
+    ended, alive = os.pipe()
+    async with LoopMember(data_dir={str(tmp_path)!r}):
+        if not os.fork():
+            os.close(alive)
+            os.read(ended, 1)
+            os._exit(0)
+    async with LoopMember(data_dir={str(tmp_path)!r}):
+        pass
+asyncio.run(main())
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
 
 
 def test_a_lease_survives_a_step_of_the_clock(shared: Member, caplog: pytest.LogCaptureFixture) -> None:

@@ -1,5 +1,6 @@
 """The pytest plugin, in runs of pytest as its users have them."""
 
+import time
 from functools import partial
 
 import pytest
@@ -298,6 +299,16 @@ def test_a_lease_whose_grant_has_timed_out_is_removed() -> None:
             member.pause()
             with pytest.raises(EtcdError):
                 client.with_timeout(0.05).lease(600).grant()
+
+
+def test_a_killed_member_without_a_majority_is_replaced() -> None:
+    with Shared(Member) as shared:
+        first = shared.fresh()
+        shared.client.members.add("http://127.0.0.1:1")
+        first.kill()
+        started = time.monotonic()
+        assert shared.fresh() is not first
+        assert time.monotonic() - started < 30, "a start of the old one fails after a minute"
 
 
 def test_kept_data_is_refused() -> None:

@@ -19,20 +19,27 @@ import os
 import signal
 import tempfile
 import threading
+import time
 from collections.abc import Mapping, MutableMapping, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from kvorum import failpoint
+from kvorum import failpoint, layout
 from kvorum.config import DEFAULT_NAME, Config
 from kvorum.flag_table import FLAGS
 from kvorum.flags import FlagError, Value, parse_command_line
 from kvorum.member import clock_steps
 from kvorum.member.lifetime import end_with, remove_at_end
 from kvorum.member.processes import FAILPOINTS_FROM_INPUT
+from kvorum.wal.errors import WalLockedError
+from kvorum.wal.segments import DirectoryLock
 
 CLOCK: Final = "clock"
 """The name for steps of the wall clock, among those of failpoints."""
 ANY_PORT: Final = "http://127.0.0.1:0"
+_UNLOCK_SECONDS: Final = 3.0
+"""The member of a program that has crashed notices that within a second, and then stops."""
 
 
 def prepare(arguments: Sequence[str], environment: MutableMapping[str, str]) -> list[str]:
@@ -44,7 +51,10 @@ def prepare(arguments: Sequence[str], environment: MutableMapping[str, str]) -> 
     for name in [name for name in environment if name.startswith("ETCD_")]:
         del environment[name]
     parent = os.getppid()
-    if "data-dir" not in parse_command_line(arguments, FLAGS).values:
+    kept = parse_command_line(arguments, FLAGS).values.get("data-dir")
+    if kept is not None:
+        _wait_unlocked(Path(str(kept)))
+    else:
         directory = tempfile.mkdtemp(prefix="kvorum-")
         remove_at_end(directory)
         # Nothing reads the data after this process, so it need not reach the disk.
@@ -76,6 +86,18 @@ def print_address(config: Config) -> None:
     endpoints = [str(url) for url in config.advertise_client_urls]
     if not _print(json.dumps({"endpoints": endpoints, "name": config.name, "pid": os.getpid()})):
         os.kill(os.getpid(), signal.SIGTERM)
+
+
+def _wait_unlocked(data_dir: Path) -> None:
+    """Wait a while for another member to leave a directory. The start reports all errors."""
+    deadline = time.monotonic() + _UNLOCK_SECONDS
+    while time.monotonic() < deadline:
+        try:
+            with suppress(OSError):
+                DirectoryLock(str(layout.member_folder(data_dir))).release()
+            return
+        except WalLockedError:
+            time.sleep(0.02)
 
 
 def _addresses(given: Mapping[str, Value]) -> dict[str, str]:
@@ -111,6 +133,7 @@ def _set_failpoints() -> None:
             elif terms:
                 failpoint.set_terms(name, terms)
             else:
+                failpoint.wake(name)
                 failpoint.clear_terms(name)
         except (KeyError, ValueError):
             _print("invalid")

@@ -25,6 +25,7 @@ import os
 import shutil
 import struct
 import sys
+from contextlib import suppress
 from typing import Final, Protocol, final
 
 from kvorum.regular_files import check_regular
@@ -45,12 +46,18 @@ def lock_like_etcd(handle: int, *, exclusive: bool) -> None:
     Raises:
         OSError: EAGAIN or EACCES if another handle has the lock.
     """
+    if exclusive:
+        _set_lock(handle, fcntl.F_WRLCK, fcntl.LOCK_EX)
+    else:
+        _set_lock(handle, fcntl.F_RDLCK, fcntl.LOCK_SH)
+
+
+def _set_lock(handle: int, kind: int, flock_kind: int) -> None:
     if sys.platform == "linux" and _OFD_SETLK >= 0:
         # struct flock of Linux: short type, short whence, off_t start, off_t len, pid_t pid
-        kind = fcntl.F_WRLCK if exclusive else fcntl.F_RDLCK
         fcntl.fcntl(handle, _OFD_SETLK, struct.pack("hhqqi4x", kind, os.SEEK_SET, 0, 0, 0))
     else:
-        fcntl.flock(handle, (fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH) | fcntl.LOCK_NB)
+        fcntl.flock(handle, flock_kind | fcntl.LOCK_NB)
 
 
 class Disk(Protocol):
@@ -129,10 +136,12 @@ class Disk(Protocol):
 class OsDisk:
     """The machine's file system. Without ``synced``, nothing waits for the medium."""
 
-    __slots__ = ("_synced",)
+    __slots__ = ("_locked_by", "_synced")
 
     def __init__(self, *, synced: bool = True) -> None:
         self._synced: Final = synced
+        self._locked_by: Final[dict[int, int]] = {}
+        """The process that has locked each handle."""
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> int:
         """See :class:`Disk`."""
@@ -146,6 +155,9 @@ class OsDisk:
 
     def close(self, handle: int) -> None:
         """See :class:`Disk`."""
+        if self._locked_by.pop(handle, 0) == os.getpid():
+            with suppress(OSError):  # a fork of a program that embeds the member would keep the lock
+                _set_lock(handle, fcntl.F_UNLCK, fcntl.LOCK_UN)
         os.close(handle)
 
     def try_lock(self, handle: int) -> bool:
@@ -159,6 +171,7 @@ class OsDisk:
             if error.errno in (errno.EAGAIN, errno.EACCES):
                 return False
             raise
+        self._locked_by[handle] = os.getpid()
         return True
 
     def size(self, handle: int) -> int:
