@@ -87,6 +87,8 @@ class Follower:
     def __init__(self) -> None:
         self.leader = LEADER
         self.election_seconds = 1.0
+        self.applied_index = 0
+        self.log_end = (1, 0)
         self.network = Leader()
         self.clock = HandClock()
         self.lease_clock = LeaseClock(self.clock)

@@ -24,6 +24,8 @@ class Member:
 
     def __init__(self) -> None:
         self.leader = 1
+        self.applied_index = 0
+        self.log_end = (1, 0)
         self.now = 0.0
         self.due: list[tuple[float, Callable[[], None]]] = []
         self.log: list[tuple[int, bytes, Done]] = []
@@ -197,6 +199,27 @@ def test_a_revocation_is_repeated_only_after_an_error() -> None:
         member.leases.propose_due(member.now)
         await member.apply()
         assert 7 not in member.lessor
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_revocation_that_timed_out_is_not_repeated_while_it_is_in_the_log(is_lost: bool) -> None:
+    """The copies would make a slow log still slower. A seed of the simulator had 238 of them."""
+
+    async def scenario(member: Member) -> None:
+        member.lessor.grant(7, 10, member.now)
+        await member.forward(11)
+        member.leases.propose_due(member.now)
+        member.log_end = (1, 5)
+        await member.apply(errors.ERR_TIMEOUT())
+        await member.forward(LEASE_REVOKE_RETRY_SECONDS)
+        member.leases.propose_due(member.now)
+        assert not member.log
+        member.log_end, member.applied_index = ((2, 3), 3) if is_lost else ((1, 9), 5)
+        await member.forward(LEASE_REVOKE_RETRY_SECONDS)
+        member.leases.propose_due(member.now)
+        assert len(member.log) == 1
 
     run(scenario)
 

@@ -472,6 +472,11 @@ class RawNode:
         return self._raft.log.committed
 
     @property
+    def last_index(self) -> int:
+        """The index of the last entry in the log."""
+        return self._raft.log.last_index
+
+    @property
     def first_index(self) -> int:
         """The lowest index in memory; after receiving a snapshot, the index following the snapshot."""
         return self._raft.log.first_index

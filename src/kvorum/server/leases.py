@@ -13,6 +13,7 @@ an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -100,6 +101,11 @@ class LeaseHost(Protocol):
     """The parts of the member that ``Leases`` uses (``node.Node``)."""
 
     leader: int
+    applied_index: int
+
+    @property
+    def log_end(self) -> tuple[int, int]:
+        """The current term, and the index of the last entry in the log."""
 
     @property
     def lease_clock(self) -> LeaseClock:
@@ -162,7 +168,9 @@ class Leases:
         self._queries: Final = FairLock(limits.LEASE_REQUESTS_TO_LEADER)
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
-        """Leases whose revocation is proposed but not answered yet."""
+        """Leases whose revocation may be in the log, and is not applied yet."""
+        self._failed: Final[deque[tuple[int, int, int]]] = deque()
+        """Those whose revocation has failed or timed out: term, index of the log's end then, and lease."""
         self._waiting_for_log: Final[dict[object, Sequence[int]]] = {}
         """The leases of the renewals that wait for entries."""
         self.batches: Final = RenewalBudget()
@@ -190,6 +198,7 @@ class Leases:
             for lease_id in lease_ids:
                 self.lessor.prolong(lease_id, now)
         self.lessor.continue_election()
+        self._allow_retries()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
         self._revoking.update(expired)
         batch: list[tuple[int, bytes, Done]] = [
@@ -207,9 +216,20 @@ class Leases:
             self._member.propose_as_leader(batch)
 
     def _revoked(self, lease_id: int, result: Result) -> None:
-        self._revoking.discard(lease_id)
         if result.error is None:
+            self._revoking.discard(lease_id)
             self.expired_total += 1
+        else:
+            self._failed.append((*self._member.log_end, lease_id))
+
+    def _allow_retries(self) -> None:
+        """Forget the failed revocations that are no longer pending. A timeout leaves the entry in the log."""
+        while self._failed:
+            term, index, lease_id = self._failed[0]
+            if term == self._member.log_end[0] and index > self._member.applied_index:
+                return
+            self._failed.popleft()
+            self._revoking.discard(lease_id)
 
     # --- renewing -----------------------------------------------------------------------------------------
 

@@ -206,6 +206,11 @@ class Node:
         return self._raft.commit
 
     @property
+    def log_end(self) -> tuple[int, int]:
+        """The current term, and the index of the last entry in the log."""
+        return self._raft.term, self._raft.last_index
+
+    @property
     def is_leader(self) -> bool:
         """Whether this member is the leader."""
         return self.leader == self.member_id
