@@ -163,3 +163,59 @@ def test_a_reader_that_never_waits_gets_past_a_failed_resume() -> None:
             watch.close()
 
     asyncio.run(run())
+
+
+def test_a_confirmation_with_the_start_revision_is_no_sign_of_a_restore() -> None:
+    """The gRPC proxy of etcd confirms a watch that way if it shares it with another client."""
+    paths: list[str] = []
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        paths.append(path)
+        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
+        if len(paths) == 1:
+            served.reply(stream, pb.WatchResponse(created=True, header={"revision": 5}), status="14")
+        elif path.endswith("Range"):
+            served.reply(stream, pb.RangeResponse(header={"revision": 4}))
+        else:
+            served.reply(stream, pb.WatchResponse(events=[event]), status=None)
+
+    async def run() -> None:
+        async with (
+            asyncio.timeout(10),
+            serving(answer) as (endpoint, _),
+            AsyncClient(endpoint) as client,
+            client.watch("a", start_revision=5) as watch,
+        ):
+            assert (await anext(watch)).revision == 5
+
+    asyncio.run(run())
+
+
+def test_a_reader_that_never_waits_leaves_a_silent_member() -> None:
+    streams: list[int] = []
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
+        if path.endswith("Range"):
+            served.reply(stream, pb.RangeResponse())
+            return
+        streams.append(stream)
+        if len(streams) == 1:
+            served.reply(stream, pb.WatchResponse(created=True), status="14")
+        elif len(streams) == 2:
+            served.silent = True
+        else:
+            served.reply(stream, pb.WatchResponse(events=[event]), status=None)
+
+    async def run() -> None:
+        async with (
+            asyncio.timeout(8),  # the connection's own check takes 15 s
+            serving(answer) as (first, _),
+            serving(answer) as (second, _),
+            AsyncClient([first, second], timeout=1) as client,
+            client.watch("a", start_revision=5) as watch,
+        ):
+            while not await watch.batch(wait_seconds=0):
+                pass
+
+    asyncio.run(run())

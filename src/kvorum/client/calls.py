@@ -98,11 +98,25 @@ class ClientStream(ClientCall):
             EtcdError: The call ended with an error.
             RuntimeError: Another task waits for a message.
         """
-        while not self._messages:
-            if self._end is not None:
-                if self._end.code != OK:
-                    raise error_of(self._end.code, self._end.message)
-                return None
+        if not self._messages:
+            await self.wait_readable()
+        if self._messages:
+            message = self._messages.popleft()
+            self._connection.read(self, len(message))
+            return message
+        assert self._end is not None
+        if self._end.code != OK:
+            raise error_of(self._end.code, self._end.message)
+        return None
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether ``read`` returns or raises at once."""
+        return bool(self._messages) or self._end is not None
+
+    async def wait_readable(self) -> None:
+        """Wait for a message or the end of the call. Raises RuntimeError if another task waits."""
+        while not self.is_readable:
             if self._reader is not None:
                 raise second_reader()
             self._reader = self._loop.create_future()
@@ -110,9 +124,6 @@ class ClientStream(ClientCall):
                 await self._reader
             finally:
                 self._reader = None
-        message = self._messages.popleft()
-        self._connection.read(self, len(message))
-        return message
 
     def message(self, data: bytes) -> None:
         """Queue a message for the reader."""

@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
@@ -249,18 +250,16 @@ class AsyncWatch:
     async def _read(self, call: ClientStream) -> bytes | None:
         """Return the next message of a stream. Raises UnavailableError if its member hangs at first."""
         while self._patient_until is not None:
-            try:
-                async with asyncio.timeout_at(self._patient_until):
-                    message = await call.read()
-            except EtcdError:  # a DeadlineExceededError is also a TimeoutError
-                raise
-            except TimeoutError:
-                if is_silent(call.connection, patience_seconds(self._timeout_seconds)):
-                    raise error_of(UNAVAILABLE, _NOT_BEGUN) from None
-                self._be_patient()
-            else:
+            if call.is_readable:
                 self._patient_until = None
-                return message
+            elif asyncio.get_running_loop().time() < self._patient_until:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(self._patient_until):
+                        await call.wait_readable()
+            elif is_silent(call.connection, patience_seconds(self._timeout_seconds)):
+                raise error_of(UNAVAILABLE, _NOT_BEGUN)
+            else:
+                self._be_patient()
         return await call.read()
 
     def _be_patient(self) -> None:
@@ -366,7 +365,8 @@ class AsyncWatch:
         If further parts of the response follow, the last revision waits for them. The others do not, because
         all parts together can be larger than what a bad connection ever carries.
         """
-        self._note_revision(response.header.revision)
+        if not response.created or response.header.revision != self._create.start_revision:
+            self._note_revision(response.header.revision)  # etcd's proxy may confirm with the start revision
         new = (event for event in response.events if event.kv.mod_revision >= self._next)
         events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()
