@@ -287,11 +287,10 @@ def clear_terms(name: str) -> bool:
     return found is not None
 
 
-def wake(name: str) -> None:
-    """End the sleeps of a failpoint that is about to change, by etcd's name. Raises KeyError."""
+def woken(name: str) -> threading.Event:
+    """Return the event that ends the sleeps of a failpoint's terms, by etcd's name. Raises KeyError."""
     rule = _rules.get(ETCD_NAMES[name], {}).get(name)
-    if rule is not None:
-        rule.woken.set()
+    return threading.Event() if rule is None else rule.woken
 
 
 def status(name: str) -> tuple[str, int] | None:

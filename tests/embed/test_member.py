@@ -187,13 +187,26 @@ def test_a_slow_disk_and_a_pause(shared: Member) -> None:
         client.put("healed", "1")
 
 
-def test_healing_ends_a_sync_that_hangs(shared: Member) -> None:
+@pytest.mark.parametrize("name", ["walBeforeSync", "beforeApplyOneEntryNormal"])
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_healing_ends_a_sleep_that_has_begun(shared: Member, name: str, is_changed: bool) -> None:
     client = shared.client()
-    shared.slow_disk(600)
+    shared.set_failpoint(name, 'sleep("10m")')
     with pytest.raises(DeadlineExceededError):
         client.with_timeout(0.3).put("hangs", "")
+    if is_changed:
+        shared.set_failpoint(name, "sleep(1)")
     shared.heal()
     client.put("continues", "")
+
+
+def test_a_member_whose_disk_hangs_is_closed_at_once() -> None:
+    with Member() as member:
+        member.slow_disk(600)
+        with pytest.raises(DeadlineExceededError):
+            member.client().with_timeout(0.3).put("hangs", "")
+        started = time.monotonic()
+    assert time.monotonic() - started < 10, "it was killed after 20 s"
 
 
 def test_a_member_waits_for_the_end_of_the_last_one_in_its_directory(tmp_path: Path) -> None:

@@ -193,6 +193,8 @@ class Member(Started):
         self._close_clients()
         if self._is_inherited:
             return
+        if self._failpoints and self._kept_dir is None:
+            self.kill()  # a failpoint may keep it from stopping
         self.stop()
         self._release()
         for port in (self._client_port, self._peer_port):

@@ -130,15 +130,22 @@ def _set_failpoints() -> None:
         try:
             if name == CLOCK:
                 clock_steps.step(float(terms))
-            elif terms:
-                failpoint.set_terms(name, terms)
             else:
-                failpoint.wake(name)
-                failpoint.clear_terms(name)
+                _replace_terms(name, terms)
         except (KeyError, ValueError):
             _print("invalid")
         else:
             _print(line)
+
+
+def _replace_terms(name: str, terms: str) -> None:
+    """Set or disable a failpoint, and end the sleeps of its former terms. Raises KeyError, ValueError."""
+    woken = failpoint.woken(name)
+    if terms:
+        failpoint.set_terms(name, terms)
+    else:
+        failpoint.clear_terms(name)
+    woken.set()
 
 
 def _print(line: str) -> bool:

@@ -8,7 +8,7 @@ and the log applies the entry again.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import TYPE_CHECKING, Final, final
 
@@ -25,6 +25,9 @@ from kvorum.server.step_pauses import StepPauses
 
 if TYPE_CHECKING:
     from kvorum.server.node import Node
+
+_WAKE_CHECK_SECONDS: Final = 0.1
+"""How often the delay of a failpoint checks whether it was ended."""
 
 
 @final
@@ -132,14 +135,27 @@ class ApplyQueue:
     def _is_delayed(self, entry: Entry) -> bool:
         """Return whether a failpoint delays an entry. Only applying waits, as in etcd, not the event loop."""
         delays: list[float] = []
+        woken = failpoint.woken("beforeApplyOneEntryNormal")
         if entry.type == ENTRY_NORMAL and entry.data and entry is not self._delayed:
             failpoint.hit("beforeApplyOneEntryNormal", delays.append)
         if not delays:
             return False
         self._delayed = entry
         self._is_deferred = True
-        self._node.timers.call_later(delays[0], lambda: self._loop.run_or_stop_member(self._resume))
+        self._delay(delays[0], woken.is_set)
         return True
+
+    def _delay(self, seconds: float, is_woken: Callable[[], bool]) -> None:
+        """Resume after some time, or soon after the failpoint's sleeps were ended."""
+        timers = self._node.timers
+        if seconds > _WAKE_CHECK_SECONDS and not is_woken():
+            timers.call_later(
+                _WAKE_CHECK_SECONDS, lambda: self._delay(seconds - _WAKE_CHECK_SECONDS, is_woken)
+            )
+        else:
+            timers.call_later(
+                0.0 if is_woken() else seconds, lambda: self._loop.run_or_stop_member(self._resume)
+            )
 
     def _note_result(self, seconds: float, entry: Entry, result: Result) -> None:
         """Log an entry that failed or took too long, before its call is answered."""

@@ -71,14 +71,12 @@ class Shared(Generic[S]):
         if self._cleaner is not None:
             self._portal.run(self._cleaner.close())
         if self._served is not None:
-            for member in _members(self._served):
-                member.kill()  # its data is discarded, and a fault may keep it from stopping
             self._served.close()
         self._served = self._client = self._cleaner = None
 
     def _is_emptied(self, served: S) -> bool:
         """Remove faults and data. Return False if that fails, for example because of authentication."""
-        if not any(member.running for member in _members(served)):
+        if not any(member.running and not member._stopping for member in _members(served)):
             return False  # new members start as quickly, and these may have lost their majority
         try:
             served.heal()
