@@ -264,15 +264,22 @@ def run_export(database: Path, identity: FileIdentity, target: Path) -> process.
 def test_a_member_on_uvloop_starts_processes_without_copying_itself() -> None:
     """A fork of a member with two gigabytes blocked it for 90 ms."""
     program = """
-import asyncio, os, uvloop
+import asyncio, gc, os, uvloop
 from kvorum.snapshot import process
 os.register_at_fork(before=lambda: print("fork"))
 async def main():
     print((await process.run("this", [])).first_line)
-    waiting = asyncio.create_task(process.run("json.tool", []))
-    await asyncio.sleep(0)
-    waiting.cancel()
-    await asyncio.wait([waiting])
+    for turns in range(1, 6):
+        waiting = asyncio.create_task(process.run("json.tool", []))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        waiting.cancel()
+        await asyncio.wait([waiting])
+        others = [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
+        del waiting
+        gc.collect()
+        for descriptor in others:
+            os.close(descriptor)  # fails if the call has closed this number once more
     os.wait()
 uvloop.run(main())
 """

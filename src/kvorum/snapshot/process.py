@@ -4,11 +4,10 @@ import asyncio
 import os
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager, suppress
-from functools import partial
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import IO, Any, NamedTuple
 
 import kvorum
 from kvorum import limits
@@ -75,27 +74,46 @@ async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> Asy
 @asynccontextmanager
 async def _start_without_fork(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[_Process]:
     """Do the same for uvloop, whose own ``fork`` blocks the member for 40 ms for each gigabyte of memory."""
-    loop = asyncio.get_running_loop()
     process = subprocess.Popen(command, **options)  # noqa: ASYNC220 - it uses vfork
     assert process.stdin is not None
-    readers = asyncio.StreamReader(), asyncio.StreamReader()
+    assert process.stdout is not None
+    assert process.stderr is not None
 
     async def wait() -> int:
         return await asyncio.to_thread(process.wait)
 
-    with ExitStack() as pipes:
-        pipes.callback(process.stdin.close)
+    try:
+        with process.stdin, _reading(process.stdout) as output, _reading(process.stderr) as errors:
+            yield _Process(output, errors, wait)
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await wait()
+
+
+@contextmanager
+def _reading(pipe: IO[bytes]) -> Iterator[asyncio.StreamReader]:
+    """Read a pipe, and close it at the end of the block.
+
+    uvloop's ``connect_read_pipe`` would close the descriptor a second time, when another file may have it.
+    """
+    loop, reader, descriptor = asyncio.get_running_loop(), asyncio.StreamReader(), pipe.fileno()
+
+    def read() -> None:
+        with suppress(BlockingIOError):
+            if data := os.read(descriptor, limits.SNAPSHOT_PIECE_BYTES):
+                reader.feed_data(data)
+            else:
+                loop.remove_reader(descriptor)
+                reader.feed_eof()
+
+    with pipe:
+        os.set_blocking(descriptor, False)
+        loop.add_reader(descriptor, read)
         try:
-            for reader, pipe in zip(readers, (process.stdout, process.stderr), strict=True):
-                transport, _ = await loop.connect_read_pipe(
-                    partial(asyncio.StreamReaderProtocol, reader), pipe
-                )
-                pipes.callback(transport.close)
-            yield _Process(*readers, wait)
+            yield reader
         finally:
-            if process.returncode is None:
-                process.kill()
-                await wait()
+            loop.remove_reader(descriptor)
 
 
 async def _read_output(output: asyncio.StreamReader) -> tuple[bytes, bytes]:
