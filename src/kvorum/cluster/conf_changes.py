@@ -147,6 +147,11 @@ class Change:
     is_promotion: bool = False
 
     @property
+    def is_addition(self) -> bool:
+        """Whether the change adds a voter or a learner."""
+        return self.kind in (CONF_CHANGE_ADD_NODE, CONF_CHANGE_ADD_LEARNER_NODE) and not self.is_promotion
+
+    @property
     def context(self) -> bytes:
         """The JSON in the entry's context (etcd ``ConfigChangeContext``); empty for a removal."""
         if self.member is None:
@@ -239,8 +244,7 @@ def check(
     known = members.get(change.member_id)
     if change.member_id in removed:
         raise ERR_ID_REMOVED
-    is_addition = change.kind in (CONF_CHANGE_ADD_NODE, CONF_CHANGE_ADD_LEARNER_NODE)
-    if not is_addition or change.is_promotion:
+    if not change.is_addition:
         if known is None:
             raise errors.ERR_MEMBER_NOT_FOUND
         if change.is_promotion and not known.is_learner:
@@ -252,7 +256,7 @@ def check(
     taken = {url for member in members.values() if member is not known for url in member.peer_urls}
     if not taken.isdisjoint(change.member.peer_urls):
         raise errors.ERR_PEER_URL_EXIST
-    if is_addition and change.member.is_learner:
+    if change.is_addition and change.member.is_learner:
         learners = sum(member.is_learner for member in members.values())
         if learners + 1 > max_learners:
             raise errors.ERR_TOO_MANY_LEARNERS

@@ -6,20 +6,25 @@ promotion. As a leader, it would commit entries with too few voters. A leader of
 instead of such entries (``Snapshots.drop_log``), but a leader of etcd does not.
 
 A new member therefore writes the IDs of the members to a file, before it creates its log. It does not
-campaign until it has applied all of them, and ends if it lacks one after it has caught up. The file stays
+campaign while it lacks one of them, and ends if it lacks one after it has caught up. The file stays
 until then, so a restart does not skip the check.
 """
 
 import os
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.cluster.conf_changes import BadContextError, decode_steps
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.config import Config
 from kvorum.logging import hex_id
 from kvorum.mvcc.install import sync_directory
+from kvorum.raft.codec import CodecError, conf_change_of
+from kvorum.raft.rawnode import RawNode
+from kvorum.raft.types import ENTRY_CONF_CHANGE
 
 _WHOLE_LINE: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
 
@@ -45,7 +50,8 @@ def expect_members(config: Config, members: Sequence[MemberInfo]) -> None:
 class JoinCheck:
     """Compares the recorded members with the applied ones. Raises OSError if the file cannot be read."""
 
-    def __init__(self, config: Config, cluster: Cluster) -> None:
+    def __init__(self, config: Config, cluster: Cluster, raft: RawNode) -> None:
+        self._raft: Final = raft
         self._path: Final = _path(config)
         self._cluster: Final = cluster
         self._expected: Final[set[int]] = set()
@@ -54,8 +60,17 @@ class JoinCheck:
             self._expected.update(int(line, 16) for line in _WHOLE_LINE.findall(self._path.read_bytes()))
 
     def has_all_members(self) -> bool:
-        """Return whether each recorded member is applied or removed."""
-        return not self._missing()
+        """Return whether each recorded member is applied or removed, or waits in the log.
+
+        An entry that waits may need an election, which only this member can win.
+        """
+        missing = self._missing()
+        for entry in self._raft.unapplied_entries() if missing else ():
+            if entry.type == ENTRY_CONF_CHANGE:
+                with suppress(CodecError, BadContextError):
+                    steps = decode_steps(conf_change_of(entry))
+                    missing -= {step.member_id for step in steps if step.is_addition}
+        return not missing
 
     def finish(self) -> None:
         """End the check. The member must have caught up with its cluster. Raises JoinCheckError."""

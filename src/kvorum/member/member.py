@@ -129,7 +129,7 @@ class Member:
         had_data = bootstrap.has_data
         self._open(bootstrap, joined)
         assert self._parts is not None, "opened before"
-        join_check = JoinCheck(config, self.node.cluster)
+        join_check = JoinCheck(config, self.node.cluster, self._parts.raft)
         self._parts.raft.campaign_only_if(join_check.has_all_members)
         if had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()

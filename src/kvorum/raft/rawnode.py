@@ -335,6 +335,11 @@ class RawNode:
         """Report whether the snapshot sent to ``member`` arrived."""
         self._raft.step(Message(MSG_SNAP_STATUS, from_=member, reject=not ok))
 
+    def unapplied_entries(self) -> list[Entry]:
+        """Return the entries of the log that are not applied yet."""
+        log = self._raft.log
+        return log.slice(max(log.applied + 1, log.first_index), log.last_index + 1)
+
     def campaign_only_if(self, condition: Callable[[], bool]) -> None:
         """Begin no election while ``condition`` returns False. The member still votes."""
         self._raft.may_campaign = condition
