@@ -42,3 +42,13 @@ def test_a_client_takes_them(client: Client, monkeypatch: pytest.MonkeyPatch) ->
 def test_a_name_keeps_its_colon_beside_a_password_of_its_own() -> None:
     variables = {"ETCDCTL_USER": "system:backup", "ETCDCTL_PASSWORD": "p"}
     assert from_environment(variables) == {"user": "system:backup", "password": "p"}
+
+
+def test_tls_without_files() -> None:
+    assert from_environment({"ETCDCTL_INSECURE_TRANSPORT": "false"}) == {"tls": Tls()}
+    assert from_environment({"ETCDCTL_INSECURE_TRANSPORT": "true"}) == {}
+
+
+def test_discovery_is_not_ignored() -> None:
+    with pytest.raises(ValueError, match="ETCDCTL_DISCOVERY_SRV"):
+        from_environment({"ETCDCTL_DISCOVERY_SRV": "example.com"})

@@ -17,7 +17,7 @@ import grpc
 import pytest
 import uvloop
 
-from kvorum import embed
+from kvorum import embed, limits
 from kvorum.client import (
     AsyncClient,
     AuthenticationError,
@@ -30,6 +30,7 @@ from kvorum.client import (
     UnavailableError,
     prefix,
 )
+from kvorum.client.security import latest_context
 from kvorum.errors import ERR_NOT_SUPPORTED_FOR_LEARNER
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.root import enable_root
@@ -229,6 +230,40 @@ def test_certificates(tmp_path: Path) -> None:
             Client(member.url, tls=Tls(ca=str(authority.path), cert="missing.pem"))
     finally:
         member.close()
+
+
+def test_a_user_logs_in_once_the_user_of_its_certificate_is_refused(tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "ca")
+    server, own = authority.issue("server"), authority.issue("client")
+    flags = [
+        f"--cert-file={server.cert}", f"--key-file={server.key}", f"--trusted-ca-file={authority.path}",
+        "--client-cert-auth", "--bcrypt-cost=4",
+    ]  # fmt: skip
+    files = Tls(ca=str(authority.path), cert=str(own.cert), key=str(own.key))
+    with (
+        Member(process.kvorum(), tmp_path / "tls.etcd", flags=flags, client_scheme="https") as member,
+        Client(member.url, tls=files, user="root", password="secret") as client,
+    ):
+        client.users.add("root", "secret")
+        client.users.grant("root", "root")
+        client.users.enable_auth()
+        client.put("as", "root")
+
+
+def test_the_authority_stays_the_same_in_another_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "TLS_FILES_CHECK_SECONDS", 0.0)
+    own, foreign = Authority(tmp_path / "own"), Authority(tmp_path / "foreign")
+    monkeypatch.chdir(own.path.parent)
+    latest = latest_context(Tls(ca=own.path.name), ())
+
+    async def run() -> None:
+        first = await latest()
+        monkeypatch.chdir(foreign.path.parent)
+        assert await latest() is first
+
+    asyncio.run(run())
 
 
 def test_a_certificate_that_was_never_trusted_is_reported_at_once(tmp_path: Path) -> None:

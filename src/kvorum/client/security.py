@@ -64,7 +64,8 @@ def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Await
     Raises:
         OSError: A file cannot be read, or is no certificate.
     """
-    files = (tls.ca, tls.cert, tls.key)
+    files = [name and os.path.abspath(name) for name in (tls.ca, tls.cert, tls.key)]  # before any chdir
+    tls = tls._replace(ca=files[0], cert=files[1], key=files[2])
     return FileSource(files, partial(context_of, tls, addresses), _warn).fresh
 
 

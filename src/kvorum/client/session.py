@@ -23,6 +23,7 @@ from kvorum.errors import (
     ERR_INVALID_AUTH_TOKEN,
     ERR_USER_EMPTY,
     INTERNAL,
+    PERMISSION_DENIED,
 )
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.rpc.frames import encode_fields
@@ -297,7 +298,9 @@ class ClientSession:
         if not self._settings.user:
             # A user without a token is known by a certificate. The member only has to look at the user again.
             return self._token == b"" and error.message in _OLD_REVISION
-        if error.message not in _STALE_TOKEN:
+        # Without a token, a member takes the user from the certificate. Users may be enabled by now.
+        was_other_user = token == b"" and error.code == PERMISSION_DENIED
+        if error.message not in _STALE_TOKEN and not was_other_user:
             return False
         if token is None or token == self._token:
             self._token = None
