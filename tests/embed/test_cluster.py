@@ -115,6 +115,19 @@ def test_three_members_stop_quickly() -> None:
     assert time.monotonic() - started < 3
 
 
+def test_a_leader_does_not_wait_for_followers_whose_disks_hang() -> None:
+    with Cluster(3) as cluster:
+        first, *others = cluster.members
+        with cluster.client() as client:
+            client.maintenance.move_leader(client.maintenance.status(first.endpoint).member_id)
+        for member in others:
+            member.slow_disk(100)
+        with pytest.raises(EtcdError):
+            first.client().with_timeout(0.1).put("hangs", "")
+        started = time.monotonic()
+    assert time.monotonic() - started < 3
+
+
 AT_EXIT = """
 import atexit
 from kvorum.embed import Cluster, StartError

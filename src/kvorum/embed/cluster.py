@@ -82,9 +82,10 @@ class Cluster(Started):
     def close(self) -> None:
         """Stop all members, close the clients, and remove the data."""
         self._close_clients()
+        has_faults = any(member._failpoints for member in self.members)  # they may delay all members
         for member in self.members:  # without threads, which cannot begin while the program ends
             if not member._is_inherited:
-                member.begin_stop()
+                (member.kill if has_faults else member.begin_stop)()
         for member in self.members:
             member.close()
         for port in self._metrics_ports:

@@ -62,6 +62,7 @@ class ForkServer:
                     break  # the program has ended
                 if self._start(text, descriptors):
                     return True
+        self._requests.close()
         self._stop_all()
         return False
 
