@@ -9,6 +9,7 @@ Source: etcd ``etcdhttp/debug.go``, ``pkg/debugutil/pprof.go``.
 """
 
 import asyncio
+import gc
 import json
 import resource
 import sys
@@ -81,8 +82,9 @@ class Profiles:
         """Return the stacks of all threads, and of up to _MAX_TASKS tasks."""
         parts = []
         names = {thread.ident: thread.name for thread in threading.enumerate()}
-        for ident, frame in sys._current_frames().items():
-            parts.append(f"thread {names.get(ident, ident)}:\n{''.join(traceback.format_stack(frame))}\n")
+        for ident, stack in _thread_stacks().items():
+            lines = traceback.StackSummary.extract(stack).format()
+            parts.append(f"thread {names.get(ident, ident)}:\n{''.join(lines)}\n")
         tasks = list(asyncio.all_tasks())
         for at, task in enumerate(tasks[:_MAX_TASKS]):
             lines = [line for frame in task.get_stack() for line in traceback.format_stack(frame, 1)]
@@ -115,20 +117,30 @@ class Profiles:
     def _sample(self, until: float, stopped: threading.Event) -> Counter[str]:
         counts: Counter[str] = Counter()
         while time.monotonic() < until:
-            frame = sys._current_frames().get(self._thread)
-            if frame is None:
+            stack = _thread_stacks().get(self._thread)
+            if stack is None:
                 break
-            counts[_folded(frame)] += 1
-            del frame
+            counts[";".join(_name(frame) for frame, _ in stack)] += 1
+            del stack
             if stopped.wait(_SAMPLE_SECONDS):
                 break
         return counts
 
 
-def _folded(frame: FrameType | None) -> str:
-    """Return a stack as ``outermost;...;innermost``."""
-    names = []
-    while frame is not None:
-        names.append(f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}")
-        frame = frame.f_back
-    return ";".join(reversed(names))
+def _thread_stacks() -> dict[int, list[tuple[FrameType, int]]]:
+    """Return the frames of each thread with their line numbers, the outermost first.
+
+    Python 3.11 can begin a garbage collection while it creates the object for a frame. That frame's thread
+    may then run and end it, and the process crashes.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def _name(frame: FrameType) -> str:
+    return f"{frame.f_globals.get('__name__', '?')}.{frame.f_code.co_qualname}"
