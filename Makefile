@@ -105,7 +105,7 @@ dist/lowest: pyproject.toml | $(VENV)/.run
 
 test-lowest: TESTS := $(addprefix tests/, proto mvcc/test_backend.py wal/test_writer.py http/test_http1.py \
 	gateway/test_websocket.py tls/test_clients.py auth/test_tokens.py auth/test_passwords.py discovery/test_dns.py \
-	config/test_config.py v2/test_recovery.py client/test_calls.py)
+	config/test_config.py v2/test_recovery.py client/test_calls.py peer/test_host_names.py)
 test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(TESTS)
 

@@ -9,8 +9,8 @@ import asyncio
 import socket
 import threading
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol, TypeVar, cast
 
 from kvorum import limits
@@ -53,12 +53,25 @@ async def connect(
 ) -> asyncio.Transport:
     """Connect to a host as ``open_socket`` does. Raises OSError or ValueError."""
     connected = await open_socket(host, port, local)
-    try:
+    with handing_over(connected):
         transport, _ = await asyncio.get_running_loop().create_connection(lambda: protocol, sock=connected)
+    return transport
+
+
+@contextmanager
+def handing_over(connected: socket.socket) -> Iterator[None]:
+    """Close a socket exactly once if the block, which gives it to the event loop, fails or is cancelled.
+
+    uvloop then closes the descriptor. Before 0.23, it leaves that number in the socket object.
+    """
+    is_uvloop = not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
+    try:
+        yield
     except BaseException:
+        if is_uvloop:
+            connected.detach()
         connected.close()
         raise
-    return transport
 
 
 async def open_socket(host: str, port: int, local: tuple[str, int] | None = None) -> socket.socket:

@@ -91,8 +91,10 @@ class Gateway:
             return
         pair = Pair(loop)
         try:
-            await loop.connect_accepted_socket(lambda: pair.near, accepted)
-            await loop.create_connection(lambda: pair.far, sock=out)
+            with host_names.handing_over(accepted):
+                await loop.connect_accepted_socket(lambda: pair.near, accepted)
+            with host_names.handing_over(out):
+                await loop.create_connection(lambda: pair.far, sock=out)
             await pair.over
         except OSError:
             pass  # one side has closed; the other one is closed below

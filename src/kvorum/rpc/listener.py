@@ -17,10 +17,12 @@ import errno
 import socket
 import ssl
 from collections.abc import Iterable, Sized
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
 
 from kvorum import limits
+from kvorum.host_names import handing_over
 from kvorum.logging import Logger
 from kvorum.rpc.connection_limit import ConnectionLimit
 from kvorum.rpc.sockets import ListenError, ListeningSocket
@@ -281,10 +283,8 @@ class Listener:
     async def _connect(
         self, loop: asyncio.AbstractEventLoop, first: asyncio.Protocol, accepted: socket.socket
     ) -> None:
-        try:
+        with suppress(OSError), handing_over(accepted):
             await loop.connect_accepted_socket(lambda: first, accepted)
-        except OSError:
-            accepted.close()
 
     def _first_bytes(self) -> "ProtocolDetector":
         return ProtocolDetector(self, asyncio.get_running_loop())

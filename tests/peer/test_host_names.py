@@ -1,0 +1,32 @@
+"""A socket that the event loop does not take is closed exactly once, also with an old uvloop."""
+
+import asyncio
+import socket
+from collections.abc import Callable
+
+import pytest
+import uvloop
+
+from kvorum import host_names
+
+
+@pytest.mark.parametrize("make_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+def test_a_connection_that_is_cancelled_when_it_is_made(
+    make_loop: Callable[[], asyncio.AbstractEventLoop],
+) -> None:
+    """A second close raises EBADF here. In a member, it could close a file of another thread."""
+
+    async def connect(server: socket.socket) -> None:
+        class Cancelling(asyncio.Protocol):
+            def connection_made(self, transport: asyncio.BaseTransport) -> None:
+                connecting.cancel()
+
+        connecting = asyncio.create_task(host_names.connect(Cancelling(), *server.getsockname()))
+        with pytest.raises(asyncio.CancelledError):
+            await connecting
+
+    with socket.create_server(("127.0.0.1", 0)) as server, asyncio.Runner(loop_factory=make_loop) as runner:
+        runner.run(connect(server))
+        with server.accept()[0] as accepted:
+            accepted.settimeout(20)
+            assert accepted.recv(1) == b""
