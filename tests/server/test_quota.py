@@ -7,7 +7,7 @@ import grpc
 from kvorum import errors
 from kvorum.member.metrics import NodeHealth
 from kvorum.proto import rpc_pb2 as pb
-from tests.support.client import Client, refused_with
+from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.inside import running_inside
 
 QUOTA = 4_000_000
@@ -51,6 +51,18 @@ def test_writes_succeed_after_a_compaction(tmp_path: Path) -> None:
             disarm(client)
             client.put(b"k", b"afterwards")
         assert client.status().dbSize < 3 * QUOTA, "the file grows by what one commit may add, and no more"
+
+
+def test_a_full_member_executes_transactions_without_a_put(tmp_path: Path) -> None:
+    with running_inside(tmp_path / "data") as inside, Client(inside.endpoint, 30) as client:
+        client.put(b"k", bytes(100_000))
+    flags = ("--quota-backend-bytes=50000",)
+    with running_inside(tmp_path / "data", flags) as inside, Client(inside.endpoint, 30) as client:
+        with refused_with(errors.ERR_NO_SPACE()):
+            client.txn([], [op_put(b"k", b"")])
+        client.txn([], [op_range(b"k")])
+        client.txn([], [op_delete(b"k")])
+        assert client.get(b"k") is None
 
 
 def test_a_quota_of_a_few_pages_leaves_room_for_keys(tmp_path: Path) -> None:

@@ -240,10 +240,10 @@ class Node:
         """Return whether the quota lets the backend grow by ``cost_bytes`` (etcd ``quota.go``).
 
         The quota is ``--quota-backend-bytes``. If it is exceeded, the NOSPACE alarm is proposed before the
-        client gets its error, as in etcd.
+        client gets its error, as in etcd. Transactions without a put cost nothing, and always pass.
         """
         quota = self._options.quota_bytes
-        if not quota or self.store.backend.has_room_for(cost_bytes, quota):
+        if not quota or not cost_bytes or self.store.backend.has_room_for(cost_bytes, quota):
             return True
         if not self._applier.alarms.is_raised(NOSPACE):
             alarm = AlarmRequest(
