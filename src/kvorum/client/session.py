@@ -3,7 +3,6 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
-from time import monotonic
 from typing import Final, NamedTuple, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
@@ -162,7 +161,7 @@ class ClientSession:
     ) -> bytes:
         """Make a call with the user's token and these header fields. Log in again if the token is old."""
         channel = self.channel
-        started = monotonic()
+        started = _now()
         for _ in range(limits.LOGINS):
             token = self._token
             if token is None:
@@ -246,7 +245,7 @@ class ClientSession:
         self, channel: MemberPool, timeout_seconds: float | None, patience_seconds: float
     ) -> bytes:
         """Return the first token that arrives. A member may be dead, or just slow to check a password."""
-        started = monotonic()
+        started = _now()
         attempts: list[asyncio.Task[bytes]] = []
         try:
             while self._token is None:
@@ -318,9 +317,14 @@ def _running_loop() -> asyncio.AbstractEventLoop:
         raise RuntimeError(text) from None
 
 
+def _now() -> float:
+    """Return the time of the event loop. Tests of programs often freeze ``time.monotonic``."""
+    return asyncio.get_running_loop().time()
+
+
 def _remaining(timeout_seconds: float | None, started: float) -> float | None:
     """Return what is left of a timeout that has begun at ``started``."""
-    return None if timeout_seconds is None else max(0.0, timeout_seconds - (monotonic() - started))
+    return None if timeout_seconds is None else max(0.0, timeout_seconds - (_now() - started))
 
 
 def decode(response: type[R], data: bytes) -> R:

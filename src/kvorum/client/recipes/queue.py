@@ -38,6 +38,7 @@ class AsyncQueue:
       answer is lost, the item is lost, too.
 
     Each new item wakes all waiting workers, and one of them gets it. Some hundreds of workers are no problem.
+    The members need a ``--max-txn-ops`` of at least 32.
     """
 
     def __init__(self, client: "AsyncClient", name: Text) -> None:

@@ -30,6 +30,7 @@ class Queue(Blocking[AsyncQueue]):
       answer is lost, the item is lost, too.
 
     Each new item wakes all waiting workers, and one of them gets it. Some hundreds of workers are no problem.
+    The members need a ``--max-txn-ops`` of at least 32.
     """
 
     def put(self, value: Text, *, priority: int = 0) -> None:
