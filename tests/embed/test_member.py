@@ -200,6 +200,30 @@ def test_healing_ends_a_sleep_that_has_begun(shared: Member, name: str, is_chang
     client.put("continues", "")
 
 
+def test_healing_starts_a_member_that_a_failpoint_has_just_ended(shared: Member) -> None:
+    """The client sees the end of its connection before the program has the exit status."""
+    for _ in range(5):
+        shared.set_failpoint("raftBeforeSave", "panic")
+        with shared.client() as client, pytest.raises(EtcdError):
+            client.put("crashes", "")
+        shared.heal()
+        with shared.client() as client:
+            client.put("continues", "")
+
+
+def test_the_client_ignores_a_frozen_clock(shared: Member) -> None:
+    """freezegun gives some callers the real time, and others the frozen one."""
+    program = f"""
+import asyncio, itertools, queue, threading, time
+time.monotonic, real = itertools.count(0, 1000).__next__, time.monotonic
+from kvorum.client import Client
+time.monotonic = real
+with Client({shared.endpoint!r}) as client:
+    client.put("frozen", "")
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+
+
 def test_a_member_whose_disk_hangs_is_closed_at_once() -> None:
     with Member() as member:
         member.slow_disk(600)
@@ -653,6 +677,8 @@ def test_data_in_memory_is_small_and_ends_with_a_killed_program() -> None:
 def test_wrong_values_are_named() -> None:
     with pytest.raises(TypeError, match="quota_backend_bytes"):
         Member(quota_backend_bytes=None)  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match="initial_cluster_token"):
+        Member(initial_cluster_token=b"ab")
     with closing(Member()) as member, pytest.raises(ValueError, match="-1 seconds"):
         member.slow_disk(-1)
 

@@ -32,6 +32,6 @@ def _text(name: str, value: FlagValue) -> str:
         return str(value).lower()
     if isinstance(value, (str, int, float, os.PathLike)):
         return os.fspath(value) if isinstance(value, os.PathLike) else str(value)
-    if not isinstance(value, Iterable):
+    if isinstance(value, bytes) or not hasattr(value, "__iter__"):
         raise TypeError(f"the flag {name} needs a text, a number, a path or a list, not {value!r}")
     return ",".join(_text(name, part) for part in value)

@@ -9,6 +9,7 @@ import tempfile
 import threading
 from collections import deque
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NoReturn, Self, final
 
 from kvorum.client.portal import has_green_threads
@@ -216,6 +217,7 @@ class Member(Started):
 
         Leases and elections do not follow it. Log lines, expiring tokens and keys of the v2 API do.
         """
+        assert self.running, "the member does not run"
         self._set_now(f"clock={seconds}")
         self._clock_error += seconds
 
@@ -238,16 +240,18 @@ class Member(Started):
             del self._failpoints[name]
 
     def _set_now(self, failpoint: str) -> None:
-        assert self.running, "the member does not run"
         with self._lock:
-            os.write(self._input, f"{failpoint}\n".encode())
+            with suppress(BrokenPipeError):
+                os.write(self._input, f"{failpoint}\n".encode())
             number = self._asked  # other threads may ask before the answer comes
             self._asked += 1
             if self.paused:
                 return  # it reads that when it continues
             self._changed.wait_for(lambda: len(self._answers) > number or self._output_ended, STOP_SECONDS)
-            if self._answers[number : number + 1] != [failpoint]:
+            if not self._output_ended and self._answers[number : number + 1] != [failpoint]:
                 raise ValueError(f"the member did not accept {failpoint}")
+        if self._output_ended:  # the process is ending, for example because of a failpoint
+            self._wait_end(STOP_SECONDS)
 
     def heal(self) -> None:
         """End all faults: those of disk and clock, failpoints and ``pause``. Start the member if needed."""
@@ -261,7 +265,8 @@ class Member(Started):
         """Disable all failpoints, and set the clock right."""
         self._finish_stop()
         if self._clock_error and self.running:
-            self.step_clock(-self._clock_error)
+            self._set_now(f"clock={-self._clock_error}")
+            self._clock_error = 0.0
         for name in list(self._failpoints):
             self.set_failpoint(name, "")
 

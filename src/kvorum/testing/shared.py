@@ -76,8 +76,11 @@ class Shared(Generic[S]):
 
     def _is_emptied(self, served: S) -> bool:
         """Remove faults and data. Return False if that fails, for example because of authentication."""
-        if not any(member.running and not member._stopping for member in _members(served)):
-            return False  # new members start as quickly, and these may have lost their majority
+        members = _members(served)
+        if not any(member.running for member in members) or any(
+            member.running and member._stopping for member in members
+        ):
+            return False  # new members start sooner: these may lack a majority, or hang while they stop
         try:
             served.heal()
             return self._portal.run(self._remove_data(served, _leader(served).endpoint))
