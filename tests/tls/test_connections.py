@@ -113,6 +113,23 @@ def test_large_and_small_answers(server: Serving, authority: Authority, version:
     assert answers.count(LARGE) == 2
 
 
+def test_a_hello_in_two_records_gets_only_one_curve(server: Serving, authority: Authority) -> None:
+    """The second record could have a key for a group that takes 150 ms."""
+
+    def answer(curve: str, *, is_split: bool) -> int:
+        context = authority.context()
+        context.set_ecdh_curve(curve)
+        hello = client_hello(context)[0]
+        parts = (hello[5:50], hello[50:]) if is_split else (hello[5:],)
+        with server.connect() as raw:
+            raw.sendall(b"".join(hello[:3] + len(part).to_bytes(2, "big") + part for part in parts))
+            return raw.recv(1)[0]
+
+    alert, handshake = 21, 22
+    assert answer("secp384r1", is_split=False) == answer("prime256v1", is_split=True) == handshake
+    assert answer("secp384r1", is_split=True) == alert
+
+
 def test_a_hello_in_pieces(server: Serving, authority: Authority) -> None:
     hello, incoming, outgoing, session = client_hello(authority.context())
     with server.connect() as raw:

@@ -34,10 +34,19 @@ class ServerContext(ssl.SSLContext):
     """A listener's context. ``names_users``: the common name of a client certificate may stand for a user."""
 
     names_users = False
+    only_p256: ssl.SSLContext
+    """The same with one group, for clients that might choose a slow one. Python 3.11 cannot set a list."""
 
 
 def server_context(info: TlsInfo) -> ServerContext:
     """Return the context of a listener. Raises TlsError."""
+    context = _server_context(info)
+    context.only_p256 = _server_context(info)
+    context.only_p256.set_ecdh_curve("prime256v1")
+    return context
+
+
+def _server_context(info: TlsInfo) -> ServerContext:
     if not info.key_file or not info.cert_file:
         raise TlsError(
             f"KeyFile and CertFile must both be present[key: {info.key_file}, cert: {info.cert_file}]"

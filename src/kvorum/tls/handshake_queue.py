@@ -29,7 +29,7 @@ from kvorum.logging import Logger
 from kvorum.tls.certificate import Certificate
 from kvorum.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
-from kvorum.tls.client_hello import NotTlsError, is_whole, parse
+from kvorum.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
 from kvorum.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.tls.go_error_texts import explain
 from kvorum.tls.identity import EXTRA_INFO
@@ -277,7 +277,10 @@ class PendingHandshake(asyncio.Protocol):
     def proceed(self) -> None:
         """Begin or continue the TLS handshake."""
         if self._channel is None:
-            self._channel = Channel(self._queue.tls.context.latest, server_side=True)
+            context = self._queue.tls.context.latest
+            if isinstance(context, ServerContext) and not is_elliptic(self._buffer):
+                context = context.only_p256
+            self._channel = Channel(context, server_side=True)
             self._hello = self._buffer
         data, self._buffer = self._buffer, b""
         if self._transport is not None and not self._transport.is_closing():
