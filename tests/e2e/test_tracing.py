@@ -77,14 +77,19 @@ class Collector:
     def close(self) -> None:
         self._server.stop(None).wait()
 
-    def spans(self) -> list[Seen]:
-        """Return the received spans, sorted."""
+    def raw_spans(self) -> list[Span]:
+        """Return the received spans."""
         spans: list[Span] = []
         while not self._requests.empty():
             for resource in self._requests.get().resource_spans:
                 names = {entry.key: entry.value.string_value for entry in resource.resource.attributes}
                 assert names == {"service.name": "tested", "service.instance.id": "one"}
                 spans += (span for scope in resource.scope_spans for span in scope.spans)
+        return spans
+
+    def spans(self) -> list[Seen]:
+        """Return the comparable parts of the received spans, sorted."""
+        spans = self.raw_spans()
         names_by_id = {span.span_id: span.name for span in spans}
         seen = (
             Seen(
@@ -168,6 +173,15 @@ def test_a_malformed_request_is_answered_and_traced(start_member: StartMember, c
     assert refusal_of_malformed_put(member.endpoint, TRACED) == grpc.StatusCode.INTERNAL
     member.stop()
     assert [span.name for span in collector.spans()] == ["etcdserverpb.KV/Put"]
+
+
+def test_long_trace_fields_are_not_parsed(start_member: StartMember, collector: Collector) -> None:
+    """OpenTelemetry 1.45 needs four seconds for 60,000 spaces in such a field."""
+    member = start_traced(start_member, process.kvorum(), collector, rate=0)
+    for state in ("a=b", ",".join(f"{name}={'x' * 200}" for name in "abc")):
+        call(member, "KV/Put", pb.PutRequest(key=b"k"), (*TRACED, ("tracestate", state)))
+    member.stop()
+    assert {span.trace_state for span in collector.raw_spans()} == {"a=b", ""}
 
 
 def test_missing_packages_are_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -37,6 +37,7 @@ _INDEX: Final = b"""cmdline              the command line
 goroutine            the stacks of all threads and tasks
 profile?seconds=30   the stacks of the event loop, with the number of samples of each
 """
+_collector_lock: Final = threading.Lock()
 
 
 def install_vars(http: HttpServer, raft_status: Callable[[], Mapping[str, object]]) -> None:
@@ -133,13 +134,14 @@ def _thread_stacks() -> dict[int, list[tuple[FrameType, int]]]:
     Python 3.11 can begin a garbage collection while it creates the object for a frame. That frame's thread
     may then run and end it, and the process crashes.
     """
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
-    finally:
-        if was_enabled:
-            gc.enable()
+    with _collector_lock:
+        was_enabled = gc.isenabled()
+        gc.disable()
+        try:
+            return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
+        finally:
+            if was_enabled:
+                gc.enable()
 
 
 def _name(frame: FrameType) -> str:

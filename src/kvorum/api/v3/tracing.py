@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.trace import Tracer
 
+_MAX_FIELD_CHARACTERS: Final = 512
+"""Longer header fields are ignored, as W3C allows. OpenTelemetry before 1.46 takes seconds to parse some."""
 _SERVER_ERRORS: Final = frozenset(
     {UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE, DATA_LOSS}
 )
@@ -122,7 +124,11 @@ class Traces:
         """Create the spans of a call that has ended after ``seconds``, unless it is not traced."""
         from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
 
-        fields = {name: value for name, value in call.request.fields if name in ("traceparent", "tracestate")}
+        fields = {
+            name: value
+            for name, value in call.request.fields
+            if name in ("traceparent", "tracestate") and len(value) <= _MAX_FIELD_CHARACTERS
+        }
         if not fields and not self._traces_others:
             return
         end = time.time_ns()
