@@ -4,7 +4,7 @@ import http.client
 import json
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode
@@ -125,6 +125,19 @@ def test_the_number_of_tokens_is_limited(web: Web) -> None:
         web.ask("PUT", f"/v2/keys/_etcd/registry/{number:032x}", dir="true", ttl=100)
     answer = web.ask("GET", "/new")
     assert (answer.status, answer.text) == (503, "there are too many tokens; wait until some have expired\n")
+
+
+def test_registrations_that_wait_for_the_log_count(web: Web) -> None:
+    path, limit = web.token(3), limits.DISCOVERY_SERVICE_KEYS_PER_TOKEN
+    with ExitStack() as stack:
+        clients = [http.client.HTTPConnection(web.member.endpoint, timeout=20) for _ in range(limit + 100)]
+        for client in clients:
+            stack.enter_context(closing(client)).connect()
+        web.member.pause()
+        for number, client in enumerate(clients):
+            client.request("PUT", f"{path}/{number:x}?value=a")
+        web.member.resume()
+        assert [client.getresponse().status for client in clients].count(201) == limit
 
 
 def test_the_rate_of_new_tokens_is_limited(web: Web) -> None:

@@ -23,7 +23,7 @@ from kvorum.rpc.http1_types import HttpRequest, HttpResponse, error_response
 from kvorum.v2.api.key_request import PREFIX, STORE_PREFIX, parse_key_request
 from kvorum.v2.api.keys import KeyOperations
 from kvorum.v2.api.responses import V2Responses
-from kvorum.v2.server import V2Server
+from kvorum.v2.server import Outcome, V2Server
 from kvorum.v2.store.errors import KEY_NOT_FOUND, V2Error
 from kvorum.v2.store.event import NodeView
 from kvorum.v2.store.request import V2Request
@@ -94,6 +94,8 @@ class DiscoveryService:
         self._rate_limiter: Final = rate_limiter
         self._new_token: Final = new_token
         self._fallback_host: Final = fallback_host
+        self._registering: Final[dict[str, dict[HttpRequest, None]]] = {}
+        """The registrations that wait for the log, by directory."""
 
     def install(self, http: HttpServer) -> None:
         """Register ``/new`` and the tokens' paths."""
@@ -182,8 +184,25 @@ class DiscoveryService:
             except V2Error:
                 missing = V2Error(KEY_NOT_FOUND, directory.removeprefix(STORE_PREFIX), self._v2.index)
                 return self._responses.outcome(request, missing)
-            if len(token.nodes or ()) >= limits.DISCOVERY_SERVICE_KEYS_PER_TOKEN:
+            waiting = self._registering.get(directory, ())
+            if len(token.nodes or ()) + len(waiting) >= limits.DISCOVERY_SERVICE_KEYS_PER_TOKEN:
                 return error_response(HTTPStatus.FORBIDDEN, "too many members have registered")
             change.prev_exist = False
             change.expiration = token.expiration  # if the token expires meanwhile, the key expires, too
+            self._register(request, change, directory)
+            return None
         return self._keys.run(request, change, False)
+
+    def _register(self, request: HttpRequest, change: V2Request, directory: str) -> None:
+        """Propose a member's key, and count it until it is answered."""
+        waiting = self._registering.setdefault(directory, {})
+
+        def answer(outcome: Outcome) -> None:
+            waiting.pop(request, None)
+            if not waiting:
+                self._registering.pop(directory, None)
+            request.respond(self._responses.outcome(request, outcome))
+
+        request.free_content()
+        waiting[request] = None
+        self._v2.propose(change, answer)
