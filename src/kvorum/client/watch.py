@@ -174,8 +174,8 @@ class AsyncWatch:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
         An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
-        keys, or that ``wait_seconds`` have passed. None is no limit. They count from the beginning of the
-        watch, for which the client's timeout applies.
+        keys, or that ``wait_seconds`` have passed. None is no limit. If the watch has not begun yet, the call
+        first waits for that, up to the client's timeout.
         """
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
@@ -365,8 +365,9 @@ class AsyncWatch:
         If further parts of the response follow, the last revision waits for them. The others do not, because
         all parts together can be larger than what a bad connection ever carries.
         """
+        # etcd's gRPC proxy may confirm a watch with its start revision, which the store has not reached.
         if not response.created or response.header.revision != self._create.start_revision:
-            self._note_revision(response.header.revision)  # etcd's proxy may confirm with the start revision
+            self._note_revision(response.header.revision)
         new = (event for event in response.events if event.kv.mod_revision >= self._next)
         events = [*self._fragments, *map(_event, new)]
         self._fragments.clear()

@@ -26,7 +26,7 @@ from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_CONF_CHANGE
 
-_WHOLE_LINE: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
+_MEMBER_ID: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
 
 
 class JoinCheckError(Exception):
@@ -57,7 +57,7 @@ class JoinCheck:
         self._expected: Final[set[int]] = set()
         if self._path.exists() and not config.force_new_cluster:
             self._expected.add(cluster.local_id)
-            self._expected.update(int(line, 16) for line in _WHOLE_LINE.findall(self._path.read_bytes()))
+            self._expected.update(int(line, 16) for line in _MEMBER_ID.findall(self._path.read_bytes()))
 
     def has_all_members(self) -> bool:
         """Return whether each recorded member is applied or removed, or waits in the log.

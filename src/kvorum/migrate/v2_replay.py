@@ -125,10 +125,10 @@ class _Replay:
             self._store.conf_state = encode_conf_state(self._configuration.conf_state())
 
     def _check_later_changes(self, entries: Iterable[Entry]) -> None:
-        """Refuse additions and promotions after the update of a learner that are left to the member.
+        """Refuse entries after the consistent index that add or promote a member after a learner's update.
 
-        The member could decide them differently from etcd. The consistent index of etcd 3.4 is that of the
-        last change of a key, so etcd may have applied them long ago.
+        The member applies them after its start, and could decide differently from etcd. etcd 3.4 may have
+        applied them long ago, because it stores the consistent index only when a key changes.
         """
         learners = {*self._maybe_learners, *self._configuration.conf_state().learners}
         was_updated = not learners.isdisjoint(self._updated_learners)

@@ -148,14 +148,11 @@ class ApplyQueue:
     def _delay(self, seconds: float, is_woken: Callable[[], bool]) -> None:
         """Resume after some time, or soon after the failpoint's sleeps were ended."""
         timers = self._node.timers
-        if seconds > _WAKE_CHECK_SECONDS and not is_woken():
-            timers.call_later(
-                _WAKE_CHECK_SECONDS, lambda: self._delay(seconds - _WAKE_CHECK_SECONDS, is_woken)
-            )
+        step = min(seconds, _WAKE_CHECK_SECONDS)
+        if step < seconds and not is_woken():
+            timers.call_later(step, lambda: self._delay(seconds - step, is_woken))
         else:
-            timers.call_later(
-                0.0 if is_woken() else seconds, lambda: self._loop.run_or_stop_member(self._resume)
-            )
+            timers.call_later(step, lambda: self._loop.run_or_stop_member(self._resume))
 
     def _note_result(self, seconds: float, entry: Entry, result: Result) -> None:
         """Log an entry that failed or took too long, before its call is answered."""

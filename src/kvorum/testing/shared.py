@@ -76,10 +76,8 @@ class Shared(Generic[S]):
 
     def _is_emptied(self, served: S) -> bool:
         """Remove faults and data. Return False if that fails, for example because of authentication."""
-        members = _members(served)
-        if not any(member.running for member in members) or any(
-            member.running and member._stopping for member in members
-        ):
+        running = [member for member in _members(served) if member.running]
+        if not running or any(member._stopping for member in running):
             return False  # new members start sooner: these may lack a majority, or hang while they stop
         try:
             served.heal()

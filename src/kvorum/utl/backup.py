@@ -31,12 +31,7 @@ from kvorum.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
-from kvorum.raft.types import (
-    ConfState,
-    HardState,
-    Snapshot,
-    SnapshotMetadata,
-)
+from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
 from kvorum.snapshot.bbolt_format import BboltError
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.import_bbolt import import_database
@@ -132,8 +127,8 @@ class Restore:
     def run(self) -> MemberInfo:
         """Create the directory. Returns its member.
 
-        The files get their names only when they are complete. So a member cannot start with a part of them,
-        and the call can be repeated if the process is killed before.
+        The files get their names only when they are complete. So a member cannot start with a part of them.
+        If the process is killed while it writes them, the call can be repeated.
 
         Raises:
             BackupError: The backup or the flags are invalid. The directory is removed.

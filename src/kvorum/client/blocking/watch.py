@@ -55,8 +55,8 @@ class Watch(Blocking[AsyncWatch]):
         """Return the events that arrived together. It contains all changes of each revision in it.
 
         An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
-        keys, or that ``wait_seconds`` have passed. None is no limit. They count from the beginning of the
-        watch, for which the client's timeout applies.
+        keys, or that ``wait_seconds`` have passed. None is no limit. If the watch has not begun yet, the call
+        first waits for that, up to the client's timeout.
         """
         return self._portal.run(self._inner.batch(wait_seconds=wait_seconds), self._inner._unread_batch)
 
