@@ -740,7 +740,7 @@ MAX_JWT_BYTES: Final = 16_384
 MAX_TLS_HANDSHAKES: Final = 1024
 """Unfinished handshakes of one listener, some 50 KiB each. One more evicts the oldest (etcd: no bound)."""
 TLS_HANDSHAKE_BYTES: Final = 16 * 1024
-"""What a client may send in a handshake. So many certificates take 24 ms (Go: 256 KiB of certificates)."""
+"""What a client may send in a handshake. Ordinary certificates of that size take 24 ms (Go: 256 KiB)."""
 TLS_HANDSHAKES_PER_TURN: Final = 4
 """Steps of handshakes in one turn of the loop: 1 to 4 ms of signing. Steps with certificates count more."""
 MAX_TLS_RECORDS_WITHOUT_DATA: Final = 16

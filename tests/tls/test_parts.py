@@ -266,6 +266,7 @@ def records(*parts: bytes) -> bytes:
         ([X25519], [X25519], True),
         ([X25519, P256, FFDHE8192], [X25519], True),
         ([FFDHE8192, P256], [], True),
+        ([X25519, FFDHE8192], [X25519], True),
         ([X25519, P256, FFDHE8192], [X25519, FFDHE8192], False),
         ([P256, FFDHE8192], [1, 2, FFDHE8192], False),
         ([FFDHE8192], [], False),

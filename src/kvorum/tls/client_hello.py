@@ -17,7 +17,8 @@ _MAX_EXTENSIONS: Final = 64
 """Later ones are not read, because refusing a connection must be quick. Browsers send about twenty."""
 _SUPPORTED_GROUPS: Final = 10
 _KEY_SHARE: Final = 51
-_P256: Final = 23
+_CURVES: Final = frozenset((23, 24, 25, 29))
+"""P-256, P-384, P-521 and X25519."""
 _FINITE_FIELDS: Final = range(256, 512)
 """The numbers of the groups of RFC 7919."""
 _MAX_GROUPS: Final = 64
@@ -103,7 +104,7 @@ def is_elliptic(data: bytes) -> bool:
                 at += 4 + size
     except (struct.error, IndexError, ValueError):
         return False
-    return at >= len(shares) and _P256 in groups
+    return at >= len(shares) and not _CURVES.isdisjoint(groups)
 
 
 def _extensions(data: bytes, *, all_of_them: bool = False) -> tuple[int, dict[int, bytes]]:

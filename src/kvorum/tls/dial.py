@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Final, cast, final
 
 from kvorum.changing_files import FileSource
@@ -11,6 +12,7 @@ from kvorum.tls.certificate_policy import name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
 from kvorum.tls.contexts import check_pairs, client_context
 from kvorum.tls.go_error_texts import explain
+from kvorum.tls.handshake_threads import HandshakeThreads
 from kvorum.tls.info import TlsInfo
 from kvorum.tls.transport import TlsTransport
 
@@ -28,6 +30,7 @@ class ClientTls:
         self.domain = ""
         """If not empty, every server's certificate must be for this name, instead of its host."""
         self._make: Final = source
+        self._threads: Final = HandshakeThreads()
         self._source: FileSource[ssl.SSLContext] | None = None
 
     @staticmethod
@@ -60,18 +63,23 @@ class ClientTls:
 
     async def new_handshake(self, server_name: str) -> "ClientHandshake":
         """Return the protocol for a new connection. ``server_name`` is the server's host name or address."""
-        return ClientHandshake(await self.source().fresh(), self.domain or server_name, self._info)
+        context = await self.source().fresh()
+        return ClientHandshake(context, self.domain or server_name, self._info, self._threads)
 
 
 @final
 class ClientHandshake(asyncio.Protocol):
     """A connection during its handshake: connect it, then await `secured`."""
 
-    def __init__(self, context: ssl.SSLContext, server_name: str, info: TlsInfo) -> None:
+    def __init__(
+        self, context: ssl.SSLContext, server_name: str, info: TlsInfo, threads: HandshakeThreads
+    ) -> None:
         """Raises ValueError for an invalid server name. A dot at its end is ignored, as in Go."""
         name = server_name.removesuffix(".")
         self._info: Final = info
         self._channel: Final = Channel(context, server_side=False, server_name=name)
+        self._threads: Final = threads
+        self._step: asyncio.Future[bool] | None = None
         self._transport: asyncio.Transport | None = None
         self._done: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
 
@@ -90,11 +98,15 @@ class ClientHandshake(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the ClientHello."""
         self._transport = cast("asyncio.Transport", transport)
-        self._continue_handshake(b"")
+        self._finish_step(partial(self._channel.handshake, b""))
 
     def data_received(self, data: bytes) -> None:
-        """Continue the handshake."""
-        self._continue_handshake(data)
+        """Continue the handshake in a thread. Nothing is read meanwhile."""
+        assert self._transport is not None
+        if not self._done.done():
+            self._transport.pause_reading()
+            self._step = self._threads.handshake(self._channel, data)
+            self._step.add_done_callback(self._step_ended)
 
     def eof_received(self) -> bool:
         """Fail the handshake, because the server closed the connection."""
@@ -104,28 +116,39 @@ class ClientHandshake(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the handshake, because the connection is lost."""
         self._fail("EOF" if exc is None else explain(exc, server_side=False))
+        if self._step is not None:
+            self._step.cancel()  # it may still wait for a thread
 
-    def _continue_handshake(self, data: bytes) -> None:
+    def _step_ended(self, step: "asyncio.Future[bool]") -> None:
+        self._step = None
+        if not step.cancelled():
+            step.exception()  # a failed connection does not read it
+            self._finish_step(step.result)
+
+    def _finish_step(self, result: Callable[[], bool]) -> None:
+        """Send the output of a step. ``result`` returns whether the handshake is complete."""
         assert self._transport is not None
         channel = self._channel
+        if self._done.done() or self._transport.is_closing():
+            return
         try:
-            if self._done.done():
-                return
-            is_done = channel.handshake(data)
-        except (ssl.SSLError, ssl.CertificateError) as error:
+            is_done = result()
+        except ssl.SSLError as error:
             self._transport.write(channel.take_output())
             self._fail(explain(error, server_side=False))
+            return
+        except OSError as error:
+            self._fail(str(error))
             return
         output = channel.take_output()
         if output:
             self._transport.write(output)
         if not is_done:
-            return
-        if refusal := self._name_refusal():
+            self._transport.resume_reading()
+        elif refusal := self._name_refusal():
             self._fail(refusal)
         else:
-            self._transport.pause_reading()  # until `secured` has set the protocol
-            self._done.set_result(None)
+            self._done.set_result(None)  # reading stays paused until `secured` has set the protocol
 
     def _name_refusal(self) -> str:
         """Return why the names in the server's certificate are not allowed, or "" if they are.

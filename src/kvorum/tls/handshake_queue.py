@@ -5,7 +5,8 @@ A new connection passes three stages before the protocol above TLS sees it:
 1. *Hello*: the bytes are buffered until the ClientHello is complete (``client_hello.py``). No TLS state
    exists yet.
 2. *Handshake*: a few handshakes begin or continue in each turn of the event loop, in the order in which their
-   bytes arrived. So a flood of handshakes does not hold up requests.
+   bytes arrived. So a flood of handshakes does not hold up requests. If the listener asks for certificates,
+   these steps run in threads (``handshake_threads.py``).
 3. *Check*: the names, addresses and revocation of the verified certificate are checked.
 
 One time limit covers all three stages, and the number of connections in them is bounded. If there are too
@@ -20,6 +21,7 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from typing import Final, cast, final
 
@@ -32,6 +34,7 @@ from kvorum.tls.channel import Channel
 from kvorum.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
 from kvorum.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.tls.go_error_texts import explain
+from kvorum.tls.handshake_threads import THREADS, HandshakeThreads
 from kvorum.tls.identity import EXTRA_INFO
 from kvorum.tls.info import TlsInfo
 from kvorum.tls.revocation import RevocationList
@@ -119,6 +122,8 @@ class HandshakeQueue:
         self._bound: Final = bound
         self._seconds: Final = seconds
         self._ready: Final[deque[PendingHandshake]] = deque()
+        self._threads: Final = HandshakeThreads()
+        self._busy_threads = 0
         self._turn_is_due = False
         self._sweeper: asyncio.TimerHandle | None = None
         self._tasks: Final[set[asyncio.Task[None]]] = set()
@@ -147,6 +152,21 @@ class HandshakeQueue:
         self._ready.append(handshake)
         self._turn_soon()
 
+    def step_in_thread(
+        self, channel: Channel, data: bytes, done: Callable[[Callable[[], bool]], None]
+    ) -> None:
+        """Continue a handshake in a thread. ``done`` gets a function that returns or raises the result."""
+
+        def ended(step: "asyncio.Future[bool]") -> None:
+            self._busy_threads -= 1
+            step.exception()  # a dropped connection does not read it
+            if self._ready:
+                self._turn_soon()
+            done(step.result)
+
+        self._busy_threads += 1
+        self._threads.handshake(channel, data).add_done_callback(ended)
+
     def spawn(self, task: "asyncio.Task[None]") -> None:
         """Keep a reference to a task until it is done."""
         self._tasks.add(task)
@@ -164,12 +184,12 @@ class HandshakeQueue:
             return
         self._turn_is_due = False
         steps = 0
-        while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN:
+        while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN and self._busy_threads < THREADS:
             handshake = self._ready.popleft()
             if handshake in self.pending:
                 steps += 1 + handshake.received_bytes // _BYTES_PER_STEP
                 handshake.proceed()
-        if self._ready:
+        if self._ready and self._busy_threads < THREADS:
             self._turn_soon()
 
     async def _reload_files(self) -> None:
@@ -283,9 +303,12 @@ class PendingHandshake(asyncio.Protocol):
             self._channel = Channel(context, server_side=True)
             self._hello = self._buffer
         data, self._buffer = self._buffer, b""
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.resume_reading()
-            self._continue_handshake(data)
+        if self._transport is None or self._transport.is_closing():
+            return
+        if self._channel.session.context.verify_mode == ssl.CERT_NONE:
+            self._finish_step(partial(self._channel.handshake, data))
+        else:
+            self._queue.step_in_thread(self._channel, data, self._finish_step)
 
     def refuse(self, reason: str, answer: bytes = b"") -> None:
         """Refuse and log the connection. ``answer`` is sent to the client first."""
@@ -333,14 +356,20 @@ class PendingHandshake(asyncio.Protocol):
             self._address_check.cancel()
         return True
 
-    def _continue_handshake(self, data: bytes) -> None:
+    def _finish_step(self, result: Callable[[], bool]) -> None:
+        """Send the output of a step, and read on. ``result`` returns whether the handshake is complete."""
         channel, transport = self._channel, self._transport
         assert channel is not None
-        assert transport is not None
+        if transport is None or transport.is_closing():
+            return
+        transport.resume_reading()
         try:
-            is_done = channel.handshake(data)
+            is_done = result()
         except ssl.SSLError as error:
             self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
+            return
+        except OSError as error:
+            self.refuse(str(error))
             return
         output = channel.take_output()
         if output:
