@@ -198,7 +198,7 @@ class AsyncClient:
             if not found.more:
                 return
             start = found[-1].key + b"\0"
-            revision = revision or found.revision
+            revision = revision if revision > 0 else found.revision
 
     async def scan(
         self, keys: Keys, *, page_size: int = limits.PAGE_KEYS, revision: int = 0, keys_only: bool = False

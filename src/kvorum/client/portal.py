@@ -6,7 +6,6 @@ import os
 import socket
 import sys
 import threading
-import time
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
@@ -188,10 +187,11 @@ class Portal:
 
         async def take() -> list[T]:
             items: list[T] = []
-            until = time.monotonic() + limits.ITEMS_TOGETHER_SECONDS
+            now = asyncio.get_running_loop().time
+            until = now() + limits.ITEMS_TOGETHER_SECONDS
             async for item in generator:
                 items.append(item)
-                if time.monotonic() >= until:
+                if now() >= until:
                     break
             return items
 
