@@ -4,11 +4,15 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
-from kvorum.client import EtcdError, Tls
+from kvorum.client import Client, EtcdError, Tls
 from kvorum.embed import Cluster, StartError
+from tests.support.streams import metric
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -128,9 +132,33 @@ def test_a_leader_does_not_wait_for_followers_whose_disks_hang() -> None:
     assert time.monotonic() - started < 3
 
 
+def test_a_write_without_a_majority_does_not_delay_the_end() -> None:
+    with Cluster(3) as cluster:
+        leader = cluster.leader()
+        client = Client(leader.endpoint)
+        client.put("connects", "")
+        cluster.kill(*(member for member in cluster.members if member is not leader))
+        with ThreadPoolExecutor(1) as pool, client:
+            writing = pool.submit(client.put, "waits", "")
+            wait_until(lambda: metric(leader.endpoint, "etcd_server_proposals_pending"), "the proposal")
+            started = time.monotonic()
+            cluster.close()
+            assert time.monotonic() - started < 3
+            assert isinstance(writing.exception(), EtcdError)
+
+
+def test_the_wait_for_a_leader_ends_although_the_clock_is_frozen(monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(Cluster(1)) as cluster, monkeypatch.context() as patches:
+        patches.setattr(time, "monotonic", lambda: 0.0)
+        with pytest.raises(TimeoutError):
+            cluster.leader(0.1)
+
+
 AT_EXIT = """
 import atexit
 from kvorum.embed import Cluster, StartError
+from tests.support.streams import metric
+from tests.support.waiting import wait_until
 
 atexit.register(Cluster(2).start().close)
 """

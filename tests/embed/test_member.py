@@ -445,8 +445,20 @@ def test_a_child_process_ends_without_the_member(program: str) -> None:
         ("sys.path.append(pathlib.Path('/nowhere'))", ""),
         ("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM, signal.SIGCHLD])", ""),
         ("raise_descriptor_limit(); files = [open(os.devnull) for _ in range(1100)]", ""),
+        (
+            "import socket; socket.setdefaulttimeout(30)",
+            "for _ in range(8): kvorum.embed.Member().start().close()",
+        ),
+        ("import tempfile; os.chdir(gone := tempfile.mkdtemp()); os.rmdir(gone)", ""),
     ],
-    ids=["a fork that lives on", "a path object", "blocked signals", "many open files"],
+    ids=[
+        "a fork that lives on",
+        "a path object",
+        "blocked signals",
+        "many open files",
+        "a default timeout",
+        "no directory",
+    ],
 )
 def test_a_program_starts_and_ends_with(before: str, after: str) -> None:
     program = f"""

@@ -82,7 +82,10 @@ class Cluster(Started):
     def close(self) -> None:
         """Stop all members, close the clients, and remove the data."""
         self._close_clients()
-        has_faults = any(member._failpoints for member in self.members)  # they may delay all members
+        # After a fault, the members could wait for calls that cannot end.
+        has_faults = self._group_of or any(
+            member._failpoints or not member.running for member in self.members
+        )
         for member in self.members:  # without threads, which cannot begin while the program ends
             if not member._is_inherited:
                 (member.kill if has_faults else member.begin_stop)()
@@ -98,11 +101,13 @@ class Cluster(Started):
             TimeoutError: There is no leader in time, because too few members can reach each other.
         """
         deadline = time.monotonic() + timeout
-        while time.monotonic() < deadline:
+        slept = 0.0  # a test may have frozen the clock
+        while time.monotonic() < deadline and slept < timeout:
             for member, port in zip(self.members, self._metrics_ports, strict=True):
                 if member.running and not member.paused and _leads(port, self._allowed_host):
                     return member
             time.sleep(_LOOK_SECONDS)
+            slept += _LOOK_SECONDS
         raise TimeoutError(f"the cluster has no leader after {timeout:g} s")
 
     # -- faults --------------------------------------------------------------------------------------------

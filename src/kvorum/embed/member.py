@@ -279,6 +279,10 @@ class Member(Started):
 
     def _spawn(self) -> None:
         parent = starter(in_memory=self._in_memory)
+        try:
+            directory = os.getcwd()
+        except FileNotFoundError:  # it was deleted
+            directory = parent.directory
         if not self.data_dir:
             self._temporary_dir = tempfile.mkdtemp(dir=parent.directory)
         self._endpoints, self._paused, self._output_ended = (), False, False
@@ -293,7 +297,7 @@ class Member(Started):
         failpoints = ";".join(f"{name}={terms}" for name, terms in self._failpoints.items())
         environment = clean_environment({FAILPOINTS_FROM_INPUT: "1", "GOFAIL_FAILPOINTS": failpoints})
         try:
-            self._process = parent.start(self._command(), environment, os.getcwd(), theirs)
+            self._process = parent.start(self._command(), environment, directory, theirs)
         finally:
             for descriptor in theirs:
                 os.close(descriptor)

@@ -124,6 +124,8 @@ class Starter:
         self.directory: Final = temporary_directory(in_memory=in_memory)
         """For temporary data. It is removed when this program and all members have ended."""
         self._socket, theirs = socket.socketpair()
+        for end in (self._socket, theirs):
+            end.setblocking(True)  # the program may have called socket.setdefaulttimeout
         path = [entry for entry in cast("list[object]", sys.path) if isinstance(entry, str)]  # as imports do
         with theirs:
             begin = _BEGIN.format(
