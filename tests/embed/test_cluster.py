@@ -113,9 +113,12 @@ def test_two_groups_and_a_paused_member(cluster: Cluster) -> None:
 
 def test_three_members_stop_quickly() -> None:
     """None waits for another one that stops as well. It took 7 s when they did."""
-    cluster = Cluster(3).start()
-    started = time.monotonic()
-    cluster.close()
+    with Cluster(3) as cluster:
+        started = time.monotonic()
+        for member in cluster.members:
+            member.begin_stop()
+        for member in cluster.members:
+            member.stop()
     assert time.monotonic() - started < 3
 
 

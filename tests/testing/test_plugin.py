@@ -311,9 +311,10 @@ def test_a_killed_member_without_a_majority_is_replaced() -> None:
         assert time.monotonic() - started < 30, "a start of the old one fails after a minute"
 
 
-def test_kept_data_is_refused() -> None:
-    with Shared(Member) as shared, pytest.raises(ValueError, match="cannot set data-dir"):
-        shared.fresh({"data-dir": "kept"})
+@pytest.mark.parametrize("flag", ["data-dir", "wal_dir"])
+def test_kept_data_is_refused(flag: str) -> None:
+    with Shared(Member) as shared, pytest.raises(ValueError, match=f"cannot set {flag.replace('_', '-')}"):
+        shared.fresh({flag: "kept"})
 
 
 def test_the_clients_of_a_test_end_before_the_next_one() -> None:

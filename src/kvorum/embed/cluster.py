@@ -1,5 +1,6 @@
 """``Cluster``: several members in processes of their own, and faults between them."""
 
+import threading
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
@@ -80,15 +81,11 @@ class Cluster(Started):
         return self
 
     def close(self) -> None:
-        """Stop all members, close the clients, and remove the data."""
+        """Kill all members, close the clients, and remove the data."""
         self._close_clients()
-        # After a fault, the members could wait for calls that cannot end.
-        has_faults = self._group_of or any(
-            member._failpoints or not member.running for member in self.members
-        )
-        for member in self.members:  # without threads, which cannot begin while the program ends
+        for member in self.members:
             if not member._is_inherited:
-                (member.kill if has_faults else member.begin_stop)()
+                member.kill()  # after a fault, a clean stop would wait for calls that cannot end
         for member in self.members:
             member.close()
         for port in self._metrics_ports:
@@ -101,12 +98,12 @@ class Cluster(Started):
             TimeoutError: There is no leader in time, because too few members can reach each other.
         """
         deadline = time.monotonic() + timeout
-        slept = 0.0  # a test may have frozen the clock
+        slept = 0.0  # a test may have replaced the clock, or ``time.sleep``
         while time.monotonic() < deadline and slept < timeout:
             for member, port in zip(self.members, self._metrics_ports, strict=True):
                 if member.running and not member.paused and _leads(port, self._allowed_host):
                     return member
-            time.sleep(_LOOK_SECONDS)
+            threading.Event().wait(_LOOK_SECONDS)
             slept += _LOOK_SECONDS
         raise TimeoutError(f"the cluster has no leader after {timeout:g} s")
 

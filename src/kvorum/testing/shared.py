@@ -7,7 +7,7 @@ from typing import Final, Generic, Self, TypeAlias, TypeVar, final
 from kvorum.client import AsyncClient, Client, EtcdError
 from kvorum.client.portal import Portal
 from kvorum.embed import Cluster, Member, StartError
-from kvorum.embed.flags import FlagValue
+from kvorum.embed.flags import FlagValue, merge_flags
 from kvorum.proto import rpc_pb2 as pb
 
 S = TypeVar("S", Member, Cluster)
@@ -43,8 +43,9 @@ class Shared(Generic[S]):
     def fresh(self, flags: Flags | None = None) -> S:
         """Return the member or cluster, without data and without faults. Other flags need a new one."""
         flags = {**_TEST_FLAGS, **(flags or {})}
-        if "data-dir" in flags or "data_dir" in flags:
-            raise ValueError("etcd_flags cannot set data-dir, because each new member must be empty")
+        for name in ("data-dir", "wal-dir"):
+            if name in merge_flags(flags, {}):
+                raise ValueError(f"etcd_flags cannot set {name}, because each new member must be empty")
         for client in _clients(self._served):
             # The shared client stays, unless a thread of the last test still uses it, as for a lock.
             if not client.closed and (client is not self._client or client._portal.busy):
