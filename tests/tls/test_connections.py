@@ -482,7 +482,7 @@ def test_keys_are_checked_before_anything_runs(authority: Authority, tmp_path: P
 
 async def dial(server: Serving, tls: ClientTls, server_name: str) -> None:
     """Make a handshake as a member does. Raises HandshakeError."""
-    handshake = await tls.new_handshake(server_name)
+    handshake = await tls.new_handshake(server_name, server_name)
     loop = asyncio.get_running_loop()
     transport, _ = await loop.create_connection(lambda: handshake, "127.0.0.1", int(server.urls[0].port))
     try:

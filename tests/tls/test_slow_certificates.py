@@ -3,7 +3,9 @@
 import asyncio
 import socket
 import ssl
+import threading
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -11,6 +13,7 @@ import pytest
 
 from kvorum.logging import Logger
 from kvorum.tls import ServerTls, TlsInfo
+from kvorum.tls.contexts import client_context
 from kvorum.tls.dial import ClientTls, HandshakeError
 from tests.http.serving import read_all, serving
 from tests.support.certificates import Authority
@@ -69,21 +72,56 @@ def test_from_a_client(tmp_path: Path) -> None:
         assert server.thread.call(time.thread_time) - before < LOOP_SECONDS
 
 
+def slow_answer() -> bytes:
+    """Return a ServerHello for ECDHE-ECDSA-AES128-GCM-SHA256, and slow certificates."""
+    hello = b"\3\3" + bytes(33) + b"\xc0\x2b\0" + sized(2, b"\xff\1" + sized(2, b"\0"))
+    return b"\x16\3\3" + sized(2, b"\2" + sized(3, hello)) + slow_certificates()
+
+
+async def connect(tls: ClientTls, own: socket.socket, address: str) -> None:
+    """Make a handshake, and close the connection."""
+    handshake = await tls.new_handshake("localhost", address)
+    transport, _ = await asyncio.get_running_loop().create_connection(lambda: handshake, sock=own)
+    try:
+        await handshake.secured(asyncio.Protocol())
+    finally:
+        transport.abort()
+
+
 def test_from_a_server(tmp_path: Path) -> None:
     tls = ClientTls.of(Authority(tmp_path).context())
-    # TLS 1.2, ECDHE-ECDSA-AES128-GCM-SHA256, and the extension for secure renegotiation
-    hello = b"\3\3" + bytes(33) + b"\xc0\x2b\0" + sized(2, b"\xff\1" + sized(2, b"\0"))
-    answer = b"\x16\3\3" + sized(2, b"\2" + sized(3, hello)) + slow_certificates()
-
-    async def dial(own: socket.socket) -> None:
-        handshake = await tls.new_handshake("localhost")
-        await asyncio.get_running_loop().create_connection(lambda: handshake, sock=own)
-        with pytest.raises(HandshakeError, match="x509"):
-            await handshake.secured(asyncio.Protocol())
-
     own, server = socket.socketpair()
     with server:
-        server.sendall(answer)
+        server.sendall(slow_answer())
         before = time.thread_time()
-        asyncio.run(dial(own))
+        with pytest.raises(HandshakeError, match="x509"):
+            asyncio.run(connect(tls, own, "slow:1"))
         assert time.thread_time() - before < LOOP_SECONDS
+
+
+def test_a_slow_server_has_one_thread_and_delays_no_other(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    pair, tls = authority.issue("server"), ClientTls.of(authority.context())
+    options = {"tls": ServerTls.load(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)), Logger([]))}
+
+    async def dial(honest: socket.socket, stack: ExitStack) -> None:
+        slow, before = [], time.process_time()
+        for _ in range(8):
+            own, server = socket.socketpair()
+            stack.enter_context(server).sendall(slow_answer())
+            slow.append(asyncio.create_task(connect(tls, own, "slow:1")))
+        await connect(tls, honest, "honest:2")
+        is_fast = time.process_time() - before < 0.5  # a later OpenSSL may refuse such keys at once
+        assert is_fast or sum(task.done() for task in slow) <= 2
+        assert sum(thread.name == "kvorum-handshake" for thread in threading.enumerate()) < 4
+        for task in slow:
+            task.cancel()
+        await asyncio.wait(slow)
+
+    with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
+        asyncio.run(dial(server.connect(), stack))
+
+
+def test_a_server_cannot_begin_another_handshake() -> None:
+    """It would run on the event loop, between the records of data."""
+    assert client_context(TlsInfo()).options & ssl.OP_NO_RENEGOTIATION

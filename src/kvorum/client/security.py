@@ -84,4 +84,5 @@ def trusting(ca: str = "") -> ssl.SSLContext:
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     context.hostname_checks_common_name = False
+    context.options |= ssl.OP_NO_RENEGOTIATION
     return context

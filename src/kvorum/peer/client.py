@@ -380,7 +380,7 @@ class PeerClient:
         if key.secure:
             if self._tls is None:
                 raise HandshakeError(f"dial {key}: no TLS configuration")
-            handshake = await self._tls.new_handshake(host)
+            handshake = await self._tls.new_handshake(host, key.address)
         first: asyncio.Protocol = handshake or connection
         if key.is_unix:
             await loop.create_unix_connection(lambda: first, key.address)

@@ -90,7 +90,7 @@ async def _validated(
         host, port = host_and_port(one.url)
         try:
             async with asyncio.timeout(_DIAL_SECONDS):
-                await _shake_hands(await tls.new_handshake(discovery.domain), host, port)
+                await _shake_hands(await tls.new_handshake(discovery.domain, f"{host}:{port}"), host, port)
         except (OSError, TlsError, ValueError) as error:
             problems.append(f"{host}:{port}: {error}")
         else:

@@ -71,6 +71,7 @@ def client_context(info: TlsInfo, protocol: str = "http/1.1") -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _prepare(context, info)
     context.hostname_checks_common_name = False  # as in Go since 1.15
+    context.options |= ssl.OP_NO_RENEGOTIATION  # as in Go; the event loop would read the certificates
     if not info.empty:
         load_pair(context, *info.client_files)
     if info.self_signed:

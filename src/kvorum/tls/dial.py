@@ -2,9 +2,9 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Final, cast, final
+from typing import Any, Final, cast, final
 
 from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
@@ -12,7 +12,7 @@ from kvorum.tls.certificate_policy import name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
 from kvorum.tls.contexts import check_pairs, client_context
 from kvorum.tls.go_error_texts import explain
-from kvorum.tls.handshake_threads import HandshakeThreads
+from kvorum.tls.handshake_threads import handshake_in_thread
 from kvorum.tls.info import TlsInfo
 from kvorum.tls.transport import TlsTransport
 
@@ -30,7 +30,8 @@ class ClientTls:
         self.domain = ""
         """If not empty, every server's certificate must be for this name, instead of its host."""
         self._make: Final = source
-        self._threads: Final = HandshakeThreads()
+        self._steps: Final[dict[str, asyncio.Future[bool]]] = {}
+        """The step that runs in a thread for each address. A slow server delays no other one."""
         self._source: FileSource[ssl.SSLContext] | None = None
 
     @staticmethod
@@ -61,10 +62,19 @@ class ClientTls:
             self._source = self._make()
         return self._source
 
-    async def new_handshake(self, server_name: str) -> "ClientHandshake":
-        """Return the protocol for a new connection. ``server_name`` is the server's host name or address."""
-        context = await self.source().fresh()
-        return ClientHandshake(context, self.domain or server_name, self._info, self._threads)
+    async def new_handshake(self, server_name: str, address: str) -> "ClientHandshake":
+        """Return the protocol for a new connection to ``address``. ``server_name`` is that server's host."""
+        context, step = await self.source().fresh(), partial(self._step, address)
+        return ClientHandshake(context, self.domain or server_name, self._info, step)
+
+    async def _step(self, address: str, channel: Channel, data: bytes) -> bool:
+        """Continue a handshake in a thread, after the other steps for this server. Raises OSError."""
+        while address in self._steps:
+            await asyncio.wait((self._steps[address],))
+        step = self._steps[address] = handshake_in_thread(channel, data)
+        step.add_done_callback(lambda _: self._steps.pop(address))
+        await asyncio.wait((step,))  # a cancellation cannot stop the thread
+        return step.result()
 
 
 @final
@@ -72,14 +82,18 @@ class ClientHandshake(asyncio.Protocol):
     """A connection during its handshake: connect it, then await `secured`."""
 
     def __init__(
-        self, context: ssl.SSLContext, server_name: str, info: TlsInfo, threads: HandshakeThreads
+        self,
+        context: ssl.SSLContext,
+        server_name: str,
+        info: TlsInfo,
+        step: Callable[[Channel, bytes], Coroutine[Any, Any, bool]],
     ) -> None:
         """Raises ValueError for an invalid server name. A dot at its end is ignored, as in Go."""
         name = server_name.removesuffix(".")
         self._info: Final = info
         self._channel: Final = Channel(context, server_side=False, server_name=name)
-        self._threads: Final = threads
-        self._step: asyncio.Future[bool] | None = None
+        self._run_step: Final = step
+        self._step: asyncio.Task[bool] | None = None
         self._transport: asyncio.Transport | None = None
         self._done: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
 
@@ -105,7 +119,7 @@ class ClientHandshake(asyncio.Protocol):
         assert self._transport is not None
         if not self._done.done():
             self._transport.pause_reading()
-            self._step = self._threads.handshake(self._channel, data)
+            self._step = asyncio.create_task(self._run_step(self._channel, data))
             self._step.add_done_callback(self._step_ended)
 
     def eof_received(self) -> bool:

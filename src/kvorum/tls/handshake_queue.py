@@ -34,7 +34,7 @@ from kvorum.tls.channel import Channel
 from kvorum.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
 from kvorum.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.tls.go_error_texts import explain
-from kvorum.tls.handshake_threads import THREADS, HandshakeThreads
+from kvorum.tls.handshake_threads import handshake_in_thread
 from kvorum.tls.identity import EXTRA_INFO
 from kvorum.tls.info import TlsInfo
 from kvorum.tls.revocation import RevocationList
@@ -43,6 +43,8 @@ from kvorum.urls import UNIX_CLIENT, format_remote_address, split_host_port
 
 _BYTES_PER_STEP: Final = 4096
 """A client that has sent so much more counts as another one: reading its certificates takes long."""
+_THREADS: Final = 4
+"""Steps that run in threads at the same time. With one, a slow handshake would delay all others."""
 _TIMEOUTS_PER_TURN: Final = 32
 """Refusing so many connections takes a few milliseconds, with their lines in the log."""
 
@@ -122,7 +124,6 @@ class HandshakeQueue:
         self._bound: Final = bound
         self._seconds: Final = seconds
         self._ready: Final[deque[PendingHandshake]] = deque()
-        self._threads: Final = HandshakeThreads()
         self._busy_threads = 0
         self._turn_is_due = False
         self._sweeper: asyncio.TimerHandle | None = None
@@ -159,13 +160,12 @@ class HandshakeQueue:
 
         def ended(step: "asyncio.Future[bool]") -> None:
             self._busy_threads -= 1
-            step.exception()  # a dropped connection does not read it
             if self._ready:
                 self._turn_soon()
             done(step.result)
 
         self._busy_threads += 1
-        self._threads.handshake(channel, data).add_done_callback(ended)
+        handshake_in_thread(channel, data).add_done_callback(ended)
 
     def spawn(self, task: "asyncio.Task[None]") -> None:
         """Keep a reference to a task until it is done."""
@@ -184,12 +184,12 @@ class HandshakeQueue:
             return
         self._turn_is_due = False
         steps = 0
-        while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN and self._busy_threads < THREADS:
+        while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN and self._busy_threads < _THREADS:
             handshake = self._ready.popleft()
             if handshake in self.pending:
                 steps += 1 + handshake.received_bytes // _BYTES_PER_STEP
                 handshake.proceed()
-        if self._ready and self._busy_threads < THREADS:
+        if self._ready and self._busy_threads < _THREADS:
             self._turn_soon()
 
     async def _reload_files(self) -> None:
