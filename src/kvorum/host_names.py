@@ -60,18 +60,21 @@ async def connect(
 
 @contextmanager
 def handing_over(connected: socket.socket) -> Iterator[None]:
-    """Close a socket exactly once if the block, which gives it to the event loop, fails or is cancelled.
+    """Make sure that a socket is closed exactly once. The block gives it to the event loop.
 
-    uvloop then closes the descriptor. Before 0.23, it leaves that number in the socket object.
+    uvloop closes the descriptor itself. If the connection ends during the block, it leaves that number in the
+    socket object. The garbage collector would close it again, when it belongs to another socket or file.
     """
     is_uvloop = not isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
     try:
         yield
     except BaseException:
+        if not is_uvloop:
+            connected.close()
+        raise
+    finally:
         if is_uvloop:
             connected.detach()
-        connected.close()
-        raise
 
 
 async def open_socket(host: str, port: int, local: tuple[str, int] | None = None) -> socket.socket:

@@ -1,8 +1,11 @@
-"""A socket that the event loop does not take is closed exactly once, also with an old uvloop."""
+"""The socket of a connection that ends while it is made is closed exactly once, also with an old uvloop."""
 
 import asyncio
+import gc
+import os
 import socket
 from collections.abc import Callable
+from typing import cast
 
 import pytest
 import uvloop
@@ -30,3 +33,25 @@ def test_a_connection_that_is_cancelled_when_it_is_made(
         with server.accept()[0] as accepted:
             accepted.settimeout(20)
             assert accepted.recv(1) == b""
+
+
+def test_a_connection_that_is_reset_when_it_is_made() -> None:
+    """A peer that reset a connection before the ClientHello could end the member with SIGABRT."""
+
+    async def connect(server: socket.socket) -> None:
+        class Greeting(asyncio.Protocol):
+            def connection_made(self, transport: asyncio.BaseTransport) -> None:
+                server.close()  # resets the connections that it has not accepted
+                cast("asyncio.Transport", transport).write(b"hello")
+
+        transport = await host_names.connect(Greeting(), *server.getsockname())
+        assert transport.is_closing()
+        await asyncio.sleep(0)
+        others = [os.open(os.devnull, os.O_RDONLY) for _ in range(8)]
+        del transport
+        gc.collect()
+        for descriptor in others:
+            os.close(descriptor)  # fails if the socket object has closed this number once more
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        uvloop.run(connect(server))
