@@ -191,7 +191,8 @@ class _Side(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Forward the data. Before the other side is connected, keep the first data and stop reading."""
         if self.other.transport is not None:
-            self.other.transport.write(data)
+            if not self.other.transport.is_closing():
+                self.other.transport.write(data)
             return
         self.early.append(data)
         if self.transport is not None:
