@@ -13,6 +13,7 @@ from typing import Final
 
 import psutil
 import pytest
+import uvloop
 from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -567,3 +568,23 @@ def test_http_and_https_on_one_port(authority: Authority, server_pair: Pair) -> 
             assert server.thread.call(server.listener.statistics).refused == 0
             server.talk(b"\x16\x03\x01\0\x01\0")
             refusals(server, "rejected connection on client endpoint")
+
+
+def test_a_server_that_resets_before_the_last_message_of_the_client(
+    authority: Authority, server_pair: Pair
+) -> None:
+    """uvloop raises RuntimeError at each use of that transport, which ended a starting member."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(server_pair.cert, server_pair.key)
+
+    async def dial(own: socket.socket, server: socket.socket) -> None:
+        handshake = await ClientTls.of(authority.context()).new_handshake("localhost", "localhost:1")
+        await asyncio.get_running_loop().create_connection(lambda: handshake, sock=own)
+        channel = Channel(context, server_side=True)
+        channel.handshake(server.recv(65536))
+        server.sendall(channel.take_output())
+        server.close()
+        with pytest.raises(HandshakeError):
+            await handshake.secured(asyncio.Protocol())
+
+    uvloop.run(dial(*socket.socketpair()))

@@ -106,6 +106,8 @@ class ClientHandshake(asyncio.Protocol):
         except asyncio.CancelledError:
             transport.abort()
             raise
+        if transport.is_closing():  # the last write has failed
+            raise HandshakeError("EOF")
         TlsTransport(transport, self._channel, {}).begin(protocol)
         transport.resume_reading()
 

@@ -374,7 +374,7 @@ class PendingHandshake(asyncio.Protocol):
         output = channel.take_output()
         if output:
             transport.write(output)
-        if is_done:
+        if is_done and not transport.is_closing():  # the write may have failed
             self._check_certificate(channel, transport)
 
     def _check_certificate(self, channel: Channel, transport: asyncio.Transport) -> None:
