@@ -29,8 +29,8 @@ def test_it_behaves_like_a_dict() -> None:
     assert not len(large)
 
 
-def test_no_insertion_takes_long() -> None:
-    """A dict copies itself when it grows: at 700,000 keys, one insertion takes as long as 200,000 others."""
+def insertion_seconds() -> list[float]:
+    """Fill a new dictionary, and return the processor time for each thousand keys."""
     large: LargeDict[bytes] = LargeDict()
     times = []
     for first in range(0, 720_000, 1000):
@@ -39,4 +39,13 @@ def test_no_insertion_takes_long() -> None:
         for key in keys:
             large[key] = key
         times.append(time.thread_time() - began)
+    return times
+
+
+def test_no_insertion_takes_long() -> None:
+    """A dict copies itself when it grows: at 700,000 keys, one insertion takes as long as 200,000 others.
+
+    It does so at the same key in each run. A pause of the machine does not.
+    """
+    times = [*map(min, insertion_seconds(), insertion_seconds())]
     assert max(times) < sum(times) / 40
