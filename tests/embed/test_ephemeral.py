@@ -74,3 +74,10 @@ def test_a_wrong_flag(tmp_path: Path) -> None:
             [KVORUM, "--ephemeral", *flags], capture_output=True, text=True, cwd=tmp_path, check=False
         )
         assert (done.returncode, done.stderr) == (2, complaint)
+
+
+def test_the_folder_of_an_etcd_member_gets_no_file(tmp_path: Path) -> None:
+    process.Member(process.etcd(), tmp_path / "kept").start().stop()
+    before = sorted((tmp_path / "kept/member").iterdir())
+    with started([KVORUM, "--ephemeral", "--data-dir=kept"], tmp_path):
+        assert sorted((tmp_path / "kept/member").iterdir()) == before

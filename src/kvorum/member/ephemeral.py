@@ -19,7 +19,6 @@ import os
 import signal
 import tempfile
 import threading
-import time
 from collections.abc import Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -33,7 +32,7 @@ from kvorum.member import clock_steps
 from kvorum.member.lifetime import end_with, remove_at_end
 from kvorum.member.processes import FAILPOINTS_FROM_INPUT
 from kvorum.wal.errors import WalLockedError
-from kvorum.wal.segments import DirectoryLock
+from kvorum.wal.segments import LOCK_NAME, wait_for_lock
 
 CLOCK: Final = "clock"
 """The name for steps of the wall clock, among those of failpoints."""
@@ -90,14 +89,10 @@ def print_address(config: Config) -> None:
 
 def _wait_unlocked(data_dir: Path) -> None:
     """Wait a while for another member to leave a directory. The start reports all errors."""
-    deadline = time.monotonic() + _UNLOCK_SECONDS
-    while time.monotonic() < deadline:
-        try:
-            with suppress(OSError):
-                DirectoryLock(str(layout.member_folder(data_dir))).release()
-            return
-        except WalLockedError:
-            time.sleep(0.02)
+    folder = layout.member_folder(data_dir)
+    with suppress(OSError, WalLockedError):
+        if (folder / LOCK_NAME).exists():  # a folder of etcd has none, and must not get one
+            wait_for_lock(str(folder), _UNLOCK_SECONDS).release()
 
 
 def _addresses(given: Mapping[str, Value]) -> dict[str, str]:

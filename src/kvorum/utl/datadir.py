@@ -15,13 +15,11 @@ from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.store import Store
 from kvorum.raft.codec import decode_entry
 from kvorum.snapshot.pending_install import awaits_install, received_path
-from kvorum.wal.errors import WalError, WalLockedError
+from kvorum.wal.errors import WalError
 from kvorum.wal.reader import LogReader
 from kvorum.wal.record import ENTRY_TYPE, WalSnapshot
 from kvorum.wal.recovery import read_log, valid_snapshots
-from kvorum.wal.segments import LOCK_NAME, DirectoryLock
-
-_RETRY_SECONDS: Final = 0.1
+from kvorum.wal.segments import LOCK_NAME, wait_for_lock
 
 
 class DataDirError(Exception):
@@ -81,23 +79,13 @@ class DataDir:
         if not self.member.is_dir():
             raise DataDirError(f"{self.root} is not a data directory: {self.member} does not exist")
         fresh = not (self.member / LOCK_NAME).exists()
-        lock = self._lock()
+        lock = wait_for_lock(str(self.member), self.wait_seconds)
         try:
             yield
         finally:
             if fresh:
                 (self.member / LOCK_NAME).unlink()
             lock.release()
-
-    def _lock(self) -> DirectoryLock:
-        end = time.monotonic() + self.wait_seconds
-        while True:
-            try:
-                return DirectoryLock(str(self.member))
-            except WalLockedError:
-                if time.monotonic() >= end:
-                    raise
-            time.sleep(_RETRY_SECONDS)
 
     @contextmanager
     def store(self) -> Iterator[Store]:

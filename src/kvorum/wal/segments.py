@@ -10,6 +10,7 @@ import itertools
 import logging
 import os
 import re
+import time
 from collections.abc import Sequence
 from typing import Final, final
 
@@ -20,6 +21,7 @@ from kvorum.wal.errors import WalLockedError, WalNotFoundError
 _LOGGER: Final = logging.getLogger(__name__)
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 LOCK_NAME: Final = "lock"
+_LOCK_RETRY_SECONDS: Final = 0.02
 """The lock file in the member directory; it has the PID of the process that uses the directory."""
 
 
@@ -260,3 +262,15 @@ class DirectoryLock:
         if self._handle >= 0:
             self._disk.close(self._handle)
             self._handle = -1
+
+
+def wait_for_lock(directory: str, seconds: float) -> DirectoryLock:
+    """Lock a member directory. Raises WalLockedError if another process still has it after ``seconds``."""
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            return DirectoryLock(directory)
+        except WalLockedError:
+            if time.monotonic() >= end:
+                raise
+        time.sleep(_LOCK_RETRY_SECONDS)
