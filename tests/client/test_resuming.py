@@ -2,15 +2,20 @@
 
 import asyncio
 import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Final
 
 import pytest
 
-from kvorum.client import AsyncClient, DeadlineExceededError, FutureRevisionError, prefix
+from kvorum.client import AsyncClient, AsyncWatch, DeadlineExceededError, FutureRevisionError, prefix
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
 from tests.support.process import Member, kvorum
+
+EVENT: Final = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
 
 
 def test_a_watch_resumes_for_a_reader_that_polls() -> None:
@@ -23,8 +28,7 @@ def test_a_watch_resumes_for_a_reader_that_polls() -> None:
         if path.endswith("Range"):
             reads.append((served, stream))
         elif reads:
-            event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
-            served.reply(stream, created, pb.WatchResponse(events=[event]), status=None)
+            served.reply(stream, created, pb.WatchResponse(events=[EVENT]), status=None)
             resumed.set()
         else:
             served.reply(stream, created, status="14")
@@ -139,53 +143,52 @@ def test_a_mapping_notices_a_restore_to_a_revision_that_its_watch_has_not_passed
         asyncio.run(run(member))
 
 
-def test_a_reader_that_never_waits_gets_past_a_failed_resume() -> None:
-    paths: list[str] = []
+@asynccontextmanager
+async def interrupted_watch(
+    created: pb.WatchResponse, *checks: pb.RangeResponse | None
+) -> AsyncIterator[AsyncWatch]:
+    """Yield a watch whose first stream fails after ``created``. The next stream has an event.
+
+    ``checks`` are the answers to the reads before it resumes. None is an error.
+    """
+    waiting = list(checks)
 
     def answer(served: Served, stream: int, path: str) -> None:
-        paths.append(path)
-        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
-        if len(paths) == 1:
-            served.reply(stream, pb.WatchResponse(created=True), status="14")
-        elif path.endswith("Watch"):
-            served.reply(stream, pb.WatchResponse(events=[event]), status=None)
-        elif len(paths) == 2:
-            served.reply(stream, status="13")
+        if path.endswith("Range"):
+            if (check := waiting.pop(0)) is not None:
+                served.reply(stream, check)
+            else:
+                served.reply(stream, status="13")
+        elif waiting:
+            served.reply(stream, created, status="14")
         else:
-            served.reply(stream, pb.RangeResponse())
+            served.reply(stream, pb.WatchResponse(events=[EVENT]), status=None)
 
+    async with (
+        asyncio.timeout(10),
+        serving(answer) as (endpoint, _),
+        AsyncClient(endpoint) as client,
+        client.watch("a", start_revision=5) as watch,
+    ):
+        yield watch
+
+
+def test_a_reader_that_never_waits_gets_past_a_failed_resume() -> None:
     async def run() -> None:
-        async with asyncio.timeout(10), serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
-            watch = client.watch("a", start_revision=5)
+        async with interrupted_watch(pb.WatchResponse(created=True), None, pb.RangeResponse()) as watch:
             while not (events := await watch.batch(wait_seconds=0)):
                 pass
             assert [event.revision for event in events] == [5]
-            watch.close()
 
     asyncio.run(run())
 
 
 def test_a_confirmation_with_the_start_revision_is_no_sign_of_a_restore() -> None:
     """The gRPC proxy of etcd confirms a watch that way if it shares it with another client."""
-    paths: list[str] = []
-
-    def answer(served: Served, stream: int, path: str) -> None:
-        paths.append(path)
-        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
-        if len(paths) == 1:
-            served.reply(stream, pb.WatchResponse(created=True, header={"revision": 5}), status="14")
-        elif path.endswith("Range"):
-            served.reply(stream, pb.RangeResponse(header={"revision": 4}))
-        else:
-            served.reply(stream, pb.WatchResponse(events=[event]), status=None)
+    created = pb.WatchResponse(created=True, header={"revision": 5})
 
     async def run() -> None:
-        async with (
-            asyncio.timeout(10),
-            serving(answer) as (endpoint, _),
-            AsyncClient(endpoint) as client,
-            client.watch("a", start_revision=5) as watch,
-        ):
+        async with interrupted_watch(created, pb.RangeResponse(header={"revision": 4})) as watch:
             assert (await anext(watch)).revision == 5
 
     asyncio.run(run())
@@ -195,7 +198,6 @@ def test_a_reader_that_never_waits_leaves_a_silent_member() -> None:
     streams: list[int] = []
 
     def answer(served: Served, stream: int, path: str) -> None:
-        event = kv_pb2.Event(kv=kv_pb2.KeyValue(key=b"a", mod_revision=5))
         if path.endswith("Range"):
             served.reply(stream, pb.RangeResponse())
             return
@@ -205,7 +207,7 @@ def test_a_reader_that_never_waits_leaves_a_silent_member() -> None:
         elif len(streams) == 2:
             served.silent = True
         else:
-            served.reply(stream, pb.WatchResponse(events=[event]), status=None)
+            served.reply(stream, pb.WatchResponse(events=[EVENT]), status=None)
 
     async def run() -> None:
         async with (
