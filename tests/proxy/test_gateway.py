@@ -113,6 +113,33 @@ def test_a_client_waits_for_an_endpoint_that_stops_reading_at_once() -> None:
     assert asyncio.run(forward()) < 500_000
 
 
+def test_a_connection_counts_until_its_client_has_read_the_last_bytes() -> None:
+    """Otherwise clients that do not read keep descriptors beyond the limit of connections."""
+
+    async def forward() -> None:
+        loop = asyncio.get_running_loop()
+        (client, near), (far, endpoint) = socket.socketpair(), socket.socketpair()
+        with client:
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+            client.setblocking(False)
+            with endpoint:
+                endpoint.sendall(bytes(50_000))
+            pair = Pair(loop)
+            await loop.connect_accepted_socket(lambda: pair.near, near)
+            await loop.create_connection(lambda: pair.far, sock=far)
+            for _ in range(10):
+                await asyncio.sleep(0)
+            assert far.fileno() < 0
+            assert not pair.over.done()
+            received = 0
+            while piece := await loop.sock_recv(client, 65_536):
+                received += len(piece)
+            assert received == 50_000
+            await pair.over
+
+    asyncio.run(asyncio.wait_for(forward(), 10))
+
+
 def test_a_machine_without_power_is_noticed_on_both_sides(echo: socket.socket, tmp_path: Path) -> None:
     with gateway(kvorum(), tmp_path, f"127.0.0.1:{echo.getsockname()[1]}") as address:
         host, port = address.split(":")

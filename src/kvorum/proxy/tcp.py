@@ -150,7 +150,7 @@ async def _dial(loop: asyncio.AbstractEventLoop, remote: GatewayEndpoint) -> soc
 
 @final
 class Pair:
-    """The two sides of one forwarded connection. ``over`` is resolved when the first side closes."""
+    """The two sides of one forwarded connection. ``over`` is resolved when both have closed."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.over: Final[asyncio.Future[None]] = loop.create_future()
@@ -159,21 +159,22 @@ class Pair:
         self.near.other, self.far.other = self.far, self.near
 
     def abort(self) -> None:
-        """Close both sides, after their buffers are written."""
+        """Close both sides at once."""
         for side in (self.near, self.far):
-            if side.transport is not None:
-                side.transport.close()
+            if side.transport is not None and not side.is_lost:
+                side.transport.abort()
 
 
 @final
 class _Side(asyncio.Protocol):
     """One side of the connection. It forwards what it reads to the other side."""
 
-    __slots__ = ("_pair", "early", "other", "transport")
+    __slots__ = ("_pair", "early", "is_lost", "other", "transport")
 
     def __init__(self, pair: Pair) -> None:
         self._pair: Final = pair
         self.early: list[bytes] = []
+        self.is_lost = False
         self.other: _Side
         self.transport: asyncio.Transport | None = None
 
@@ -187,6 +188,8 @@ class _Side(asyncio.Protocol):
         if other.early:
             self.transport.write(b"".join(other.early))
             other.early.clear()
+        if other.is_lost:
+            self.transport.close()
 
     def data_received(self, data: bytes) -> None:
         """Forward the data. Before the other side is connected, keep the first data and stop reading."""
@@ -203,8 +206,9 @@ class _Side(asyncio.Protocol):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Close the other side as well."""
-        if not self._pair.over.done():
+        """Close the other side as well, after its buffer is written."""
+        self.is_lost = True
+        if self.other.is_lost and not self._pair.over.done():
             self._pair.over.set_result(None)
         if self.other.transport is not None:
             self.other.transport.close()
