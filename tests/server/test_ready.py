@@ -48,14 +48,14 @@ class Follower:
         self.wal: Final[Wal] = create(disk)
         self.applied_index = 0
         self.busy = False
-        self.sync_seconds = 0.0
+        self.now = self.sync_seconds = 0.0
         self.sent: Final[list[Message]] = []
         self.loop: Final = ReadyLoop(
             self.raft,
             self.wal,
             self,
             transport=self,
-            clock=lambda: 0.0,
+            clock=lambda: self.now,
             call_soon=self.steps.append,
             fatal=self.fail,
             observe_fsync=lambda seconds: None,
@@ -257,3 +257,16 @@ def test_requests_that_arrive_during_a_snapshot_are_forwarded_after_it() -> None
     follower.run()
     assert follower.forwarded() == [b"during"]
     assert not ended
+
+
+def test_a_disk_that_hangs_in_the_file_of_a_received_snapshot_has_stalled() -> None:
+    """The log waits for that file, so the follower applies nothing, and must end its watches."""
+    follower = Follower(MemoryDisk())
+    follower.now = 100
+    follower.raft.step(from_leader(MSG_SNAP, 0, 0, snapshot=RECEIVED))
+    follower.loop.schedule_round()
+    follower.steps.popleft()()
+    follower.now = 105
+    assert follower.loop.stalled_seconds == 5
+    follower.run()
+    assert follower.loop.stalled_seconds == 0

@@ -131,6 +131,7 @@ class ReadyLoop:
         self._stopped = False
         self._failed = False
         self._persisting: Ready | None = None
+        self._snap_file_started_at: float | None = None
         self._unsaved: HardState | None = None
         self._idle: Callable[[], None] | None = None
         self._markers: Final[deque[tuple[WalSnapshot, Callable[[], None]]]] = deque()
@@ -169,6 +170,8 @@ class ReadyLoop:
     @property
     def stalled_seconds(self) -> float:
         """How long the log has been waiting for the disk; 0.0 if it is not waiting."""
+        if self._snap_file_started_at is not None:
+            return self._clock() - self._snap_file_started_at
         return self._writer.stalled_seconds()
 
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
@@ -231,6 +234,7 @@ class ReadyLoop:
             self._unsaved = ready.hard_state
         if ready.snapshot is not EMPTY_SNAPSHOT:
             self._persisting = ready
+            self._snap_file_started_at = self._clock()
             self._machine.save_snapshot(ready.snapshot, lambda: self._continue(lambda: self._persist(ready)))
         elif ready.must_sync or (failpoint.enabled and failpoint.status("raftBeforeSave") is not None):
             # A new commit index alone is only a hint, and is written with the next batch. The failpoint stops
@@ -248,6 +252,7 @@ class ReadyLoop:
 
     def _persist(self, ready: Ready) -> None:
         self._persisting = ready
+        self._snap_file_started_at = None
         marker = None
         if ready.snapshot is not EMPTY_SNAPSHOT:
             metadata = ready.snapshot.metadata
