@@ -1,5 +1,6 @@
 """A new member does not campaign while it lacks a member of its cluster."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,15 +19,23 @@ from tests.support.tables import MemoryTables
 OTHER = LOCAL + 1
 
 
-@pytest.mark.parametrize(("applied", "may_campaign"), [(0, True), (1, False)])
-def test_an_addition_counts_until_it_is_refused(tmp_path: Path, applied: int, may_campaign: bool) -> None:
-    """Otherwise, a cluster would get no leader if this member had the longest log."""
+@pytest.mark.parametrize(
+    ("learners", "applied", "may_campaign"), [(0, 0, True), (0, 1, False), (1, 0, False)]
+)
+def test_an_addition_counts_unless_it_is_refused(
+    tmp_path: Path, learners: int, applied: int, may_campaign: bool
+) -> None:
+    """Otherwise, a cluster would get no leader if this member had the longest log.
+
+    ``learners`` were added before. With one of them, this member is going to refuse the next.
+    """
     config = read(f"--data-dir={tmp_path}")
     config.member_path.mkdir()
     expect_members(config, [member(OTHER)])
     cluster = Cluster(CLUSTER_ID, LOCAL, MemoryTables())
     cluster.add(member(LOCAL))
-    changes = (adding(member(OTHER)), promoting(OTHER))
+    added = (*range(OTHER + 1, OTHER + 1 + learners), OTHER)
+    changes = [*(adding(replace(member(one), is_learner=True)) for one in added), promoting(OTHER)]
     entries = [
         Entry(1, index, ENTRY_CONF_CHANGE, encode_conf_change(change.encoded(0)))
         for index, change in enumerate(changes, 1)

@@ -10,11 +10,13 @@ etcd ``server/etcdserver/api/membership`` (member.go, store.go, cluster.go).
 import json
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Protocol, final
 
 from kvorum import ETCD_VERSION, failpoint
 from kvorum.cluster.conf_changes import Change, MemberInfo, adding, check, members_after
+from kvorum.errors import EtcdError
 from kvorum.golang import json_text
 from kvorum.logging import Logger, hex_id
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, CONF_CHANGE_UPDATE_NODE
@@ -221,13 +223,15 @@ class Cluster:
         Raises:
             EtcdError: as ``conf_changes.check``.
         """
-        members = self.applied
-        removed = set(self.removed)
-        for change in changes:
-            check(members, removed, change, self._max_learners)
-            members = members_after(members, change)
-            if change.kind == CONF_CHANGE_REMOVE_NODE:
-                removed.add(change.member_id)
+        self._after(self.applied, self.removed, changes)
+
+    def known_after(self, entries: Iterable[Iterable[Change]]) -> set[int]:
+        """Return the IDs of the present and removed members, as they will be after the changes of entries."""
+        members, removed = self.applied, self.removed
+        for changes in entries:
+            with suppress(EtcdError):  # a refused entry has no effect
+                members, removed = self._after(members, removed, changes)
+        return members.keys() | removed
 
     def apply(self, change: Change) -> None:
         """Apply a valid change."""
@@ -374,6 +378,17 @@ class Cluster:
         assert not self.removed & self.members.keys(), "a removed member is still listed"
         assert self._stored() == self.applied, "the backend's members differ from those in memory"
         assert self.is_learner == (self.local is not None and self.local.is_learner)
+
+    def _after(
+        self, members: dict[int, MemberInfo], removed: set[int], changes: Iterable[Change]
+    ) -> tuple[dict[int, MemberInfo], set[int]]:
+        """Return the present and removed members after changes. Raises as ``conf_changes.check``."""
+        for change in changes:
+            check(members, removed, change, self._max_learners)
+            members = members_after(members, change)
+            if change.kind == CONF_CHANGE_REMOVE_NODE:
+                removed = removed | {change.member_id}
+        return members, removed
 
     def _stored(self) -> dict[int, MemberInfo]:
         return {int(key, 16): MemberInfo.from_json(value) for key, value in self._members_table.iterate()}

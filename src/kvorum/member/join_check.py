@@ -60,17 +60,19 @@ class JoinCheck:
             self._expected.update(int(line, 16) for line in _MEMBER_ID.findall(self._path.read_bytes()))
 
     def has_all_members(self) -> bool:
-        """Return whether each recorded member is applied or removed, or waits in the log.
+        """Return whether each recorded member is applied or removed, or will be by an entry in the log.
 
-        An entry that waits may need an election, which only this member can win.
+        That entry may need an election, which only this member can win.
         """
         missing = self._missing()
-        for entry in self._raft.unapplied_entries() if missing else ():
+        if not missing:
+            return True
+        waiting = []
+        for entry in self._raft.unapplied_entries():
             if entry.type == ENTRY_CONF_CHANGE:
                 with suppress(CodecError, BadContextError):
-                    steps = decode_steps(conf_change_of(entry))
-                    missing -= {step.member_id for step in steps if step.is_addition}
-        return not missing
+                    waiting.append(decode_steps(conf_change_of(entry)))
+        return missing <= self._cluster.known_after(waiting)
 
     def finish(self) -> None:
         """End the check. The member must have caught up with its cluster. Raises JoinCheckError."""
