@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kvorum import limits
-from kvorum.rpc.receive_queue import ReceiveQueue
+from kvorum.receive_queue import ReceiveQueue
 
 
 class Connection:

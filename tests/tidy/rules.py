@@ -12,7 +12,7 @@ COMMON: Final = frozenset(
         "layout", "systemd", "redaction", "steps", "timers", "callbacks", "request_ids", "key_range",
         "shared_bytes",
         "tables", "text_table", "turn_queue", "keyset", "subclasses", "process_end", "regular_files",
-        "host_names", "standard_streams", "optional_packages", "changing_files",
+        "host_names", "standard_streams", "optional_packages", "changing_files", "receive_queue",
     }
 )  # fmt: skip
 """Modules that every package may import. They import no package themselves."""

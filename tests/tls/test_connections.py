@@ -28,6 +28,7 @@ from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
 from kvorum.tls.dial import ClientTls, HandshakeError
 from kvorum.urls import Url, parse_url
 from tests.http.serving import HOST, Serving, read_all, serving
+from tests.peer.test_transport import Run
 from tests.support.certificates import Authority, Pair
 from tests.support.examples import examples
 
@@ -437,7 +438,8 @@ def test_a_session_keeps_no_buffer_for_its_longest_write(authority: Authority, s
         while not client.handshake(server.take_output()):
             server.handshake(client.take_output())
         assert server.handshake(client.take_output())
-        assert client.decrypt(server.encrypt(data)) == data
+        client.add(server.encrypt(data))
+        assert b"".join(iter(client.decrypt, b"")) == data
         servers.append(server)
     assert psutil.Process().memory_info().rss - before < 20 * len(data)
 
@@ -588,3 +590,32 @@ def test_a_server_that_resets_before_the_last_message_of_the_client(
             await handshake.secured(asyncio.Protocol())
 
     uvloop.run(dial(*socket.socketpair()))
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_records_of_one_byte_are_decrypted_in_several_turns(
+    authority: Authority, server_pair: Pair, monkeypatch: pytest.MonkeyPatch, run: Run
+) -> None:
+    """One read has 11,000 of them. Fifty such connections blocked a member for a second."""
+    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(server_pair.cert, server_pair.key)
+    data, server = LARGE[:3000], Channel(context, server_side=True)
+
+    async def receive(own: socket.socket, other: socket.socket) -> None:
+        loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(limit=50)  # it pauses often
+        handshake = await ClientTls.of(authority.context()).new_handshake("localhost", "localhost:1")
+        await loop.create_connection(lambda: handshake, sock=own)
+        with other:
+            other.setblocking(False)
+            while not server.handshake(await loop.sock_recv(other, 65536)):
+                other.sendall(server.take_output())
+            await handshake.secured(asyncio.StreamReaderProtocol(reader))
+            other.sendall(b"".join(server.encrypt(bytes((byte,))) for byte in data))
+        pieces = []
+        while piece := await reader.read(len(data)):
+            pieces.append(piece)
+        assert b"".join(pieces) == data
+        assert max(map(len, pieces)) <= 500
+
+    run(receive(*socket.socketpair()))

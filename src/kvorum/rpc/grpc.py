@@ -10,13 +10,13 @@ from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
 from kvorum import limits
+from kvorum.receive_queue import ReceiveQueue
 from kvorum.rpc.buffer_limit import BufferLimit
 from kvorum.rpc.call_counters import BIDI_STREAM, UNARY, MethodCounters, RpcCounters
 from kvorum.rpc.connection import CallConnection, StreamHandler, UnaryHandler
 from kvorum.rpc.messages import StatusError, unreadable_message
 from kvorum.rpc.methods import GrpcOptions, MethodTable
 from kvorum.rpc.protocol import GrpcProtocol
-from kvorum.rpc.receive_queue import ReceiveQueue
 from kvorum.rpc.sockets import wait_or_abort
 from kvorum.rpc.stream_call import StreamCall
 from kvorum.rpc.turn_steps import TurnSteps

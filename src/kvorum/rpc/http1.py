@@ -27,11 +27,11 @@ from typing import Final, Protocol, TypeAlias, final
 
 from kvorum import limits
 from kvorum.logging import Logger
+from kvorum.receive_queue import ReceiveQueue
 from kvorum.rpc.buffer_limit import BufferLimit
 from kvorum.rpc.http1_connection import HttpConnection
 from kvorum.rpc.http1_router import Handler, Router
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
-from kvorum.rpc.receive_queue import ReceiveQueue
 from kvorum.rpc.sockets import wait_or_abort
 from kvorum.rpc.turn_steps import TurnSteps
 

@@ -15,6 +15,8 @@ RECORD_BYTES: Final = 16 * 1024
 _HEADER_BYTES: Final = 5
 """A record's type and version, then the length of the rest in two bytes."""
 
+_RECORDS_PER_CALL: Final = 64
+"""Records that are decrypted at once. A read has 16 full ones, or 11,000 with one byte, which take 20 ms."""
 _COUNTED_RECORDS: Final = 1000
 MAX_CACHED_SESSIONS: Final = 256
 """Ended sessions of TLS 1.2 that a listener keeps, of up to 155 KiB each. OpenSSL would keep 20,480."""
@@ -34,7 +36,7 @@ class _TooLargeHandshakeError(ssl.SSLError):
 
 @final
 class Channel:
-    """A session. Call `handshake` until it is complete, then `decrypt` and `encrypt`.
+    """A session. Call `handshake` until it is complete, then `add`, `decrypt` and `encrypt`.
 
     After each call, also one that raised an error, `take_output` may return bytes for the peer. After an
     error they are the alert.
@@ -47,7 +49,7 @@ class Channel:
 
     __slots__ = (
         "_at", "_handshake_bytes", "_incoming", "_missing", "_outgoing", "_received", "_useful", "_useless",
-        "ended", "session",
+        "ended", "has_more", "session",
     )  # fmt: skip
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
@@ -66,13 +68,15 @@ class Channel:
         """The latest records with data, and those without."""
         self.ended = False
         """Whether the peer has announced that it sends no more (close_notify)."""
+        self.has_more = False
+        """Whether `decrypt` has left records for the next call."""
 
     def handshake(self, data: bytes) -> bool:
         """Continue the handshake. Returns True when it is complete. Raises ssl.SSLError if it fails.
 
         A client begins with a call without data.
         """
-        self._add(data)
+        self.add(data)
         while True:
             piece = self._next_piece()
             self._incoming.write(piece)
@@ -87,15 +91,14 @@ class Channel:
             else:
                 return True
 
-    def decrypt(self, data: bytes) -> bytes:
-        """Return the plain bytes of all complete records, possibly none. Raises ssl.SSLError.
+    def decrypt(self) -> bytes:
+        """Return the plain bytes of the next complete records, possibly none. Raises ssl.SSLError.
 
         If a record is broken, the complete records before it are lost as well. The peer is disconnected
         anyway.
         """
-        self._add(data)
         pieces: list[bytes] = []
-        while encrypted := self._next_piece():
+        while len(pieces) < _RECORDS_PER_CALL and (encrypted := self._next_piece()):
             self._incoming.write(encrypted)
             try:
                 piece = self.session.read(RECORD_BYTES)
@@ -109,11 +112,14 @@ class Channel:
                 self.ended = True
                 break
             pieces.append(piece)
-        self._add(b"")  # frees the bytes that OpenSSL has
+        self.has_more = len(pieces) == _RECORDS_PER_CALL
+        if not self.has_more:
+            self.add(b"")  # frees the bytes that OpenSSL has
         self._useful += len(pieces)
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
-    def _add(self, data: bytes) -> None:
+    def add(self, data: bytes) -> None:
+        """Add received bytes for `decrypt`."""
         rest = self._received[self._at :]
         self._received = rest + data if rest else data
         self._at = 0

@@ -8,6 +8,7 @@ from typing import Any, Final, cast, final
 
 from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
+from kvorum.receive_queue import ReceiveQueue
 from kvorum.tls.certificate_policy import name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
 from kvorum.tls.contexts import check_pairs, client_context
@@ -108,8 +109,8 @@ class ClientHandshake(asyncio.Protocol):
             raise
         if transport.is_closing():  # the last write has failed
             raise HandshakeError("EOF")
-        TlsTransport(transport, self._channel, {}).begin(protocol)
-        transport.resume_reading()
+        transport.resume_reading()  # first, because the session may pause it again
+        TlsTransport(transport, self._channel, {}, ReceiveQueue()).begin(protocol)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the ClientHello."""

@@ -28,6 +28,7 @@ from typing import Final, cast, final
 from kvorum import limits
 from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
+from kvorum.receive_queue import ReceiveQueue
 from kvorum.tls.certificate import Certificate
 from kvorum.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
@@ -121,6 +122,8 @@ class HandshakeQueue:
         self.endpoint: Final = "peer" if for_peers else "client"
         self.refused = 0
         """The number of refused connections."""
+        self.long_reads: Final = ReceiveQueue()
+        """The listener's established connections with records that they have not decrypted yet."""
         self._bound: Final = bound
         self._seconds: Final = seconds
         self._ready: Final[deque[PendingHandshake]] = deque()
@@ -435,4 +438,4 @@ class PendingHandshake(asyncio.Protocol):
         known: dict[str, object] = {EXTRA_INFO: None}
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
-        TlsTransport(transport, channel, known).begin(self._queue.make_protocol())
+        TlsTransport(transport, channel, known, self._queue.long_reads).begin(self._queue.make_protocol())

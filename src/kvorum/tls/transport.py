@@ -1,8 +1,8 @@
 """A TLS session on a connection, as an asyncio transport.
 
 It has no buffer of its own. Written bytes are encrypted at once and wait in the connection's buffer, so its
-limits and pauses apply as without TLS. Received bytes are decrypted and delivered once per read, so a
-protocol that pauses reading gets no more.
+limits and pauses apply as without TLS. Received bytes are decrypted and delivered once per read. A read with
+very many records takes turns with other connections. A protocol that pauses reading gets no more.
 """
 
 import asyncio
@@ -10,6 +10,7 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, Final, cast, final
 
+from kvorum.receive_queue import PacedReading, ReceiveQueue
 from kvorum.tls.channel import Channel
 from kvorum.tls.go_error_texts import explain
 
@@ -18,16 +19,23 @@ from kvorum.tls.go_error_texts import explain
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
     """The transport of an application protocol, on top of a connection whose handshake is complete."""
 
-    __slots__ = ("_channel", "_closing", "_failure", "_lost", "_protocol", "_session_info", "_transport")
+    __slots__ = (
+        "_channel", "_closing", "_failure", "_lost", "_protocol", "_reading", "_session_info", "_transport",
+    )  # fmt: skip
 
     def __init__(
-        self, transport: asyncio.Transport, channel: Channel, session_info: Mapping[str, object]
+        self,
+        transport: asyncio.Transport,
+        channel: Channel,
+        session_info: Mapping[str, object],
+        queue: ReceiveQueue,
     ) -> None:
         """``session_info`` is added to the results of `get_extra_info`."""
         super().__init__()
         self._transport: Final = transport
         self._channel: Final = channel
         self._session_info: Final = session_info
+        self._reading: Final = PacedReading(transport, queue, self._deliver_records)
         self._protocol: asyncio.Protocol | None = None
         self._closing = False
         self._lost = False
@@ -44,23 +52,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Decrypt and deliver bytes."""
-        if self._closing:
-            return
-        channel = self._channel
-        try:
-            plain = channel.decrypt(data)
-        except ssl.SSLError as error:
-            self._failure = ConnectionResetError(explain(error, server_side=channel.session.server_side))
-            self._flush()  # the alert
-            self._closing = True
-            self._transport.close()
-            return
-        self._flush()
-        if plain and self._protocol is not None:
-            self._protocol.data_received(plain)
-        if channel.ended:
-            self.eof_received()
-            self.close()
+        if not self._closing:
+            self._channel.add(data)
+            self._reading.received()
 
     def eof_received(self) -> bool:
         """End the connection, with or without a close_notify: TLS has no half-closed connections."""
@@ -72,6 +66,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         """Tell the application protocol once that the connection is lost."""
         if not self._lost:
             self._lost = self._closing = True
+            self._reading.release()
             protocol, self._protocol = self._protocol, None
             if protocol is not None:
                 protocol.connection_lost(exc or self._failure)
@@ -122,11 +117,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def pause_reading(self) -> None:
         """Stop reading."""
-        self._transport.pause_reading()
+        self._reading.pause()
 
     def resume_reading(self) -> None:
         """Continue reading."""
-        self._transport.resume_reading()
+        self._reading.resume()
 
     def is_reading(self) -> bool:
         """Return whether the connection is read."""
@@ -167,6 +162,27 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if name == "cipher":
             return session.cipher()
         return self._transport.get_extra_info(name, default)
+
+    def _deliver_records(self) -> bool:
+        """Decrypt and deliver some records. Returns whether there are more."""
+        if self._closing:
+            return False
+        channel = self._channel
+        try:
+            plain = channel.decrypt()
+        except ssl.SSLError as error:
+            self._failure = ConnectionResetError(explain(error, server_side=channel.session.server_side))
+            self._flush()  # the alert
+            self._closing = True
+            self._transport.close()
+            return False
+        self._flush()
+        if plain and self._protocol is not None:
+            self._protocol.data_received(plain)
+        if channel.ended:
+            self.eof_received()
+            self.close()
+        return channel.has_more
 
     def _flush(self) -> None:
         output = self._channel.take_output()

@@ -7,6 +7,7 @@ hundreds of clients can request one at the same time. So all their connections s
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from typing import Final, Protocol, final
 
 from kvorum import limits
@@ -70,3 +71,68 @@ class ReceiveQueue:
                     break
         finally:
             self._is_running = False
+
+
+@final
+class PacedReading:
+    """Handles the first piece of each read at once, and the others through a queue.
+
+    The transport is not read while pieces wait, or while the receiver has paused.
+    """
+
+    __slots__ = ("_handle_piece", "_has_more", "_is_paused", "_is_queued", "_queue", "_transport")
+
+    def __init__(
+        self, transport: asyncio.Transport, queue: ReceiveQueue, handle_piece: Callable[[], bool]
+    ) -> None:
+        """``handle_piece`` handles some of the received bytes, and returns whether there are more."""
+        self._transport: Final = transport
+        self._queue: Final = queue
+        self._handle_piece = handle_piece
+        self._has_more = self._is_paused = self._is_queued = False
+
+    def received(self) -> None:
+        """Begin to handle the bytes of a read."""
+        self._has_more = self._handle_piece()
+        if self._has_more:
+            self._transport.pause_reading()
+            self._enqueue()
+
+    def pause(self) -> None:
+        """Handle and read nothing until `resume`."""
+        self._is_paused = True
+        self._transport.pause_reading()
+
+    def resume(self) -> None:
+        """Continue in a later turn of the loop."""
+        self._is_paused = False
+        if self._has_more:
+            asyncio.get_running_loop().call_soon(self._enqueue)
+        else:
+            self._transport.resume_reading()
+
+    def release(self) -> None:
+        """End the reference cycle with the connection, which is lost."""
+        self._handle_piece = _nothing_to_handle
+
+    def receive_piece(self) -> bool:
+        """Handle one piece for the queue. Returns whether the next one may follow."""
+        if not self._is_paused:
+            try:
+                self._has_more = self._handle_piece()
+            except BaseException:
+                self._transport.abort()  # as the loop does if a protocol fails
+                raise
+        self._is_queued = self._has_more and not self._is_paused
+        if not self._has_more and not self._is_paused:
+            self._transport.resume_reading()
+        return self._is_queued
+
+    def _enqueue(self) -> None:
+        if self._has_more and not self._is_queued and not self._is_paused:
+            self._is_queued = True
+            self._queue.add(self)
+
+
+def _nothing_to_handle() -> bool:
+    return False
