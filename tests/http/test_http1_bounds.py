@@ -228,6 +228,20 @@ def test_a_body_that_is_too_large(server: Serving, request_bytes: bytes) -> None
     assert_serves(server)
 
 
+@pytest.mark.parametrize("rest", [b"0\r\nX: ", b"1;x="])
+def test_a_trailer_or_extension_that_is_too_long(server: Serving, rest: bytes) -> None:
+    """httptools keeps an unfinished trailer, and copies it with each piece."""
+    head = b"POST /body HTTP/1.1\r\nTransfer-Encoding: chunked\r\n" + HOST + b"\r\n1\r\na\r\n"
+    assert server.talk(head + rest + b"x" * 50_000).startswith(b"HTTP/1.1 400 ")
+
+
+def test_a_length_with_thousands_of_zeros(handlers: Handlers) -> None:
+    """Python refuses to convert so many digits."""
+    head = b"POST /body HTTP/1.1\r\nConnection: close\r\n" + HOST + b"Content-Length: " + b"0" * 5000
+    with serving(handlers.install) as server:
+        assert server.talk(head + b"2\r\n\r\nab").endswith(b"\r\n\r\n2")
+
+
 def test_a_streamed_body_that_is_too_large_ends_the_connection(server: Serving) -> None:
     with server.connect() as client:
         client.sendall(

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from kvorum.rpc.http1 import HttpServer
 
 _UPGRADE_HEADERS: Final = frozenset((b"upgrade", b"connection", b"http2-settings"))
+_TRAILER_BYTES: Final = 4096
+"""Bytes of a chunked body without data: the trailers, or the extensions of a chunk (Go: the same)."""
 _BEYOND_ASCII: Final = re.compile(rb"[\x80-\xff]")
 
 
@@ -72,6 +74,7 @@ class RequestParser:
         "_parser",
         "_reader",
         "_server",
+        "_trailer_bytes",
         "_upgrading",
         "ahead",
         "refused",
@@ -89,6 +92,7 @@ class RequestParser:
         self._head_bytes = 0
         self._host_headers = 0
         self._body_bytes = 0
+        self._trailer_bytes = 0
         self._buffered = 0
         self._upgrading = False
         self.ahead = b""
@@ -113,7 +117,11 @@ class RequestParser:
         if self.request is None and not data.isascii():
             data = _with_escaped_target(data)
         before, counted = self.request, self._head_bytes
+        if before is not None and not self._in_head:
+            self._trailer_bytes += len(data)  # until a piece of the body, or its end, resets the count
         self._feed(data)
+        if self._trailer_bytes > _TRAILER_BYTES:
+            self._refuse(wire.BAD_REQUEST)
         if self._in_head and self.request is before:
             # httptools reports only complete headers, so an unfinished one is counted here.
             self._head_bytes = max(self._head_bytes, counted + len(data))
@@ -206,6 +214,7 @@ class RequestParser:
         """Add a piece of the body, or pass it to the handler of a streamed one."""
         request = self._current()
         self._body_bytes += len(piece)
+        self._trailer_bytes = 0
         route = request.route
         bound = route.max_body_bytes if isinstance(route, Route) else limits.HTTP1_BODY_BYTES
         if self._body_bytes > bound:
@@ -224,6 +233,7 @@ class RequestParser:
             return
         request = self._current()
         self.request = None
+        self._trailer_bytes = 0
         self._owner.stop_request_timer()
         if request.received:
             request.body = bytes(request.received)
@@ -307,9 +317,10 @@ class RequestParser:
         declared = False
         for name, value in request.headers:
             if name == b"content-length":
-                declared = int(value) > 0
+                length = int(value.lstrip(b"0") or b"0")  # `int` refuses thousands of digits
+                declared = length > 0
                 route = request.route
-                if isinstance(route, Route) and int(value) > route.max_body_bytes:
+                if isinstance(route, Route) and length > route.max_body_bytes:
                     self._refuse_and_stop(wire.BODY_TOO_LARGE)
             elif name == b"transfer-encoding":
                 declared = True
