@@ -24,6 +24,7 @@ from kvorum.discovery.http import HttpClient, parse_proxy
 from kvorum.logging import Logger
 from kvorum.v2.discovery import V2Discovery
 from tests.discovery.web import Reply, Web, proxying, serving
+from tests.peer.test_hostile import STREAM, peer_that
 from tests.support.certificates import Authority
 
 SELF = 0xFF01
@@ -216,6 +217,19 @@ def test_redirects_are_followed() -> None:
         async with serving([Reply(status=307, headers=(("Location", "/"),))] * 11) as here:
             with pytest.raises(UnavailableError, match="too many redirects"):
                 await HttpClient().request("GET", here.url, timeout_seconds=5)
+
+    asyncio.run(go())
+
+
+def test_a_trailer_that_is_too_long() -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(STREAM + b"1\r\na\r\n0\r\nX: " + b"x" * 1_200_000)
+        await reader.read()
+
+    async def go() -> None:
+        async with peer_that(answer) as (url, _):
+            with pytest.raises(UnavailableError, match="too long"):
+                await HttpClient().request("GET", url, timeout_seconds=5)
 
     asyncio.run(go())
 

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import random
 import socket
 import threading
 from collections.abc import AsyncIterator
@@ -21,7 +22,7 @@ from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.rpc.listener import Listener
 from kvorum.urls import Url, parse_url
-from tests.peer.test_hostile import peer_that, saying
+from tests.peer.test_hostile import STREAM, chunk, peer_that, saying
 from tests.peer.test_transport import Run, run
 from tests.support.waiting import wait_until
 
@@ -393,6 +394,9 @@ def test_a_refusal_before_the_end_of_an_upload(run: Run) -> None:
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhel", "EOF"),
         (b"SSH-2.0\r\n\r\n", "malformed HTTP response"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999999999999999\r\n\r\n", "malformed HTTP response"),
+        (b"HTTP/1.1 101 Switching\r\nUpgrade: x\r\nConnection: upgrade\r\n\r\n", "malformed HTTP response"),
+        pytest.param(STREAM + b"1\r\na\r\n0\r\n" + b"a:b\r\n" * 40_000, "too large", id="many trailers"),
+        pytest.param(STREAM + b"1\r\na\r\n0\r\na:" + b"b" * 200_000, "too large", id="long trailer"),
     ],
 )
 def test_answers_that_are_none(run: Run, answer: bytes, told: str) -> None:
@@ -400,6 +404,29 @@ def test_answers_that_are_none(run: Run, answer: bytes, told: str) -> None:
         async with peer_that(saying(answer)) as (url, _), asking() as client:
             with pytest.raises(PeerConnectionError, match=told):
                 await client.get(url, "/")
+
+    run(talk())
+
+
+def test_a_long_read_is_handled_in_several_turns(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A stream of empty messages blocked a member for 13 s."""
+    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    body = random.Random(1).randbytes(2_000_000)
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(STREAM + chunk(body) + chunk(b""))
+        await reader.read()
+
+    async def talk() -> None:
+        received = bytearray()
+        async with peer_that(answer) as (url, _), asking() as client:
+            response = await client.open("GET", url, "/")
+            response.into(received.extend)
+            while not response.ended.done():
+                before = len(received)
+                await asyncio.sleep(0)
+                assert len(received) - before <= 100_000
+            assert received == body
 
     run(talk())
 

@@ -201,7 +201,7 @@ async def _read(reader: asyncio.StreamReader) -> HttpAnswer:
                 raise ConnectionError("EOF" if not seen else "unexpected EOF")
             break
         seen += len(piece)
-        if not reading.body and seen > limits.DISCOVERY_ANSWER_BYTES:
+        if seen - len(reading.body) > limits.DISCOVERY_ANSWER_BYTES:
             raise ConnectionError("response headers are too long")
         try:
             parser.feed_data(piece)

@@ -22,6 +22,7 @@ from kvorum.member.fast_forward import FastForward
 from kvorum.mvcc.store import Store
 from kvorum.peer.headers import MemberIdentity
 from kvorum.peer.interfaces import SnapshotToSend
+from kvorum.peer.peer_context import Tasks
 from kvorum.peer.transport import PeerTransport
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import MSG_SNAP, Message
@@ -238,7 +239,7 @@ class ClusterServices:
             monitors.append(self.corruption.run_periodically(config.corrupt_check_time))
         if config.features.is_enabled("CompactHashCheck"):
             monitors.append(self.corruption.run_after_compactions(config.compact_hash_check_time))
-        self._monitoring.extend(map(asyncio.get_running_loop().create_task, monitors))
+        self._monitoring.extend(map(Tasks(self._log).spawn, monitors))
         active_peers = self._connections.active_peers
         self._tree_recovery.start()
         FastForward(self._node, self._config, self._log, active_peers=active_peers).begin()

@@ -1,9 +1,9 @@
 """One HTTP/1.1 connection to a peer, the client side (RFC 9112; ``httptools`` parses the responses).
 
 A connection carries one request at a time. ``write`` sends it, ``head`` waits for the status line and
-headers, and the body is passed piece by piece to a *sink*. The sink is called from ``data_received``, so the
-messages of a stream are decoded in the turn of the event loop in which their bytes arrive. ``pause`` stops
-reading when the receiver has enough.
+headers, and the body is passed piece by piece to a *sink*. The messages of a stream are decoded in the turn
+of the event loop in which their bytes arrive, unless that takes too long. ``pause`` stops reading when the
+receiver has enough.
 """
 
 import asyncio
@@ -13,6 +13,10 @@ from typing import Any, Final, TypeAlias, cast, final
 import httptools
 
 from kvorum import limits
+from kvorum.receive_queue import PacedReading, ReceiveQueue
+
+_PIECE_BYTES: Final = 16 * 1024
+"""Bytes that are parsed at once. They can contain 2,000 empty messages, which take 25 ms."""
 
 Headers: TypeAlias = Sequence[tuple[str, str]]
 Sink: TypeAlias = Callable[[bytes], None]
@@ -53,19 +57,23 @@ class ClientConnection(asyncio.Protocol):
     one may follow. ``failure`` is set once, when the connection has failed.
     """
 
-    __slots__ = ("_ended", "_head", "_head_bytes", "_headers", "_informational", "_loop", "_lost", "_parser",
-                 "_pieces", "_sink", "_transport", "_until_eof", "_writable", "_write_paused", "answered",
-                 "failure", "received_at", "reusable", "spoiled")  # fmt: skip
+    __slots__ = ("_bytes_without_body", "_ended", "_head", "_headers", "_informational", "_loop", "_lost",
+                 "_parser", "_pieces", "_reading", "_sink", "_transport", "_unparsed", "_until_eof",
+                 "_writable", "_write_paused", "answered", "failure", "received_at", "reusable",
+                 "spoiled")  # fmt: skip
 
     def __init__(self, loop: asyncio.AbstractEventLoop, lost: Callable[["ClientConnection"], None]) -> None:
         """``lost`` is called when the connection, once established, is lost."""
         self._loop: Final = loop
         self._lost: Final = lost
         self._transport: asyncio.Transport | None = None
+        self._reading: PacedReading | None = None
+        self._unparsed = memoryview(b"")
         self._parser = httptools.HttpResponseParser(self)
         self._head: asyncio.Future[ResponseHead] | None = None
         self._headers: list[tuple[str, str]] = []
-        self._head_bytes = 0
+        self._bytes_without_body = 0
+        """The size of the headers so far, or of what follows the last piece of the body: trailers."""
         self._informational = False
         self._until_eof = False
         self._pieces: list[bytes] = []
@@ -88,28 +96,16 @@ class ClientConnection(asyncio.Protocol):
         """Store the transport and limit its buffer."""
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=limits.PEER_SNAPSHOT_PIECE_BYTES)
+        self._reading = PacedReading(self._transport, ReceiveQueue(), self._parse_piece)
 
     def data_received(self, data: bytes) -> None:
-        """Parse the bytes, and pass the received part of the body to the sink in one piece."""
+        """Begin to parse the bytes."""
+        assert self._reading is not None
         self.received_at = self._loop.time()
         self.answered = True
         self._wake()
-        if self._ended is None:
-            self.fail(PeerConnectionError("unsolicited response from peer"))
-            return
-        try:
-            self._parser.feed_data(data)
-            if self._head is not None and not self._head.done():
-                self._head_bytes += len(data)
-                if self._head_bytes > limits.PEER_RESPONSE_HEADER_BYTES:
-                    raise PeerConnectionError("response headers are too large")
-            self._deliver()
-        except httptools.HttpParserCallbackError as error:
-            self.fail(error.__context__ or error)
-        except httptools.HttpParserError as error:
-            self.fail(PeerConnectionError(f"malformed HTTP response: {error}"))
-        except Exception as error:
-            self.fail(error)
+        self._unparsed = memoryview(data)
+        self._reading.received()
 
     def eof_received(self) -> bool:
         """End the response if its body has no length; otherwise fail the exchange."""
@@ -121,6 +117,8 @@ class ClientConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the exchange, because the connection is lost."""
         self._lost(self)
+        if self._reading is not None:
+            self._reading.release()
         self.fail(exc or PeerConnectionError("EOF"))
 
     def pause_writing(self) -> None:
@@ -135,8 +133,9 @@ class ClientConnection(asyncio.Protocol):
     # --- what httptools calls -------------------------------------------------------------------------------
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Add a header."""
-        self._headers.append((name.lower().decode("latin-1"), value.decode("latin-1")))
+        """Add a header. Trailers are dropped."""
+        if self._head is not None and not self._head.done():
+            self._headers.append((name.lower().decode("latin-1"), value.decode("latin-1")))
 
     def on_headers_complete(self) -> None:
         """Resolve ``head``, unless this is a 1xx status, which a final answer follows."""
@@ -145,6 +144,7 @@ class ClientConnection(asyncio.Protocol):
         if self._informational:
             self._headers = []
             return
+        self._bytes_without_body = 0
         self.reusable = self._parser.should_keep_alive()
         framed = any(name in ("content-length", "transfer-encoding") for name, _ in self._headers)
         self._until_eof = not framed and status not in (204, 304)
@@ -152,7 +152,8 @@ class ClientConnection(asyncio.Protocol):
             self._head.set_result(ResponseHead(status, self._headers))
 
     def on_body(self, piece: bytes) -> None:
-        """Keep a piece until all bytes of this read are parsed."""
+        """Keep a piece until the parser returns."""
+        self._bytes_without_body = 0
         self._pieces.append(piece)
 
     def on_message_complete(self) -> None:
@@ -168,7 +169,7 @@ class ClientConnection(asyncio.Protocol):
         assert self._ended is None, "an exchange is under way"
         self._parser = httptools.HttpResponseParser(self)
         self._sink, self._ended = sink, ended
-        self._headers, self._head_bytes, self._pieces = [], 0, []
+        self._headers, self._bytes_without_body, self._pieces = [], 0, []
         self.answered = self.reusable = self._until_eof = False
         self._head = self._loop.create_future()
         if self.failure is not None:
@@ -214,13 +215,13 @@ class ClientConnection(asyncio.Protocol):
 
     def pause(self) -> None:
         """Stop reading."""
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.pause_reading()
+        if self._reading is not None and self.failure is None:
+            self._reading.pause()
 
     def resume(self) -> None:
         """Continue reading."""
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.resume_reading()
+        if self._reading is not None and self.failure is None:
+            self._reading.resume()
 
     def extra_info(self, name: str) -> Any:
         """Return what the transport knows, or None."""
@@ -237,6 +238,29 @@ class ClientConnection(asyncio.Protocol):
             self._finish(error)
 
     # --- within -------------------------------------------------------------------------------------------
+
+    def _parse_piece(self) -> bool:
+        """Parse some bytes, and pass their part of the body to the sink. Returns whether there are more."""
+        piece, rest = self._unparsed[:_PIECE_BYTES], self._unparsed[_PIECE_BYTES:]
+        self._unparsed = rest or memoryview(b"")
+        if self._ended is None:
+            self.fail(PeerConnectionError("unsolicited response from peer"))
+            return False
+        self._bytes_without_body += len(piece)
+        try:
+            self._parser.feed_data(piece)
+            if self._bytes_without_body > limits.PEER_RESPONSE_HEADER_BYTES:
+                raise PeerConnectionError("response headers are too large")
+            self._deliver()
+        except httptools.HttpParserCallbackError as error:
+            self.fail(error.__context__ or error)
+        except httptools.HttpParserError as error:
+            self.fail(PeerConnectionError(f"malformed HTTP response: {error}"))
+        except httptools.HttpParserUpgrade:
+            self.fail(PeerConnectionError("malformed HTTP response: it switches to another protocol"))
+        except Exception as error:
+            self.fail(error)
+        return bool(rest)
 
     def _deliver(self) -> None:
         if self._pieces:

@@ -1,6 +1,6 @@
 """The receiving side of a stream: this member connects to the peer and reads its messages.
 
-Messages are decoded and handled in the connection's callback, in the same turn of the event loop in which
+Messages are decoded and handled in the connection's callback, usually in the turn of the event loop in which
 their bytes arrive. Source of behaviour: etcd ``rafthttp/stream.go`` (streamReader).
 """
 
@@ -33,7 +33,7 @@ class StreamReader:
         stream_type: its name in etcd's log.
         path: the path of the request, without our id.
         make_decoder: returns a new decoder for each connection.
-        receive: called with the messages of each read.
+        receive: called with the messages of each piece of the stream.
     """
 
     def __init__(

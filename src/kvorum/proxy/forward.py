@@ -90,7 +90,7 @@ class Forwarder:
             answer.close()
             return HttpResponse(answer.status, b"", headers)
         size = answer.header("content-length")
-        if size.isdecimal() and int(size) <= PROXY_WHOLE_BODY_BYTES:
+        if size.isdecimal() and len(size) < 20 and int(size) <= PROXY_WHOLE_BODY_BYTES:
             async with answer:
                 return HttpResponse(answer.status, await self._whole(answer, int(size)), headers)
         if answer.status == 200 and request.method == "GET" and _is_wait(request):
