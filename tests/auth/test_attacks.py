@@ -62,6 +62,20 @@ def test_deleting_a_role_of_very_many_users_alternates_with_others(tmp_path: Pat
     assert turns.longest < turns.allowed
 
 
+def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
+    """Each change of a role parses and stores all of it."""
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        auth = AuthClient(client)
+        auth.auth("RoleAdd", name="large")
+        permissions = [Permission(key=b"%d" % number + bytes(1_000_000)) for number in range(5)]
+        for permission in permissions[:4]:
+            auth.auth("RoleGrantPermission", name="large", perm=permission)
+        with refused_with(errors.ERR_REQUEST_TOO_LARGE()):
+            auth.auth("RoleGrantPermission", name="large", perm=permissions[4])
+        auth.auth("RoleRevokePermission", role="large", key=permissions[0].key)
+        auth.auth("RoleGrantPermission", name="large", perm=permissions[4])
+
+
 def test_a_user_who_reads_a_very_large_role_does_not_block_the_loop(tmp_path: Path) -> None:
     permissions = [Permission(permType=Permission.READ, key=b"%d" % number) for number in range(50_000)]
     with running_inside(tmp_path / "member", ("--bcrypt-cost=4",)) as inside:

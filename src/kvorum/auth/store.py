@@ -171,6 +171,10 @@ class AuthStore:
         """Return a role by name, None if it does not exist."""
         return _record(self._roles, name, Role)
 
+    def role_bytes(self, name: str) -> int:
+        """Return the size of a role's record, 0 if it does not exist."""
+        return len(self._roles.get(key_of_name(raw_bytes(name))) or b"") if name else 0
+
     def users(self) -> list[User]:
         """Return all users, sorted by name."""
         return sorted((User.FromString(value) for _, value in self._users.iterate()), key=_name_of)

@@ -34,6 +34,9 @@ from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
 from kvorum.server.versions import MIN_CLUSTER_VERSION, Version, parse_version
 
 _SERVICE: Final = "/etcdserverpb.Auth/"
+_MAX_ROLE_BYTES: Final = 4 * 1024 * 1024
+"""The permissions of a role. Each change parses and stores all of them, in 25 ms at this size (etcd: no
+bound)."""
 
 _WithPassword = TypeVar("_WithPassword", pb.AuthUserAddRequest, pb.AuthUserChangePasswordRequest)
 
@@ -113,6 +116,8 @@ class AuthService(V3Service):
             raise errors.ERR_PERMISSION_NOT_GIVEN
         if not is_valid_permission_range(request.perm.key, request.perm.range_end):
             raise errors.ERR_INVALID_AUTH_MGMT
+        if self.users.role_bytes(request.name) + request.perm.ByteSize() > _MAX_ROLE_BYTES:
+            raise errors.ERR_REQUEST_TOO_LARGE
         self.propose(call, requests.AUTH_ROLE_GRANT_PERMISSION, request)
 
     # --- passwords ----------------------------------------------------------------------------------------
