@@ -9,6 +9,8 @@ from typing import Final, Protocol, final
 
 _MAX_KEY_BYTES: Final = 511
 
+V2_TABLE_PREFIX: Final = b"v2"
+"""The names of the v2 tree's tables begin with this."""
 CLUSTER_TABLE: Final = b"cluster"
 V2_MEMBERS_KEY: Final = b"kvorumV2Members"
 """A key of the cluster's table that only Kvorum has (``cluster/membership.py``: ``publishes_by_v2``)."""

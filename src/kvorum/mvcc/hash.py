@@ -22,8 +22,8 @@ A compaction calculates the hash before it deletes anything (``compaction.py``).
 same revisions, so they can compare these hashes later. The newest are kept in ``Store.compaction_hashes``.
 For them, a tombstone of the revision R is a record that the compaction keeps, as in etcd since 3.5.16.
 
-``HashJob`` is Maintenance.Hash: it covers all tables as committed. Kvorum has its own tables, so this hash is
-equal only between Kvorum members with the same history.
+``HashJob`` is Maintenance.Hash: it covers the tables as committed, except the v2 tree, as in etcd. Kvorum has
+its own tables, so this hash is equal only between Kvorum members with the same history.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from crc32c import crc32c
 from kvorum.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE, TERM, Backend, SnapshotExpiredError
 from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.revision import after_main, etcd_key, is_tombstone
+from kvorum.tables import V2_TABLE_PREFIX
 
 if TYPE_CHECKING:
     from kvorum.mvcc.store import Store
@@ -199,7 +200,7 @@ class HashJob:
 
     def _begin(self) -> None:
         self._snapshot = self._backend.snapshot()
-        self._tables = self._snapshot.tables
+        self._tables = [name for name in self._snapshot.tables if not name.startswith(V2_TABLE_PREFIX)]
         self._position = b""
         self._crc = crc32c(self._tables[0])
 
