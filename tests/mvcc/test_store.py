@@ -5,9 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.mvcc.hash import HashJob
 from kvorum.mvcc.keyvalue import parse
 from kvorum.mvcc.scan import STEP_BYTES
 from kvorum.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.v2.store.tables import NODE_TABLE
 
 
 @pytest.fixture
@@ -46,6 +48,38 @@ def test_a_transaction_without_changes_creates_no_revision(store: Store) -> None
         assert txn.revision == 1
     assert store.revision == 1
     assert not store.dirty
+
+
+def test_large_values_are_read_a_few_at_a_time_for_old_states(store: Store) -> None:
+    """The index has no create revision and version of a changed key."""
+    keys = [b"%02d" % number for number in range(20)]
+    with store.write() as txn:
+        for key in keys:
+            txn.put(key, bytes(STEP_BYTES // 4))
+    put(store, *keys)
+    steps = []
+    with store.read().scan(b"0", b"\0", 2) as scan:
+        while not scan.done:
+            steps.append(scan.states())
+        assert keys_of([scan.fetch([state])[0] for states in steps for state in states]) == keys
+    assert len(steps) >= 5
+
+
+def test_the_hash_of_the_database_leaves_out_the_v2_tree(store: Store) -> None:
+    """Its nodes have other IDs on a member that has restarted. etcd's hash does not cover it either."""
+
+    def hashed() -> int:
+        store.commit()
+        with HashJob(store.backend) as job:
+            while not job.step():
+                pass
+            return job.result
+
+    before = hashed()
+    store.backend.table(NODE_TABLE).put(b"id", b"node")
+    assert hashed() == before
+    put(store, b"a")
+    assert hashed() != before
 
 
 def test_large_values_are_read_a_few_at_a_time_to_undo_a_transaction(store: Store) -> None:

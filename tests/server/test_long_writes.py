@@ -303,6 +303,35 @@ def test_a_write_transaction_may_not_read_millions_of_keys(
         client.delete(b"k", b"y")
 
 
+@pytest.mark.parametrize("way", ["old page", "deleted keys", "compare values", "keys only", "sort by value"])
+def test_reads_that_return_little_count_in_a_write_transaction(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str
+) -> None:
+    """Each of these held up all other writes for minutes."""
+    monkeypatch.setattr(limits, "MAX_TXN_READS", 25 * KEYS)
+    read, compares = pb.RangeRequest(key=b"k", range_end=b"l"), []
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        if way in ("old page", "deleted keys"):
+            fill(client)
+            read.limit, read.revision = 1, 2
+        else:
+            for number in range(12):
+                client.put(b"k%d" % number, bytes(1_000_000))
+        if way == "deleted keys":
+            client.delete(b"k", b"l")
+        elif way == "compare values":
+            compares = [pb.Compare(key=b"k", range_end=b"l", target=pb.Compare.VALUE)]
+        elif way == "keys only":
+            read.keys_only = True
+        elif way == "sort by value":
+            read.limit, read.sort_target = 1, pb.RangeRequest.VALUE
+        reads = [] if compares else [pb.RequestOp(request_range=read)]
+        client.txn(2 * compares, [op_put(b"x", b""), *2 * reads])
+        nested = pb.RequestOp(request_txn=pb.TxnRequest(compare=110 * compares, success=110 * reads))
+        with refused_with(ERR_TOO_MANY_OPS()):
+            client.txn(success=[op_put(b"x", b""), *9 * [nested]])
+
+
 def test_a_campaign_with_a_large_value(inside: Inside) -> None:
     """The second call reads the value of the first one, a response in several pieces."""
     request = epb.CampaignRequest(name=b"election", lease=LEASE, value=bytes(100_000))

@@ -22,7 +22,7 @@ from kvorum.mvcc.scan import Scan
 from kvorum.mvcc.scan import StoreReplacedError as StoreReplacedError
 from kvorum.mvcc.sorting import MOST_TOP_ITEMS, TopItems
 from kvorum.mvcc.sorting import Sorter as Sorter
-from kvorum.mvcc.store import CompactedError, FutureRevisionError, RangeResult, ReadView
+from kvorum.mvcc.store import CompactedError, FutureRevisionError, RangeResult
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import SHORT_VARINTS, varint
 from kvorum.steps import Steps, finish
@@ -84,15 +84,6 @@ def is_bounded(r: RangeRequest) -> bool:
 def is_by_key(r: RangeRequest) -> bool:
     """Return whether the response is sorted by key. Sort targets of later versions count as the key."""
     return r.sort_target == _KEY or r.sort_target not in _SORT_TARGETS
-
-
-def count_reads(view: ReadView, r: RangeRequest) -> int:
-    """Return roughly how many keys must be read to answer ``r``."""
-    if r.count_only and r.revision <= 0:
-        return 0
-    count = view.estimate_count(r.key, r.range_end)
-    reads_a_page = r.limit > 0 and is_by_key(r) and not is_bounded(r)
-    return min(r.limit, count) if reads_a_page else count
 
 
 def execute(view: Readable, r: RangeRequest) -> tuple[int, bytes]:

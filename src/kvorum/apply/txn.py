@@ -165,16 +165,6 @@ class ParsedTxn:
         """Roughly the memory of this object, without its keys and values and without nested transactions."""
         return _OPERATION_MEMORY_BYTES * (len(self.compares) + len(self.success) + len(self.failure))
 
-    def count_reads(self, view: ReadView) -> int:
-        """Return roughly how many keys the compares and ranges of all branches read."""
-        reads = 0
-        for transaction in self.with_nested():
-            reads += sum(view.estimate_count(part.key, part.range_end) for part in transaction.compares)
-            for kind, part in (*transaction.success, *transaction.failure):
-                if kind == RANGE:
-                    reads += ranges.count_reads(view, part)
-        return reads
-
     def with_nested(self) -> "Iterator[ParsedTxn]":
         """Yield this transaction and all transactions nested in its branches."""
         waiting = [self]
@@ -398,6 +388,11 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
         else:
             operations.append((kind, part))
     return operations
+
+
+def needs_values(compare: Compare) -> bool:
+    """Return whether a compare over a range reads key-values, because its target is not in the index."""
+    return compare.target not in _IN_STATE
 
 
 def _holds(found: bytes | None, compare: Compare) -> bool:

@@ -210,6 +210,10 @@ class KeyIndex:
         at = _bisect(past, bound) * REVISION_BYTES
         return bytes(past[at - REVISION_BYTES : at]) if at else None
 
+    def count_deleted(self, key: bytes, end: bytes | None) -> int:
+        """Return how many keys of the range have revisions, but do not exist now."""
+        return self._dead.count(key, end)
+
     def get_at(self, key: bytes, main: int) -> bytes | None:
         """Return the key's packed revision as of a main revision, None if the key did not exist then."""
         return self._existing(key, after_main(main))
@@ -226,21 +230,26 @@ class KeyIndex:
         gone = page(self._dead, key, end, limit) if dead and len(self._dead) else ()
         return sorted([*keys, *gone], reverse=backwards)[:limit] if gone else keys
 
-    def states_at(self, keys: Iterable[bytes], bound: bytes, record: Callable[[bytes], bytes]) -> list[bytes]:
+    def states_at(
+        self, keys: list[bytes], bound: bytes, record: Callable[[bytes], bytes], max_bytes: int
+    ) -> tuple[list[bytes], list[bytes]]:
         """Return the states that keys had before the bound, omitting keys that did not exist then.
 
         ``record`` returns the KeyValue of a packed revision. It supplies the states of keys that have changed
-        since.
+        since. After ``max_bytes`` of these, the remaining keys are returned as the second result.
         """
-        states = []
-        for key in keys:
+        states: list[bytes] = []
+        for at, key in enumerate(keys):
+            if max_bytes <= 0:
+                return states, keys[at:]
             state = self._head.get(key)
             if state is not None and state < bound:
                 states.append(state)
             elif found := self._existing(key, bound):
                 kv = record(found)
+                max_bytes -= len(kv)
                 states.append(_loaded_state(found, kv, key_end(kv))[0])
-        return states
+        return states, []
 
     def existing_at(self, keys: Iterable[bytes], bound: bytes) -> list[bytes]:
         """Return the newest revision before the bound of each key that existed then."""

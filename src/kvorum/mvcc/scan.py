@@ -25,7 +25,7 @@ FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
 _UNMEASURED_RECORDS: Final = 8
 """Number of KeyValues fetched before their size is checked; each may have MAX_REQUEST_BYTES."""
-_CHANGES_WORTH_COUNTING: Final = 1000
+CHANGES_WORTH_COUNTING: Final = 1000
 """A count at an old revision reads at least this many changes before it visits each key instead."""
 _RECORDS_PER_KEY: Final = 3
 """An unordered scan reads all records of the store if there are at most this many per key of its range.
@@ -161,6 +161,8 @@ class Scan:
     def states(self, limit: int = STEP_KEYS) -> list[bytes]:
         """Visit the next ``limit`` keys; return the states (``index.py``) of those that existed.
 
+        The step visits fewer keys if it has to read large KeyValues for them.
+
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
@@ -168,7 +170,9 @@ class Scan:
         if self._at_head:
             found = index.states(keys)
         else:
-            found = index.states_at(keys, self._bound, self._store.record)
+            found, left = index.states_at(keys, self._bound, self._store.record, STEP_BYTES)
+            if left:
+                self._continue_after(keys[-len(left) - 1])
         self.seen += len(found)
         return found
 
@@ -184,11 +188,16 @@ class Scan:
         )
         if len(keys) < limit:
             self._at_end = True
-        elif self._backwards:
-            self._end = keys[-1]
         else:
-            self._start = keys[-1] + b"\0"
+            self._continue_after(keys[-1])
         return keys
+
+    def _continue_after(self, key: bytes) -> None:
+        self._at_end = False
+        if self._backwards:
+            self._end = key
+        else:
+            self._start = key + b"\0"
 
     def fetch(self, states: list[bytes]) -> list[bytes]:
         """Return the KeyValues of the given states: all of them, or only the first ones if they are large.
@@ -252,7 +261,7 @@ class Scan:
 
         Returns None if visiting each key of the range is less work.
         """
-        most = max(_CHANGES_WORTH_COUNTING, total)
+        most = max(CHANGES_WORTH_COUNTING, total)
         if self.current - self.main > most:
             return None
         position, until = self._bound, after_main(self.current)
