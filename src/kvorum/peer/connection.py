@@ -15,8 +15,8 @@ import httptools
 from kvorum import limits
 from kvorum.receive_queue import PacedReading, ReceiveQueue
 
-_PIECE_BYTES: Final = 16 * 1024
-"""Bytes that are parsed at once. They can contain 2,000 empty messages, which take 25 ms."""
+_PIECE_BYTES: Final = 4096
+"""Bytes that are parsed at once. They can contain 500 empty messages, which take 6 ms."""
 
 Headers: TypeAlias = Sequence[tuple[str, str]]
 Sink: TypeAlias = Callable[[bytes], None]
