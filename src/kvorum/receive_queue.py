@@ -91,6 +91,11 @@ class PacedReading:
         self._handle_piece = handle_piece
         self._has_more = self._is_paused = self._is_queued = False
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether the receiver has paused."""
+        return self._is_paused
+
     def received(self) -> None:
         """Begin to handle the bytes of a read."""
         self._has_more = self._handle_piece()

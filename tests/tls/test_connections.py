@@ -20,6 +20,7 @@ from hypothesis import strategies as st
 
 from kvorum import limits
 from kvorum.logging import Logger
+from kvorum.peer.client import PeerClient
 from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.rpc.listener import Listener
@@ -590,6 +591,32 @@ def test_a_server_that_resets_before_the_last_message_of_the_client(
             await handshake.secured(asyncio.Protocol())
 
     uvloop.run(dial(*socket.socketpair()))
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_response_is_complete_although_its_server_closes_at_once(
+    authority: Authority, server_pair: Pair, monkeypatch: pytest.MonkeyPatch, run: Run
+) -> None:
+    """The last read has the close_notify, and more bytes than the client parses in one turn."""
+    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(server_pair.cert, server_pair.key)
+    body = LARGE[:30_000]
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.0 200 OK\r\n\r\n" + body)
+        writer.close()
+
+    async def ask() -> None:
+        client = PeerClient(tls=authority.context())
+        async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as server:
+            got = await client.get(f"https://localhost:{server.sockets[0].getsockname()[1]}", "/")
+            client.close()
+            await client.wait_closed()
+        assert got.body == body
+
+    run(ask())
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])

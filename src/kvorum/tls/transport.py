@@ -180,6 +180,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if plain and self._protocol is not None:
             self._protocol.data_received(plain)
         if channel.ended:
+            if self._reading.is_paused:  # the protocol may have bytes left; as without TLS, the end waits
+                return True
             self.eof_received()
             self.close()
         return channel.has_more
