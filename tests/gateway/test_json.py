@@ -113,7 +113,7 @@ def test_lenient_forms(text: str, fields: dict[str, Any]) -> None:
         b'{"key":"Zm9v="}', b'{"key":"Zm9v===="}', b'{"key":"_-8_="}', b'{"limit":"01"}',
         b'{"limit":9223372036854775808}', b'{"limit":true}', b'{"limit":NaN}', b'{"serializable":1}',
         b'{"key":', b"{", b"[]", b"1", b'{"key":"\xff"}', b'{"limit":' + b"9" * 10_000 + b"}",
-        b"[" * 10_000, b'{"a":' * 10_000, b"[" + b"1," * 100_000,
+        b"[" * 10_000, b'{"a":' * 10_000, b"[" + b"1," * 100_000, b'{"sort_order":"\\ud800"}',
     ],
 )  # fmt: skip
 def test_bad_json_is_refused(text: bytes) -> None:
@@ -125,6 +125,12 @@ def test_an_unknown_enum_name_is_refused() -> None:
     """If it were ignored, this comparison would be of the version, and the wrong branch would run."""
     with pytest.raises(JsonError, match='invalid value for enum field target: "value"'):
         parse(rpc_pb2.Compare, {"key": "Zg==", "target": "value", "value": "Zg=="})
+
+
+def test_an_error_shows_only_the_start_of_a_list() -> None:
+    """Its text could take 70 ms to write."""
+    with pytest.raises(JsonError, match=r"field key: \[$"):
+        parse(rpc_pb2.RangeRequest, {"key": ["long"]})
 
 
 def test_a_oneof_is_set_once() -> None:

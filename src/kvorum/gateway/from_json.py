@@ -238,7 +238,7 @@ def _converter(field: FieldDescriptor) -> _Convert | None:
     def enum(value: object) -> int:
         assert field.enum_type is not None
         if isinstance(value, str):
-            found = field.enum_type.values_by_name.get(value)
+            found = field.enum_type.values_by_name.get(value) if value.isascii() else None
             if found is None:  # the default would give the request another meaning
                 raise invalid(value)
             return found.number
@@ -287,5 +287,7 @@ _BOUNDS: Final = {
 
 
 def _shown(value: object) -> str:
+    if isinstance(value, list | dict):  # it may have megabytes
+        return "[" if isinstance(value, list) else "{"
     text = json.dumps(value[:100] if isinstance(value, str) else value)
     return text if len(text) <= 100 else text[:100] + "..."

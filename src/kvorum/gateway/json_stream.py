@@ -141,6 +141,9 @@ class JsonStream:
         except ConnectionError:
             self._connection.cancel(self._call)
             self._end(errors.CANCELLED, "context canceled")
+        except Exception as error:  # otherwise the client would wait for an answer
+            self._connection.cancel(self._call)
+            self._end(errors.INTERNAL, f"the request could not be read: {type(error).__name__}")
         else:
             self._connection.send(self._call, None)
 
