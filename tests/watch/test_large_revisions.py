@@ -246,3 +246,24 @@ def test_a_full_hub_delivers_a_long_history_of_short_values(prev_kv: bool) -> No
         setup.hub.catch_up()
         received += keys(responses_of(stream))
     assert len(received) == 8
+
+
+@pytest.mark.parametrize("values", [[1_000_000], 70 * [15_000]], ids=["long", "short"])
+def test_overlapping_ranges_copy_little_in_one_step(values: list[int]) -> None:
+    """Each range has other events, so they share no response. 1,600 such streams took 3.5 GB and 8 s."""
+    setup = HubWithStore(queue_bytes=1 << 30)
+    stream = setup.hub.open_stream(0.0)
+    names = [b"a%02d" % number for number in range(60)]
+    for name in names:
+        watch(stream, name, range_end=b"z")
+    responses_of(stream)
+    large = [(b"m%02d" % number, bytes(size)) for number, size in enumerate(values)]
+    tracemalloc.start()
+    try:
+        setup.apply([*((name, b"") for name in names), *large])
+        assert tracemalloc.get_traced_memory()[1] < 25_000_000
+    finally:
+        tracemalloc.stop()
+    setup.catch_up()
+    counts = sorted(len(one.events) - len(values) for one in responses_of(stream))
+    assert counts == list(range(1, 61))

@@ -70,6 +70,8 @@ _revision_of: Final = attrgetter("revision")
 _LIST_COST: Final = 4
 _BLOCKING_COST: Final = 10
 """How long it takes to begin a subscriber list, or to block a watcher, compared with serving a watcher."""
+_BYTES_PER_WATCHER: Final = 1024
+"""Copying this many bytes into new memory takes as long as serving a watcher."""
 
 
 def _nothing() -> None:
@@ -339,6 +341,7 @@ class WatchHub:
             if part is None:
                 break
             watchers, batch = part
+            copied_before = batch.copied_bytes
             full = self._deliver(watchers, batch, delivery.revision, self.queue_bound())
             next_revision = delivery.next_revision
             for watcher in watchers:
@@ -346,6 +349,7 @@ class WatchHub:
                     watcher.next_revision = next_revision
             self._block(full, batch.events[0].revision)
             work += _LIST_COST + len(watchers) + _BLOCKING_COST * len(full)
+            work += (batch.copied_bytes - copied_before) // _BYTES_PER_WATCHER
         return work
 
     @property

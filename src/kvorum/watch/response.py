@@ -61,10 +61,13 @@ def _response(head: bytes, events: list[bytes]) -> Response:
 
 
 def _in_pieces(fields: list[bytes]) -> list[bytes]:
-    """Join neighbouring events until each piece has some size."""
+    """Join neighbouring events until each piece has some size. A long event is not copied."""
     pieces: list[bytes] = []
     begin = size = 0
     for end, field in enumerate(fields, 1):
+        if size and len(field) > _COPIED_BYTES:
+            pieces.append(b"".join(fields[begin : end - 1]))
+            begin = end - 1
         size += len(field)
         if size > _COPIED_BYTES or end == len(fields):
             pieces.append(b"".join(fields[begin:end]))
@@ -138,11 +141,13 @@ class EventBatch:
         past: returns previous KeyValues.
     """
 
-    __slots__ = ("_bodies", "_fields", "_fragments", "_messages", "_past", "events", "header")
+    __slots__ = ("_bodies", "_fields", "_fragments", "_messages", "_past", "copied_bytes", "events", "header")
 
     def __init__(self, header: bytes, events: list[Event], past: PreviousValues) -> None:
         self.header: Final = header
         self.events: Final = events
+        self.copied_bytes = 0
+        """The size of the short events that `message` has joined for all variants."""
         self._past: Final = past
         self._fields: list[list[bytes] | None] = [None] * VARIANTS
         self._bodies: list[list[bytes] | None] = [None] * VARIANTS
@@ -202,7 +207,10 @@ class EventBatch:
     def _body(self, variant: int) -> list[bytes]:
         body = self._bodies[variant]
         if body is None:
-            body = self._bodies[variant] = _in_pieces(self.fields(variant))
+            fields = self.fields(variant)
+            body = self._bodies[variant] = _in_pieces(fields)
+            if len(fields) > 1:
+                self.copied_bytes += sum(size for size in map(len, fields) if size <= _COPIED_BYTES)
         return body
 
     def build_fragments(self, variant: int, id_field: bytes, max_bytes: int) -> Iterator[None]:
