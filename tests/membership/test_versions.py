@@ -414,10 +414,11 @@ DESCRIBED: Final = (
             "PeerURLs: no match found for existing member (44, [http://10.0.0.4:2380]),"
             " last resolver error (<nil>)",
         ),
+        (network([MemberInfo(1 << 64, ())]), "could not retrieve cluster information from the given URLs"),
         (network(cluster="not_decided"), "incompatible with current running cluster"),
         (network(cluster=str(NEXT)), "incompatible with current running cluster"),
     ],
-    ids=["nobody answers", "no members", "fewer", "others", "undecided", "newer"],
+    ids=["nobody answers", "no members", "fewer", "others", "too large an ID", "undecided", "newer"],
 )
 def test_members_that_may_not_join(made: Network, text: str) -> None:
     with pytest.raises(JoinError) as refused:

@@ -87,8 +87,10 @@ def test_answers_of_members() -> None:
         "http://5": (200, b"[]"),
         "http://6": (200, b"{}"),
         "http://7": (200, b'{"hash":1,"hash_revision":6}'),
+        "http://8": (200, b'{"hash":1e999}'),
+        "http://9": (200, b'{"hash":1}' + 300_000 * b" "),
     }
-    members = [member(1, "http://2", "http://1"), *(member(number) for number in range(2, 8))]
+    members = [member(1, "http://2", "http://1"), *(member(number) for number in range(2, 10))]
     hashes = PeerHashes(Members(answers), 1, silent_log(), timeout_seconds=1)
     assert asyncio.run(hashes.ask(members, 5)) == [
         PeerHash(members[0], 4294967295, -1, 9),
@@ -98,4 +100,6 @@ def test_answers_of_members() -> None:
         NoHash(members[4], "not a hash: b'[]'"),
         PeerHash(members[5], 0, 0, 0),
         NoHash(members[6], "a hash of revision 6, not 5"),
+        NoHash(members[7], "not a hash: b'{\"hash\":1e999}'"),
+        NoHash(members[8], "a response of 300010 bytes"),
     ]

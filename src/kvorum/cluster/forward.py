@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol, final
 
 from kvorum import errors, limits
-from kvorum.cluster.conf_changes import MemberInfo, read_json
+from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.peer.connection import NotSentError
@@ -170,7 +170,7 @@ def read_promotion(status: int, body: bytes) -> list[MemberInfo]:
     if status != 200:
         raise UnknownOutcomeError
     try:
-        return [MemberInfo.from_fields(fields) for fields in read_json(body)]
+        return [MemberInfo.from_fields(fields) for fields in read_answer(body)]
     except (ValueError, TypeError) as error:
         raise UnknownOutcomeError from error
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final, final
 
 from kvorum import limits, request_ids
-from kvorum.cluster.conf_changes import MemberInfo, read_json
+from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.forward import PeerHttpClient
 from kvorum.config import Config, ConfigError
 from kvorum.discovery import resolve_cluster
@@ -84,8 +84,10 @@ async def fetch_cluster(
         address = url + MEMBERS_PATH
         try:
             answer = await client.get(url, MEMBERS_PATH, timeout_seconds=timeout_seconds)
-            members = [MemberInfo.from_fields(fields) for fields in read_json(answer.body)]
+            members = [MemberInfo.from_fields(fields) for fields in read_answer(answer.body)]
             cluster_id = int(answer.header(CLUSTER_ID_HEADER), 16)
+            if not 0 <= cluster_id < 1 << 64 or not all(0 < member.id < 1 << 64 for member in members):
+                raise ValueError("an ID is out of range")
         except OSError as error:
             if log is not None:
                 log.warn("failed to get cluster response", address=address, error=error)

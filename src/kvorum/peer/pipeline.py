@@ -99,7 +99,7 @@ def check_post(link: Link, response: ClientResponse, url: str) -> None:
     status = response.status
     if status == 204:
         return
-    text = response.body.decode("utf-8", "replace").removesuffix("\n")
+    text = response.body[:1000].decode("utf-8", "replace").removesuffix("\n")
     if status == 403 and link.identity.is_cluster(response.header("x-etcd-cluster-id")):
         raise MemberRemovedError
     if status != 412:

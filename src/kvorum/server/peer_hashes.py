@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol, final
 
 from kvorum import limits
-from kvorum.cluster.conf_changes import read_json
+from kvorum.cluster.conf_changes import read_answer
 from kvorum.cluster.forward import PeerHttpClient, PeerResponse
 from kvorum.cluster.membership import MemberInfo
 from kvorum.golang import json_text
@@ -112,12 +112,12 @@ def _parse(member: MemberInfo, body: bytes, revision: int) -> PeerHash:
 
     etcd before 3.6 does not report which revision it has hashed.
     """
-    fields = read_json(body)
+    fields = read_answer(body)
     try:
         if fields.get("hash_revision", revision) != revision:
             raise ValueError(f"a hash of revision {fields['hash_revision']}, not {revision}")
         header = fields.get("header") or {}
         numbers = (fields.get("hash", 0), fields.get("compact_revision", 0), header.get("revision", 0))
         return PeerHash(member, *map(int, numbers))
-    except (AttributeError, TypeError) as error:
+    except (AttributeError, TypeError, OverflowError) as error:
         raise ValueError(f"not a hash: {body[:100]!r}") from error

@@ -18,7 +18,7 @@ from typing import Final, Protocol, final
 from kvorum import ETCD_VERSION, limits
 from kvorum.apply.applier import Result
 from kvorum.callbacks import settle
-from kvorum.cluster.conf_changes import MemberInfo, read_json
+from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.forward import PeerHttpClient
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
@@ -207,7 +207,7 @@ async def _ask_version(member: MemberInfo, client: PeerHttpClient, log: Logger) 
     for url in member.peer_urls:
         try:
             answer = await client.get(url, "/version", timeout_seconds=limits.PEER_VERSION_SECONDS)
-            said = read_json(answer.body)
+            said = read_answer(answer.body)
             return MemberVersions(str(said["etcdserver"]), str(said["etcdcluster"]))
         except OSError as error:
             log.warn("failed to reach the peer URL", {"address": f"{url}/version", **fields}, error=error)
