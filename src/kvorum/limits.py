@@ -30,10 +30,6 @@ UNCOUNTED_REQUEST_BYTES: Final = 64 * 1024
 MAX_ALARMS: Final = 1000
 """Alarms that clients may raise. A client can name any member, and ``/health`` and Status read all alarms
 (etcd: no bound)."""
-MAX_TXN_READS: Final = 3_000_000
-"""Keys that the compares and ranges of a write transaction may read. Other writes wait for the transaction,
-up to about 10 s at this bound; by then its client has received a timeout (etcd: no bound, 128 compares over a
-million keys take ten minutes)."""
 MAX_GAP_BETWEEN_APPLY_AND_COMMIT: Final = 5000
 """Entries not yet applied at which new proposals fail with "too many requests" (etcd ``server.go``)."""
 

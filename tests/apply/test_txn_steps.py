@@ -53,7 +53,7 @@ def test_each_of_many_short_compares_is_a_step(store: Store) -> None:
         for start, end in map(four_hundred, range(9))
     ]
     opened = txn.parse_txn(TxnRequest(compare=compares))
-    assert number_of_steps(txn.decide(store.read(), opened)) == len(compares)
+    assert number_of_steps(txn.decide(store.read(), opened)) >= len(compares)
 
 
 @pytest.mark.parametrize("range_end", [b"", b"large01"])
@@ -61,6 +61,20 @@ def test_each_read_of_a_large_value_is_a_step(store: Store, range_end: bytes) ->
     reads = [RequestOp(request_range=RangeRequest(key=b"large00", range_end=range_end))] * 20
     opened = txn.parse_txn(TxnRequest(success=reads))
     assert number_of_steps(txn.execute_read_only(store.read(), opened)) >= len(reads) / 2
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        RequestOp(request_range=RangeRequest(key=b"large00", keys_only=True)),
+        RequestOp(request_range=RangeRequest(key=b"large00", min_mod_revision=9)),
+        RequestOp(request_put=PutRequest(key=b"large00", ignore_lease=True)),
+    ],
+)
+def test_large_values_that_are_not_returned_count_as_work(store: Store, operation: RequestOp) -> None:
+    operations = txn.parse_txn(TxnRequest(success=20 * [operation])).success
+    with store.write() as transaction:
+        assert number_of_steps(txn.execute_write(transaction, operations)) >= 5
 
 
 def test_each_put_that_keeps_a_large_value_is_a_step(store: Store) -> None:

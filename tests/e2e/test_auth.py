@@ -19,7 +19,7 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.auth.identity import Identity
 from kvorum.auth.store import AuthStore
 from kvorum.client import AsyncClient, EtcdError
@@ -308,18 +308,6 @@ def test_keys_attached_during_a_time_to_live_request_need_permission(
         assert ask(root, "Lease/LeaseTimeToLive", look, pb.LeaseTimeToLiveResponse).keys == [b"secret-name"]
     finally:
         inside.call(lambda: leases.lessor.detach(b"secret-name"))
-
-
-def test_the_number_of_keys_is_not_shown_without_permission(
-    alice: AuthClient, root: AuthClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A write transaction may read only so many keys, but a user without permission must not notice."""
-    monkeypatch.setattr(limits, "MAX_TXN_READS", 0)
-    counting = op_range(b"secret"), op_put(b"a/x", b"")
-    with refused_with(DENIED):
-        alice.txn(*counting)
-    with refused_with(errors.ERR_TOO_MANY_OPS()):
-        root.txn(*counting)
 
 
 def test_an_election_only_delays_a_login(

@@ -65,6 +65,20 @@ def test_large_values_are_read_a_few_at_a_time_for_old_states(store: Store) -> N
     assert len(steps) >= 5
 
 
+def test_long_deleted_keys_are_sorted_a_few_at_a_time(store: Store) -> None:
+    keys = [bytes(1_000_000) + b"%02d" % number for number in range(40)]
+    put(store, *keys)
+    with store.write() as txn:
+        for key in keys[::2]:
+            txn.delete_range_count(key)
+    steps = []
+    with store.read().scan(b"\0", b"\0", 2) as scan:
+        while not scan.done:
+            steps.append(scan.step())
+    assert keys_of(store.fetch([revision for step in steps for revision in step])) == keys
+    assert max(map(len, steps)) < 20
+
+
 def test_the_hash_of_the_database_leaves_out_the_v2_tree(store: Store) -> None:
     """Its nodes have other IDs on a member that has restarted. etcd's hash does not cover it either."""
 

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import threading
+import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from itertools import pairwise
@@ -16,7 +17,7 @@ from google.protobuf.message import Message
 from bench import generator
 from kvorum import limits
 from kvorum.api.v3.service import apply_request
-from kvorum.errors import ERR_KEY_NOT_FOUND, ERR_TOO_MANY_OPS
+from kvorum.errors import ERR_KEY_NOT_FOUND, ERR_TIMEOUT, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.server import requests
@@ -284,52 +285,38 @@ def test_the_operations_of_nested_transactions_are_limited(inside: Inside) -> No
         client.delete(b"n", b"o")
 
 
-def test_a_write_transaction_may_not_read_millions_of_keys(
-    inside: Inside, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Other writes would have to wait for it."""
-    everything = pb.Compare(key=b"k", range_end=b"l", result=pb.Compare.GREATER, target=pb.Compare.MOD)
-    everything.mod_revision = 1
-    first = pb.RequestOp(request_range=pb.RangeRequest(key=b"k", range_end=b"l", limit=1))
-    all_ = pb.RequestOp(request_range=pb.RangeRequest(key=b"k", range_end=b"l", keys_only=True))
-    most = 25
-    monkeypatch.setattr(limits, "MAX_TXN_READS", most * KEYS)
+def test_compares_over_the_same_keys_share_one_pass(inside: Inside) -> None:
+    """A thousand compares over a million keys would stop all other writes for an hour."""
+    compares = [
+        pb.Compare(key=b"k%06d" % first, range_end=b"l", target=pb.Compare.VALUE, value=b"v")
+        for first in range(800)
+    ]
+    nested = [pb.RequestOp(request_txn=pb.TxnRequest(compare=compares[at::8])) for at in range(8)]
     with Client(inside.endpoint) as client:
         fill(client)
-        assert client.txn([everything], [op_put(b"x", b""), *(most + 1) * [first]]).succeeded
-        for compares, reads in ((most + 1, 0), (most // 2, most // 2 + 2), (0, most + 1)):
-            with refused_with(ERR_TOO_MANY_OPS()):
-                client.txn(compares * [everything], [op_put(b"x", b""), *reads * [all_]])
+        began = time.process_time()
+        assert client.txn(compares[:1], [op_put(b"x", b"")]).succeeded
+        one = time.process_time() - began
+        answer = client.txn(success=[op_put(b"x", b""), *nested])
+        assert time.process_time() - began < 100 * one
+        assert all(response.response_txn.succeeded for response in answer.responses[1:])
         client.delete(b"k", b"y")
 
 
-@pytest.mark.parametrize("way", ["old page", "deleted keys", "compare values", "keys only", "sort by value"])
-def test_reads_that_return_little_count_in_a_write_transaction(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, way: str
-) -> None:
-    """Each of these held up all other writes for minutes."""
-    monkeypatch.setattr(limits, "MAX_TXN_READS", 25 * KEYS)
-    read, compares = pb.RangeRequest(key=b"k", range_end=b"l"), []
-    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
-        if way in ("old page", "deleted keys"):
-            fill(client)
-            read.limit, read.revision = 1, 2
-        else:
-            for number in range(12):
-                client.put(b"k%d" % number, bytes(1_000_000))
-        if way == "deleted keys":
-            client.delete(b"k", b"l")
-        elif way == "compare values":
-            compares = [pb.Compare(key=b"k", range_end=b"l", target=pb.Compare.VALUE)]
-        elif way == "keys only":
-            read.keys_only = True
-        elif way == "sort by value":
-            read.limit, read.sort_target = 1, pb.RangeRequest.VALUE
-        reads = [] if compares else [pb.RequestOp(request_range=read)]
-        client.txn(2 * compares, [op_put(b"x", b""), *2 * reads])
-        nested = pb.RequestOp(request_txn=pb.TxnRequest(compare=110 * compares, success=110 * reads))
-        with refused_with(ERR_TOO_MANY_OPS()):
-            client.txn(success=[op_put(b"x", b""), *9 * [nested]])
+def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None:
+    """Its writes are applied, because the other members apply them too."""
+    slow = pb.RangeRequest(key=b"k", range_end=b"l", limit=1, sort_target="VALUE", sort_order="ASCEND")
+    nested = pb.RequestOp(request_txn=pb.TxnRequest(success=110 * [pb.RequestOp(request_range=slow)]))
+    body = pb.TxnRequest(success=[*9 * [nested], op_put(b"x", b"last")]).SerializeToString()
+    with Client(inside.endpoint) as client:
+        fill(client)
+        node, before = inside.node, inside.node.store.ranges
+        inside.call(lambda: node.propose(requests.TXN, body, lambda result: None))
+        wait_until(lambda: node.store.ranges > before + 2, "the first ranges")
+        inside.call(lambda: node.proposals.fail_all(ERR_TIMEOUT()))
+        assert client.range(b"x").kvs[0].value == b"last"
+        assert node.store.ranges - before < 500
+        client.delete(b"k", b"y")
 
 
 def test_a_campaign_with_a_large_value(inside: Inside) -> None:

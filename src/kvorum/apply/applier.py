@@ -219,6 +219,8 @@ class Applier:
         v2: V2Applier | None = None,
     ) -> None:
         self.alarms: Final = Alarms(store.table(b"alarm"))
+        self.is_awaited: Callable[[], bool] = lambda: True
+        """Returns whether a call waits for the response to the current request."""
         self._store: Final = store
         self._lessor: Final = lessor
         self._notify: Final = notify
@@ -422,7 +424,7 @@ class Applier:
         if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:
             raise errors.ERR_NO_SPACE
         operations = yield from txn.check(self._store.read(), parsed_txn, self._lessor)
-        return (yield from self._write(lambda transaction: txn.execute_write(transaction, operations)))
+        return (yield from self._write(lambda write: txn.execute_write(write, operations, self.is_awaited)))
 
     def _lease_grant(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_growth()

@@ -7,10 +7,8 @@ nested transaction is enclosed by BEGIN and END. So nested transactions need no 
 checkRequests, applyTxn).
 """
 
-import operator
 import sys
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
-from itertools import repeat
 from typing import Any, Final, final
 
 from google.protobuf.message import DecodeError
@@ -19,11 +17,8 @@ from kvorum import errors, limits
 from kvorum.apply import kv
 from kvorum.apply import range as ranges
 from kvorum.apply.alarms import cost_of_put
+from kvorum.apply.compares import RangeCompares, holds_for_key
 from kvorum.apply.range import Readable
-from kvorum.mvcc.index import create_revision_in, version_in
-from kvorum.mvcc.keyvalue import create_revision_of, mod_revision_of, parse, value_of, version_of
-from kvorum.mvcc.revision import main_of
-from kvorum.mvcc.scan import FETCHED_AT_ONCE
 from kvorum.mvcc.store import ReadView
 from kvorum.mvcc.write import WriteTxn
 from kvorum.proto.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
@@ -44,6 +39,8 @@ _STEP_WORK: Final = 256
 """The work of one step: this many operations on single keys with short values."""
 _BYTES_PER_OPERATION: Final = 4096
 """Copying this many bytes takes about as long as an operation on a key with a short value."""
+_UNMEASURED_WORK: Final = 64
+"""The work of an operation that may read more than it returns."""
 _OPERATION_MEMORY_BYTES: Final = 400
 """What a parsed operation needs. In a request it may have seven bytes."""
 _SHORT_BYTES: Final = 64 * 1024
@@ -57,40 +54,6 @@ _NESTED_TXN_FIELD: Final = 4
 _SUCCESS_TAG: Final = b"\x12"
 _FAILURE_TAG: Final = b"\x1a"
 _NESTED_TXN_TAG: Final = b"\x22"
-
-_VERSION: Final = int(Compare.CompareTarget.VERSION)
-_CREATE: Final = int(Compare.CompareTarget.CREATE)
-_MOD: Final = int(Compare.CompareTarget.MOD)
-_VALUE: Final = int(Compare.CompareTarget.VALUE)
-
-# target -> (the key's field, the request's field)
-_OPERANDS: Final[dict[int, tuple[Callable[[bytes], Any], Callable[[Compare], Any]]]] = {
-    _VERSION: (version_of, lambda c: c.version),
-    _CREATE: (create_revision_of, lambda c: c.create_revision),
-    _MOD: (mod_revision_of, lambda c: c.mod_revision),
-    _VALUE: (value_of, lambda c: c.value),
-    int(Compare.CompareTarget.LEASE): (lambda kv: parse(kv).lease, lambda c: c.lease),
-}
-_IN_STATE: Final = {_VERSION: version_in, _CREATE: create_revision_in, _MOD: main_of}
-"""Targets that are in the index, so that no key-values need to be read for them."""
-_HOLDS: Final[dict[int, Callable[[Any, Any], bool]]] = {
-    int(Compare.CompareResult.EQUAL): operator.eq,
-    int(Compare.CompareResult.GREATER): operator.gt,
-    int(Compare.CompareResult.LESS): operator.lt,
-    int(Compare.CompareResult.NOT_EQUAL): operator.ne,
-}
-
-# Enum values of later versions behave as in etcd: an unknown target always compares equal, and an unknown
-# result always holds.
-_ALWAYS_EQUAL: Final[tuple[Callable[[bytes], Any], Callable[[Compare], Any]]] = (
-    lambda _: 0,
-    lambda _: 0,
-)
-
-
-def _anything(_has: Any, _wanted: Any) -> bool:
-    return True
-
 
 PUT: Final = "request_put"
 RANGE: Final = "request_range"
@@ -333,14 +296,19 @@ def refuse_lost_keys(transaction: ParsedTxn, deleted_from: bytes = b"") -> bytes
     return min(filter(None, found), default=b"")
 
 
-def execute_write(txn: WriteTxn, operations: list[Operation]) -> Steps[tuple[int, list[bytes]]]:
+def execute_write(
+    txn: WriteTxn, operations: list[Operation], is_awaited: Callable[[], bool] = lambda: True
+) -> Steps[tuple[int, list[bytes]]]:
     """Run the operations that ``check`` has returned for the same state. Returns the response in pieces.
+
+    Ranges change nothing, and all other writes wait for them. So they are left out once ``is_awaited``
+    returns False: the call is another member's, or has timed out. The response is useless then.
 
     Raises:
         EtcdError: ERR_KEY_NOT_FOUND: a put keeps the value or lease of a key that an earlier operation has
             deleted. The caller must roll the transaction back.
     """
-    pieces = yield from _run(txn, operations)
+    pieces = yield from _run(txn, operations, is_awaited)
     return txn.revision, pieces
 
 
@@ -356,7 +324,7 @@ def execute_read_only(view: ReadView, transaction: ParsedTxn) -> Steps[tuple[int
     with view:
         operations = yield from decide(view, transaction)
         _check_ranges(view, operations)
-        pieces = yield from _run(view, operations)
+        pieces = yield from _run(view, operations, lambda: True)
     return view.revision, pieces
 
 
@@ -365,6 +333,7 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
     operations: list[Operation] = []
     waiting: list[Operation] = [(TXN, transaction)]
     work = 0
+    over_ranges: RangeCompares | None = None
     while waiting:
         kind, part = waiting.pop()
         if kind == TXN:
@@ -374,11 +343,14 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
                     work = 0
                     yield
                 if compare.range_end:
-                    succeeded = yield from _holds_for_all(view, compare)
-                    work = _STEP_WORK
+                    over_ranges = over_ranges or RangeCompares(
+                        view, (each for one in transaction.with_nested() for each in one.compares)
+                    )
+                    succeeded = yield from over_ranges.holds(compare)
+                    work += _UNMEASURED_WORK
                 else:
                     found = view.get(compare.key)
-                    succeeded = _holds(found, compare)
+                    succeeded = holds_for_key(found, compare)
                     work += 1 + len(found or b"") // _BYTES_PER_OPERATION
                 if not succeeded:
                     break
@@ -388,35 +360,6 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
         else:
             operations.append((kind, part))
     return operations
-
-
-def needs_values(compare: Compare) -> bool:
-    """Return whether a compare over a range reads key-values, because its target is not in the index."""
-    return compare.target not in _IN_STATE
-
-
-def _holds(found: bytes | None, compare: Compare) -> bool:
-    """Return whether a compare holds for a key. An absent key has zeros, and no value that could match."""
-    if found is None and compare.target == _VALUE:
-        return False
-    of_key, of_request = _OPERANDS.get(compare.target, _ALWAYS_EQUAL)
-    has = 0 if found is None else of_key(found)
-    return bool(_HOLDS.get(compare.result, _anything)(has, of_request(compare)))
-
-
-def _holds_for_all(view: Readable, compare: Compare) -> Steps[bool]:
-    """Return whether a compare holds for every key of its range. An empty range counts as one absent key."""
-    of_key, of_request = _OPERANDS.get(compare.target, _ALWAYS_EQUAL)
-    holds, wanted = _HOLDS.get(compare.result, _anything), of_request(compare)
-    in_state = _IN_STATE.get(compare.target)
-    with view.scan(compare.key, compare.range_end, 0, backwards=False) as scan:
-        while not scan.done:
-            has = map(in_state, scan.states()) if in_state else map(of_key, scan.read_unordered())
-            if not all(map(holds, has, repeat(wanted))):
-                return False
-            if not scan.done:
-                yield
-        return bool(scan.seen) or (compare.target != _VALUE and bool(holds(0, wanted)))
 
 
 def _check_ranges(view: ReadView, operations: list[Operation]) -> None:
@@ -431,7 +374,9 @@ def _check_ranges(view: ReadView, operations: list[Operation]) -> None:
             ranges.select(view, RangeRequest(key=part.key, revision=part.revision, count_only=True))
 
 
-def _run(view: "Readable | WriteTxn", operations: list[Operation]) -> Steps[list[bytes]]:
+def _run(
+    view: "Readable | WriteTxn", operations: list[Operation], is_awaited: Callable[[], bool]
+) -> Steps[list[bytes]]:
     """Run the operations, and return the TxnResponse without its header, in pieces.
 
     Once the response is too large to be sent, further ranges return nothing. Otherwise, 128 ranges of the
@@ -455,10 +400,12 @@ def _run(view: "Readable | WriteTxn", operations: list[Operation]) -> Steps[list
                 # All puts of a transaction have the same revision, so those without prev_kv share a response.
                 answer = plain_put = plain_put or _response(_PUT_TAG, revision, b"")
             work += len(view.changes[-1]) // _BYTES_PER_OPERATION
+            work += _UNMEASURED_WORK if part.ignore_lease else 0
         elif kind == RANGE:
-            if size <= limits.MAX_SEND_BYTES:
+            if size <= limits.MAX_SEND_BYTES and is_awaited():
                 answered = ranges.execute_if_small(view, part)
-                work += FETCHED_AT_ONCE if part.range_end else 0
+                is_plain = not (part.range_end or part.keys_only or ranges.is_bounded(part))
+                work += 0 if is_plain else _UNMEASURED_WORK
                 if answered is None:
                     revision, pieces = yield from ranges.execute_in_steps(view, part)
                     work = _STEP_WORK

@@ -38,6 +38,7 @@ from kvorum.limits import (
 from kvorum.mvcc.hash import HashKvResult, KeyHasher
 from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.revision import REVISION_BYTES, after_main, main_of
+from kvorum.mvcc.scan import STEP_BYTES
 
 if TYPE_CHECKING:
     from kvorum.mvcc.store import Store
@@ -153,13 +154,18 @@ class Compaction:
             self._position = after_main(max(store.finished_compact_revision - 1, 0))
         cursor = store.backend.txn.cursor(store.backend.key_db)
         more = cursor.set_range(self._position)
+        size = 0
         for _ in range(count):
+            if size >= STEP_BYTES:
+                break
             packed = cursor.key() if more else self._bound
             if packed >= self._bound:
                 self._scanned = True
                 return
             self._position = packed
-            gone = store.index.prune(key_of(cursor.value()), self._bound, COMPACTION_BATCH)
+            kv = cursor.value()
+            size += len(kv)
+            gone = store.index.prune(key_of(kv), self._bound, COMPACTION_BATCH)
             if gone:
                 self._collect(gone)
                 if len(gone) == COMPACTION_BATCH * REVISION_BYTES:

@@ -38,6 +38,8 @@ from kvorum.steps import interruptible
 
 _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
 """A past up to this size is ``bytes``: small, but copied to grow. A longer one is a ``bytearray``."""
+_SORTED_BYTES: Final = 16 * 1024 * 1024
+"""Bytes of keys that one step sorts. Keys with a common start of a megabyte take 0.1 ms to compare."""
 _VERSION_1: Final = (1).to_bytes(8, "big")
 _VERSION_2: Final = (2).to_bytes(8, "big")
 
@@ -210,25 +212,25 @@ class KeyIndex:
         at = _bisect(past, bound) * REVISION_BYTES
         return bytes(past[at - REVISION_BYTES : at]) if at else None
 
-    def count_deleted(self, key: bytes, end: bytes | None) -> int:
-        """Return how many keys of the range have revisions, but do not exist now."""
-        return self._dead.count(key, end)
-
     def get_at(self, key: bytes, main: int) -> bytes | None:
         """Return the key's packed revision as of a main revision, None if the key did not exist then."""
         return self._existing(key, after_main(main))
 
     def known_keys(
         self, key: bytes, end: bytes | None, limit: int, *, backwards: bool = False, dead: bool = False
-    ) -> list[bytes]:
+    ) -> tuple[list[bytes], bool]:
         """Return the first ``limit`` keys of the range; with ``backwards`` the last ones, descending.
 
-        With ``dead``, keys that do not exist now are included.
+        With ``dead``, keys that do not exist now are included. Then fewer are returned if they are long. The
+        second result is whether more keys may follow.
         """
         page = KeySet.last if backwards else KeySet.page
         keys = page(self._live, key, end, limit)
         gone = page(self._dead, key, end, limit) if dead and len(self._dead) else ()
-        return sorted([*keys, *gone], reverse=backwards)[:limit] if gone else keys
+        if gone:
+            limit = min(limit, 1 + _SORTED_BYTES // (1 + max(map(len, (*keys, *gone)))))
+            keys = sorted([*keys[:limit], *gone[:limit]], reverse=backwards)[:limit]
+        return keys, len(keys) == limit
 
     def states_at(
         self, keys: list[bytes], bound: bytes, record: Callable[[bytes], bytes], max_bytes: int

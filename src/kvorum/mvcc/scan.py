@@ -25,7 +25,7 @@ FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
 _UNMEASURED_RECORDS: Final = 8
 """Number of KeyValues fetched before their size is checked; each may have MAX_REQUEST_BYTES."""
-CHANGES_WORTH_COUNTING: Final = 1000
+_CHANGES_WORTH_COUNTING: Final = 1000
 """A count at an old revision reads at least this many changes before it visits each key instead."""
 _RECORDS_PER_KEY: Final = 3
 """An unordered scan reads all records of the store if there are at most this many per key of its range.
@@ -101,6 +101,7 @@ class Scan:
         "_start",
         "_store",
         "_unread",
+        "_unvisited",
         "current",
         "main",
         "seen",
@@ -124,6 +125,7 @@ class Scan:
         self.seen = 0
         """How many existing keys the steps have found."""
         self._unread: list[bytes] = []
+        self._unvisited: list[bytes] = []
         self._at_end = False
         self._position: bytes | None = None
         """Where ``read_unordered`` continues in the revision tree; None until it reads from there."""
@@ -133,7 +135,7 @@ class Scan:
     @property
     def done(self) -> bool:
         """Whether the whole range has been read."""
-        return self._at_end and not self._unread
+        return self._at_end and not self._unread and not self._unvisited
 
     def read(self, limit: int = STEP_KEYS) -> list[bytes]:
         """Visit the next ``limit`` keys, fewer if their KeyValues are large; return the KeyValues.
@@ -161,18 +163,19 @@ class Scan:
     def states(self, limit: int = STEP_KEYS) -> list[bytes]:
         """Visit the next ``limit`` keys; return the states (``index.py``) of those that existed.
 
-        The step visits fewer keys if it has to read large KeyValues for them.
+        The step visits fewer keys if it has to read large KeyValues for them. The next call of this method
+        continues with the others.
 
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
-        keys, index = self._next_keys(limit), self._store.index
-        if self._at_head:
-            found = index.states(keys)
+        self._check_replaced()
+        index = self._store.index
+        if self._at_head and not self._unvisited:
+            found = index.states(self._next_keys(limit))
         else:
-            found, left = index.states_at(keys, self._bound, self._store.record, STEP_BYTES)
-            if left:
-                self._continue_after(keys[-len(left) - 1])
+            keys = self._unvisited or self._next_keys(limit)
+            found, self._unvisited = index.states_at(keys, self._bound, self._store.record, STEP_BYTES)
         self.seen += len(found)
         return found
 
@@ -183,21 +186,16 @@ class Scan:
 
     def _next_keys(self, limit: int) -> list[bytes]:
         self._check_replaced()
-        keys = self._store.index.known_keys(
+        keys, has_more = self._store.index.known_keys(
             self._start, self._end, limit, backwards=self._backwards, dead=not self._at_head
         )
-        if len(keys) < limit:
+        if not has_more:
             self._at_end = True
+        elif self._backwards:
+            self._end = keys[-1]
         else:
-            self._continue_after(keys[-1])
+            self._start = keys[-1] + b"\0"
         return keys
-
-    def _continue_after(self, key: bytes) -> None:
-        self._at_end = False
-        if self._backwards:
-            self._end = key
-        else:
-            self._start = key + b"\0"
 
     def fetch(self, states: list[bytes]) -> list[bytes]:
         """Return the KeyValues of the given states: all of them, or only the first ones if they are large.
@@ -261,7 +259,7 @@ class Scan:
 
         Returns None if visiting each key of the range is less work.
         """
-        most = max(CHANGES_WORTH_COUNTING, total)
+        most = max(_CHANGES_WORTH_COUNTING, total)
         if self.current - self.main > most:
             return None
         position, until = self._bound, after_main(self.current)

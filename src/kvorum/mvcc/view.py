@@ -174,19 +174,6 @@ class ReadView:
         found = self._store.index.keys(key, key + b"\0", 1)
         return found[0] if found else key
 
-    @property
-    def size_in_use(self) -> int:
-        """The bytes of the database that hold data."""
-        return self._store.backend.size_in_use
-
-    def estimate_count(self, key: bytes, range_end: bytes, *, with_deleted: bool = False) -> int:
-        """Return how many keys a range has, possibly including changes of an open transaction.
-
-        With ``with_deleted``, deleted keys count until they are compacted.
-        """
-        index, end = self._store.index, None if range_end == b"\0" else range_end
-        return index.count(key, end) + (index.count_deleted(key, end) if with_deleted else 0)
-
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
         """Call ``read_small_range`` for this view."""
         store = self._check()

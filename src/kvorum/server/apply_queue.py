@@ -67,6 +67,9 @@ class ApplyQueue:
         """The last entry that a failpoint has delayed."""
         self._pauses: Final = StepPauses(node.timers)
         self.lease_backlog: Final = LeaseBacklog(raft)
+        self._request = b""
+        """The data of the last request that has begun."""
+        applier.is_awaited = self._is_awaited
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""
@@ -110,6 +113,7 @@ class ApplyQueue:
                 request_id, number, body, identity = requests.decode(entry.data)
                 if number != times.number:
                     times.begin(number)
+                self._request = entry.data
                 result = applier.begin(number, body, proposals.parsed(request_id, entry.data), identity)
                 if isinstance(result, LongRequest):
                     times.end()
@@ -131,6 +135,10 @@ class ApplyQueue:
                 node.begin_term()
             now = time()
         self._after_apply(node.applied_index)
+
+    def _is_awaited(self) -> bool:
+        """Return whether a call of this member waits for the response to the current request."""
+        return self._node.proposals.is_awaited(self._request)
 
     def _is_delayed(self, entry: Entry) -> bool:
         """Return whether a failpoint delays an entry. Only applying waits, as in etcd, not the event loop."""

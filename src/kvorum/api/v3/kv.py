@@ -16,7 +16,6 @@ from kvorum.apply import range as ranges
 from kvorum.apply import txn
 from kvorum.apply.alarms import cost_of_put
 from kvorum.apply.applier import Result
-from kvorum.apply.read_costs import ReadCosts
 from kvorum.apply.txn import ParsedTxn, parse_txn
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import (
@@ -58,7 +57,7 @@ class KvService(V3Service):
         self._times: Final = node.times.ranges
         node.reads.run_batch = self._times.run
         self._max_txn_ops: Final = max_txn_ops
-        self._max_request_bytes: Final = max_request_bytes
+        self._chunk_bytes: Final = max_request_bytes
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -152,10 +151,6 @@ class KvService(V3Service):
         elif not self.node.has_room_for(opened.cost_bytes):
             call.fail(errors.ERR_NO_SPACE.code, errors.ERR_NO_SPACE.message)
         elif not opened.is_read_only:
-            if ReadCosts(self.node.view(), self._max_request_bytes).of_txn(opened) > limits.MAX_TXN_READS:
-                if self.users.enabled:  # the next error shows how many keys there are
-                    self.gate.check_txn(call, opened)
-                raise errors.ERR_TOO_MANY_OPS
             body = known_fields(request)
             # Thousands may wait for a leader. They are parsed again when they are applied.
             parsed = opened if self.node.leader else body
@@ -274,7 +269,7 @@ class KvService(V3Service):
         chunk = INITIAL_STREAM_CHUNK_LIMIT
         request.sort_order = RangeRequest.SortOrder.NONE
         request.sort_target = RangeRequest.SortTarget.KEY
-        select = partial(ranges.select_in_steps, max_bytes=self._max_request_bytes)
+        select = partial(ranges.select_in_steps, max_bytes=self._chunk_bytes)
         while True:
             request.limit = min(chunk, total_limit - sent) if total_limit > 0 else chunk
             if failpoint.enabled:
@@ -292,9 +287,9 @@ class KvService(V3Service):
                 return
             sent += len(kvs)
             request.key = ranges.key_of(kvs[-1]) + b"\0"
-            if len(out) < self._max_request_bytes // 2:
+            if len(out) < self._chunk_bytes // 2:
                 chunk = min(request.limit * 2, MAX_STREAM_CHUNK_LIMIT)
-            elif len(out) > self._max_request_bytes * 2:
+            elif len(out) > self._chunk_bytes * 2:
                 chunk = max(1, request.limit // 2)
             del kvs, out  # the client may never read on
 
