@@ -421,12 +421,33 @@ def test_a_long_read_is_handled_in_several_turns(run: Run, monkeypatch: pytest.M
         received = bytearray()
         async with peer_that(answer) as (url, _), asking() as client:
             response = await client.open("GET", url, "/")
+            for _ in range(200):
+                await asyncio.sleep(0)
             response.into(received.extend)
+            assert len(received) <= 100_000
             while not response.ended.done():
                 before = len(received)
                 await asyncio.sleep(0)
                 assert len(received) - before <= 100_000
             assert received == body
+
+    run(talk())
+
+
+def test_a_connection_is_used_again_after_an_unread_body(run: Run) -> None:
+    """The last piece of that body has paused the connection."""
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while True:
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 5000\r\n\r\n" + bytes(5000))
+            await reader.readuntil(b"\r\n\r\n")
+
+    async def talk() -> None:
+        async with peer_that(answer) as (url, lines), asking() as client:
+            async with await client.open("GET", url, "/") as response:
+                await response.ended
+            assert len((await client.get(url, "/")).body) == 5000
+            assert len(lines) == 1
 
     run(talk())
 

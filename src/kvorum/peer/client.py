@@ -38,6 +38,8 @@ Body: TypeAlias = bytes | AsyncIterator[bytes]
 
 SAFE_METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS"))
 """Methods that change nothing at the peer (RFC 9110 section 9.2.1)."""
+_EARLY_BYTES: Final = 4096
+"""Bytes of a body that are kept before its first use. `Response.into` passes all of them on in one turn."""
 
 
 @final
@@ -73,6 +75,8 @@ class Response:
         """Resolved with None when the body is complete, or with the error that prevented it."""
         self._pieces: Final[deque[bytes]] = deque()
         self._size = 0
+        self._bound = _EARLY_BYTES
+        self._has_paused = False
         self._sink: Sink | None = None
         self._arrived: asyncio.Future[None] | None = None
 
@@ -93,6 +97,7 @@ class Response:
 
     async def read(self) -> bytes:
         """Return the next piece of the body, or b"" at its end. Raises OSError if the rest does not come."""
+        self._bound = limits.PEER_STREAM_BUFFER_BYTES
         while not self._pieces:
             if self.ended.done():
                 error = self.ended.result()
@@ -102,9 +107,9 @@ class Response:
             self._arrived = asyncio.get_running_loop().create_future()
             await self._arrived
         piece = self._pieces.popleft()
-        if self._size > limits.PEER_STREAM_BUFFER_BYTES >= self._size - len(piece):
-            self.connection.resume()
         self._size -= len(piece)
+        if self._size <= self._bound:
+            self._resume()
         return piece
 
     async def read_all(self, max_bytes: int) -> bytes:
@@ -124,8 +129,7 @@ class Response:
         If the sink raises, the connection is dropped, and ``ended`` contains the error.
         """
         self._sink = sink
-        if self._size > limits.PEER_STREAM_BUFFER_BYTES:
-            self.connection.resume()
+        self._resume()
         while self._pieces:
             try:
                 sink(self._pieces.popleft())
@@ -134,6 +138,7 @@ class Response:
 
     def close(self) -> None:
         """Keep the connection for the next request if possible, else drop it."""
+        self._resume()
         self._client.release(self._key, self.connection)
 
     def take(self, piece: bytes) -> None:
@@ -145,9 +150,9 @@ class Response:
             self._sink(piece)
             return
         self._pieces.append(piece)
-        before = self._size
         self._size += len(piece)
-        if self._size > limits.PEER_STREAM_BUFFER_BYTES >= before:
+        if self._size > self._bound and not self._has_paused:
+            self._has_paused = True
             self.connection.pause()
         self._wake()
 
@@ -156,6 +161,11 @@ class Response:
         if not self.ended.done():
             self.ended.set_result(error)
         self._wake()
+
+    def _resume(self) -> None:
+        if self._has_paused:
+            self._has_paused = False
+            self.connection.resume()
 
     def _wake(self) -> None:
         if self._arrived is not None and not self._arrived.done():
