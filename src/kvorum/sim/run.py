@@ -277,7 +277,10 @@ class Run:
 
     async def _settle(self) -> None:
         """Wait until all members have come back and applied everything."""
-        until = self._loop.now + SETTLE_SECONDS + SETTLE_SYNCS * self._profile.sync_seconds
+        syncs = SETTLE_SYNCS
+        if self._profile.tiny_raft:  # a new member may get each entry of the log by itself
+            syncs += max(held.last for held in self._cluster.raft_checker.held.values())
+        until = self._loop.now + SETTLE_SECONDS + syncs * self._profile.sync_seconds
         while True:
             await asyncio.sleep(0.5)
             if self._has_settled():
