@@ -249,3 +249,25 @@ def test_remembered_resets_and_gaps_are_bounded() -> None:
         peer.engine.out.clear()
     assert len(peer.engine.reset_ids) == limits.REMEMBERED_RESETS
     assert len(peer.engine.gaps) == limits.REMEMBERED_GAPS
+
+
+def test_reset_streams_do_not_wait_for_the_window_of_the_connection() -> None:
+    """No limit counted them, so a client without credentials could fill the memory with their headers."""
+    peer = Peer()
+    for stream_id in range(1, 200, 2):
+        stream = peer.open(stream_id)
+        peer.send(stream_id, b"q", ended=True)
+        peer.engine.respond(stream, bytes(100_000))
+        peer.raw(frames.rst_stream_frame(stream_id, frames.CANCEL))
+    assert peer.outcome() == ""
+    assert not peer.engine.sendable
+
+
+def test_few_changes_of_the_window_visit_thousands_of_streams() -> None:
+    peer = Peer(max_streams=16_384)
+    peer.raw(b"".join(frame(frames.HEADERS, END_HEADERS, n, REQUEST_BLOCK) for n in range(1, 32_000, 2)))
+    peer.settings({frames.SETTINGS_INITIAL_WINDOW_SIZE: 100})
+    assert peer.outcome() == ""
+    changes = (frames.SETTING.pack(frames.SETTINGS_INITIAL_WINDOW_SIZE, n) for n in range(15))
+    peer.frame(frames.SETTINGS, payload=b"".join(changes))
+    assert peer.outcome() == CALM

@@ -1,8 +1,10 @@
 """Requests that no gRPC library sends, over real sockets. Each answer is that of grpc-go."""
 
 import gzip
+import random
 import socket
 import threading
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -307,11 +309,11 @@ def test_invalid_timeouts(text: str) -> None:
 def test_decompression_stops_at_its_bound() -> None:
     bomb = gzip.compress(bytes(100 * 1024 * 1024))
     with pytest.raises(StatusError) as failed:
-        decompress(bomb, 1000)
+        decompress(bomb, 1000, time.thread_time)
     assert failed.value.code == 8
-    assert decompress(gzip.compress(bytes(1000)), 1000) == bytes(1000)
+    assert decompress(gzip.compress(bytes(1000)), 1000, time.thread_time) == bytes(1000)
     many = gzip.compress(b"") * 1000
-    assert decompress(many, 1000) == b""
+    assert decompress(many, 1000, time.thread_time) == b""
 
 
 def test_the_messages_of_one_frame_are_bounded_together(client: RawClient) -> None:
@@ -342,3 +344,17 @@ def test_texts_of_refusals() -> None:
     assert unknown_method("/x/C", services).message == "unknown service x"
     assert unknown_method("x/C", services).message == 'malformed method name: "x/C"'
     assert unreadable_message().code == 13
+
+
+def test_gzip_that_takes_long_for_nothing_is_refused() -> None:
+    """Each empty block has its own Huffman codes. Two megabytes of them blocked a member for 0.2 s."""
+    blocks = bytes.fromhex(
+        "04c0818124310cc3b0fe2bfebf9d58041000070692c4300cc3faaff8ff76621140"
+        "001c184812c3300cebbfe2ffdb89450001706020490cc330acff8aff6f271601"
+    )
+    head, end = gzip.compress(b"", mtime=0)[:10], b"\3\0" + bytes(8)
+    assert decompress(head + blocks + end, 100, time.thread_time) == b""
+    with pytest.raises(StatusError, match="takes too long"):
+        decompress(head + blocks * (4_000_000 // len(blocks)) + end, 100, time.thread_time)
+    text = random.Random(1).randbytes(1_000_000).hex().encode()
+    assert decompress(gzip.compress(text), len(text), time.thread_time) == text

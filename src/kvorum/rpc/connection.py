@@ -4,6 +4,7 @@ import asyncio
 import functools
 from collections import OrderedDict, deque
 from collections.abc import Callable, Coroutine
+from time import thread_time
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
 from kvorum import limits
@@ -291,7 +292,7 @@ class IncompleteMessage:
         """
         content = bytes(memoryview(self.body)[PREFIX_BYTES : self.need])
         if self.body[0]:
-            content = decompress(content, max_size)
+            content = decompress(content, max_size, thread_time)
         del self.body[: self.need]
         self.need = -1
         return content

@@ -272,7 +272,7 @@ class ConnectionControl(Outbound):
         self.initial_send_window = value
         if not difference:
             return
-        self._count_useless(len(self.streams) // 64)  # the work grows with the number of open streams
+        self._count_useless(len(self.streams) // 16)  # the work grows with the number of open streams
         for stream in self.streams.values():
             stream.send_window += difference
             if stream.send_window > MAX_WINDOW:

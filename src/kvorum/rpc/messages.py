@@ -8,6 +8,7 @@ import base64
 import binascii
 import re
 import zlib
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum import limits
@@ -19,6 +20,10 @@ ACCEPTED_ENCODINGS: Final = frozenset(("", "identity", "gzip"))
 PREFIX_BYTES: Final = 5
 """The compressed flag and the length before every message."""
 _GZIP_PIECE_BYTES: Final = 16 * 1024
+_GZIP_SECONDS: Final = 0.02
+_GZIP_SECONDS_PER_BYTE: Final = 20e-9
+"""CPU time for a message, and for each byte of its content. Ordinary ones need a quarter of the latter. Empty
+blocks need 0.1 s for each megabyte, and zlib does not count them."""
 _PERCENT_BYTE: Final = re.compile(rb"%([0-9a-fA-F]{2})")
 
 _UNIT_SECONDS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
@@ -98,20 +103,22 @@ def decode_status_message(text: str) -> str:
     return _PERCENT_BYTE.sub(lambda found: bytes((int(found[1], 16),)), raw).decode("utf-8", "replace")
 
 
-def decompress(data: bytes | bytearray | memoryview, max_size: int) -> bytes:
+def decompress(data: bytes | bytearray | memoryview, max_size: int, cpu_time: Callable[[], float]) -> bytes:
     """Decompress a gzip message (RFC 1952) of one or more members.
 
     Raises:
         StatusError: INTERNAL if this is not gzip, RESOURCE_EXHAUSTED if the result exceeds ``max_size``
-            bytes or there are too many members.
+            bytes, there are too many members, or it takes too long.
     """
     parts: list[bytes] = []
     left = max_size + 1
-    members = 1
+    members, began = 1, cpu_time()
     member = zlib.decompressobj(wbits=31)
     try:
         # In pieces, because the end of each member copies the rest of its input.
         for at in range(0, len(data), _GZIP_PIECE_BYTES):
+            if cpu_time() - began > _GZIP_SECONDS + _GZIP_SECONDS_PER_BYTE * (max_size - left):
+                raise StatusError(RESOURCE_EXHAUSTED, "grpc: received message takes too long to decompress")
             rest: bytes | bytearray | memoryview = data[at : at + _GZIP_PIECE_BYTES]
             while rest:
                 if member.eof:

@@ -12,7 +12,7 @@ so little of it is left that the stream takes the next message.
 """
 
 import struct
-from collections import deque
+from collections import OrderedDict, deque
 from typing import Final, cast
 
 from kvorum import limits
@@ -85,7 +85,7 @@ class Outbound:
         self.initial_send_window: int = DEFAULT_WINDOW
         self.peer_frame_size: int = DEFAULT_MAX_FRAME_SIZE
         self.peer_header_list: int = MAX_WINDOW
-        self.sendable: deque[Stream] = deque()
+        self.sendable: OrderedDict[Stream, None] = OrderedDict()
         self.unsent = 0
         self.shared = SharedBytes()
         self.shared_bytes = 0
@@ -319,16 +319,15 @@ class Outbound:
     def _enqueue(self, stream: Stream, outgoing: SendQueue) -> None:
         if not outgoing.queued and outgoing.size and stream.send_window > 0:
             outgoing.queued = True
-            self.sendable.append(stream)
+            self.sendable[stream] = None
 
     def _pump(self) -> None:
         """Send what windows and budget allow, one frame of each stream in turn."""
         sendable = self.sendable
         while sendable and self.send_budget > 0 and self.send_window > 0:
-            stream = sendable.popleft()
+            stream = sendable.popitem(last=False)[0]
             outgoing = stream.outgoing
-            if outgoing is None:
-                continue  # closed in the meantime
+            assert outgoing is not None, "a closed stream is not sendable"
             outgoing.queued = False
             if stream.send_window <= 0:
                 continue
@@ -381,6 +380,7 @@ class Outbound:
         self.streams.pop(stream.id, None)
         self._release_headers(stream.id)
         if stream.outgoing is not None:
+            self.sendable.pop(stream, None)
             self._unshare(stream.outgoing)
             self.unsent -= stream.outgoing.size
             stream.outgoing = None
@@ -413,7 +413,7 @@ class Outbound:
                 assert outgoing.size == sum(len(chunk) for chunk in outgoing.chunks)
                 unsent += outgoing.size
                 saving += 0 if outgoing.shared is None else outgoing.size - outgoing.shared[2]
-                assert outgoing.queued == any(stream is other for other in self.sendable)
+                assert outgoing.queued == (stream in self.sendable)
                 assert outgoing.queued or not outgoing.size or stream.send_window <= 0
         assert (unsent, saving) == (self.unsent, self.shared_saving)
 
