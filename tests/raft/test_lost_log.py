@@ -20,7 +20,9 @@ from kvorum.raft.types import (
     HardState,
     Message,
 )
+from kvorum.wal.memdisk import MemoryDisk
 from tests.raft.cluster import Cluster, Disk, Machine
+from tests.server.test_ready import Follower
 
 
 def lose_log(cluster: Cluster, number: int, kept: int) -> list[str]:
@@ -86,6 +88,15 @@ def test_a_member_with_a_lost_log_does_not_vote() -> None:
     assert cluster.leader() == 1, "only it has the entry"
     cluster.propose(1, b"later")
     assert cluster.agreed() == [b"acknowledged", b"later"]
+
+
+def test_a_member_that_has_lost_its_term_too_survives_a_pre_vote() -> None:
+    """It ignores the heartbeats, so it has no term for its rejection."""
+    member = Follower(MemoryDisk())
+    member.raft.step(Message(MSG_HEARTBEAT, to=1, from_=2, term=2, commit=9))
+    member.raft.step(Message(MSG_PRE_VOTE, to=1, from_=3, term=3, index=4, log_term=2))
+    member.run()
+    assert not member.sent
 
 
 def test_a_new_leader_repairs_a_lost_log() -> None:

@@ -11,12 +11,14 @@ from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import (
     ENTRY_CONF_CHANGE,
+    ENTRY_CONF_CHANGE_V2,
     MESSAGE_NAMES,
     MSG_APP,
     MSG_HEARTBEAT,
     MSG_PRE_VOTE_RESP,
     MSG_PROP,
     MSG_READ_INDEX,
+    MSG_SNAP,
     MSG_VOTE_RESP,
     ConfChange,
     ConfState,
@@ -117,6 +119,10 @@ def append(*entries: Entry, term: int = 3, log_term: int = 2) -> Message:
     return Message(MSG_APP, to=1, from_=2, term=term, index=4, log_term=log_term, entries=entries)
 
 
+def proposal(*entries: Entry) -> Message:
+    return Message(MSG_PROP, to=1, from_=2, entries=entries)
+
+
 @pytest.mark.parametrize(
     ("message", "expected"),
     [
@@ -132,6 +138,10 @@ def append(*entries: Entry, term: int = 3, log_term: int = 2) -> Message:
         (Message(MSG_HEARTBEAT, to=1, from_=1, term=1), False),
         (Message(MSG_PROP, to=1, from_=2, entries=[Entry(0, 0, ENTRY_CONF_CHANGE, ADDITION)]), True),
         (Message(MSG_PROP, to=1, from_=2, entries=[Entry(0, 0, ENTRY_CONF_CHANGE, b"\xff")]), False),
+        (proposal(Entry(0, 0, ENTRY_CONF_CHANGE_V2, b"\x12\0" * 100)), True),
+        (proposal(Entry(0, 0, ENTRY_CONF_CHANGE_V2, b"\x12\0" * 2000)), False),
+        (proposal(*100 * [Entry(0, 0, ENTRY_CONF_CHANGE, ADDITION)]), False),
+        (proposal(Entry(0, 0, ENTRY_CONF_CHANGE, b'"\x80\x80\x80\2' + bytes(1 << 22))), False),
     ],
 )
 def test_is_valid(message: Message, expected: bool) -> None:
@@ -146,3 +156,13 @@ def test_requests_have_no_long_parts_that_no_limit_counts(kind: int) -> None:
     assert not is_valid(Message(kind, from_=2, entries=short, snapshot=Snapshot(data=long)), 1)
     for entries in (short * 1000, [Entry(0, 0, data=long)]):
         assert is_valid(Message(kind, from_=2, entries=entries), 1) == (kind == MSG_PROP)
+
+
+def test_a_snapshot_from_before_the_committed_term_is_ignored() -> None:
+    """Snapshot files are sorted by term, so the next start would choose an older one, and fail."""
+    member = Follower(MemoryDisk())
+    member.raft.step(Message(MSG_APP, to=1, from_=2, term=2, entries=[Entry(2, 1)], commit=1))
+    snapshot = Snapshot(metadata=SnapshotMetadata(VOTERS, 1000, 1))
+    member.raft.step(Message(MSG_SNAP, to=1, from_=2, term=2, snapshot=snapshot))
+    member.run()
+    assert member.applied_index == 1

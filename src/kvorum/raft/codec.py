@@ -39,6 +39,8 @@ _TYPE_HEADS: Final = (b"\x08\x00\x10", b"\x08\x01\x10", b"\x08\x02\x10")
 _EMPTY_SNAPSHOT: Final = b"\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 _EMPTY_SNAPSHOT_FIELD: Final = b"\x4a\x0a" + _EMPTY_SNAPSHOT
 """Field 9 of a message without a snapshot; the field is not nullable, so an empty snapshot is written."""
+_MAX_CONF_CHANGE_STEPS: Final = 1000
+"""Members write one step, and a million would take seconds (etcd: no bound)."""
 
 
 class CodecError(ValueError):
@@ -306,6 +308,8 @@ def decode_conf_change_v2(data: Bytes) -> ConfChangeV2:
     Raises:
         CodecError: the bytes are not a ConfChangeV2.
     """
+    if has_more_fields(bytes(data), _MAX_CONF_CHANGE_STEPS):
+        raise CodecError("a membership change has too many steps")
     message = _parse(raft_pb2.ConfChangeV2(), data, "a membership change")
     changes = tuple(ConfChangeSingle(int(single.type), single.node_id) for single in message.changes)
     return ConfChangeV2(int(message.transition), changes, message.context)

@@ -375,7 +375,8 @@ class Raft:
             f"{m.from_:x} [logterm: {m.log_term}, index: {m.index}] at term {self.term}"
         )
         if not granted:
-            self._send(Message(answer, to=m.from_, term=self.term, reject=True))
+            if self.term:  # a member that has lost its whole log may have none, and a rejection needs one
+                self._send(Message(answer, to=m.from_, term=self.term, reject=True))
             return
         # Use the requested term: a pre-candidate with a higher term would ignore ours as outdated.
         self._send(Message(answer, to=m.from_, term=m.term))
@@ -555,7 +556,7 @@ class Raft:
     def _restore(self, m: Message) -> bool:
         """Handle InstallSnapshot (Raft §7). Returns False if it is outdated or not for this member."""
         metadata = m.snapshot.metadata
-        if metadata.index <= self.log.committed:
+        if metadata.index <= self.log.committed or metadata.term < self.log.term(self.log.committed):
             return False
         try:
             config = confchange.restore(metadata.conf_state)

@@ -40,6 +40,9 @@ _MAX_TERM: Final = MAX_PLAUSIBLE_TERM // 2
 """Half of MAX_PLAUSIBLE_TERM, above which the log can't be read; leaves room for future elections."""
 _MAX_CONTEXT_BYTES: Final = 1024
 """The context of a message or of a read. Members send 16 bytes at most, and no queue counts them."""
+_MAX_CHANGES: Final = 16
+_MAX_CHANGE_BYTES: Final = 2 * 1024 * 1024
+"""Membership changes in one proposal, and their size. Members send one short one. All of them are parsed."""
 
 
 def is_valid(message: Message, local: int) -> bool:
@@ -106,14 +109,15 @@ def _is_valid_request(message: Message) -> bool:
     if message.term or message.snapshot != EMPTY_SNAPSHOT:
         return False
     if message.type == MSG_PROP:
-        return all(map(_can_be_proposed, message.entries))
+        changes = [entry for entry in message.entries if entry.type != ENTRY_NORMAL]
+        if len(changes) > _MAX_CHANGES or sum(len(entry.data) for entry in changes) > _MAX_CHANGE_BYTES:
+            return False
+        return all(map(_can_be_proposed, changes))
     return len(message.entries) == 1 and len(message.entries[0].data) <= _MAX_CONTEXT_BYTES
 
 
 def _can_be_proposed(entry: Entry) -> bool:
-    """Return whether Raft can apply a proposed entry."""
-    if entry.type == ENTRY_NORMAL:
-        return True
+    """Return whether Raft can apply a proposed membership change."""
     if entry.type not in _ENTRY_TYPES:
         return False
     try:
