@@ -79,6 +79,16 @@ def test_long_deleted_keys_are_sorted_a_few_at_a_time(store: Store) -> None:
     assert max(map(len, steps)) < 20
 
 
+@pytest.mark.parametrize("backwards", [False, True])
+def test_a_long_deleted_key_shortens_only_the_steps_near_it(store: Store, backwards: bool) -> None:
+    long = (b"a" if backwards else b"z") * 1_000_000
+    put(store, long, *(b"k%04d" % number for number in range(1000)))
+    with store.write() as txn:
+        txn.delete_range_count(long)
+    with store.read().scan(b"a", b"\0", 2, backwards=backwards) as scan:
+        assert len(scan.step(500)) == 500
+
+
 def test_the_hash_of_the_database_leaves_out_the_v2_tree(store: Store) -> None:
     """Its nodes have other IDs on a member that has restarted. etcd's hash does not cover it either."""
 

@@ -226,8 +226,12 @@ class KeyIndex:
         """
         page = KeySet.last if backwards else KeySet.page
         keys = page(self._live, key, end, limit)
-        gone = page(self._dead, key, end, limit) if dead and len(self._dead) else ()
+        gone = page(self._dead, key, end, limit) if dead and len(self._dead) else []
         if gone:
+            # Long keys beyond this step must not shorten it.
+            if lasts := [one[-1] for one in (keys, gone) if len(one) == limit]:
+                key, end = (max(lasts), end) if backwards else (key, min(lasts) + b"\0")
+                keys, gone = page(self._live, key, end, limit), page(self._dead, key, end, limit)
             limit = min(limit, 1 + _SORTED_BYTES // (1 + max(map(len, (*keys, *gone)))))
             keys = sorted([*keys[:limit], *gone[:limit]], reverse=backwards)[:limit]
         return keys, len(keys) == limit
