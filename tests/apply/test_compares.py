@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.apply.compares import RangeCompares, holds_for_key
+from kvorum.apply.compares import failing_over_ranges, holds_for_key
 from kvorum.mvcc.store import Store
 from kvorum.proto.rpc_pb2 import Compare
 from kvorum.steps import finish
@@ -43,8 +43,8 @@ def compares(draw: st.DrawFn) -> Compare:
 @settings(max_examples=examples(1000), deadline=None)
 @given(st.lists(compares(), min_size=1, max_size=12))
 def test_shared_compares_equal_single_ones(store: Store, some: list[Compare]) -> None:
-    shared = RangeCompares(store.read(), some)
+    failing = finish(failing_over_ranges(store.read(), some))
     for compare in some:
         found = store.range(compare.key, compare.range_end).kvs
         expected = all(holds_for_key(kv, compare) for kv in found) if found else holds_for_key(None, compare)
-        assert finish(shared.holds(compare)) == expected
+        assert (compare.SerializeToString() not in failing) == expected

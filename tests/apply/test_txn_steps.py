@@ -47,13 +47,14 @@ def test_each_of_many_short_deletes_is_a_step(store: Store) -> None:
         assert len(transaction.changes) == 9 * 400
 
 
-def test_each_of_many_short_compares_is_a_step(store: Store) -> None:
+@pytest.mark.parametrize("value", [b"short", b"other"])
+def test_each_of_many_short_compares_is_a_step(store: Store, value: bytes) -> None:
     compares = [
-        Compare(key=start, range_end=end, target=Compare.VALUE, value=b"short")
+        Compare(key=start, range_end=end, target=Compare.VALUE, value=value)
         for start, end in map(four_hundred, range(9))
     ]
     opened = txn.parse_txn(TxnRequest(compare=compares))
-    assert number_of_steps(txn.decide(store.read(), opened)) >= len(compares)
+    assert number_of_steps(txn.decide(store.read(), opened)) == len(compares)
 
 
 @pytest.mark.parametrize("range_end", [b"", b"large01"])
@@ -75,6 +76,15 @@ def test_large_values_that_are_not_returned_count_as_work(store: Store, operatio
     operations = txn.parse_txn(TxnRequest(success=20 * [operation])).success
     with store.write() as transaction:
         assert number_of_steps(txn.execute_write(transaction, operations)) >= 5
+
+
+def test_a_range_ends_when_no_call_waits_for_it(store: Store) -> None:
+    everything = RequestOp(request_range=RangeRequest(key=b"k", range_end=b"m"))
+    operations = txn.parse_txn(TxnRequest(success=[everything])).success
+    answers = iter([True, True, True, False])
+    with store.write() as transaction:
+        assert number_of_steps(txn.execute_write(transaction, operations)) > 3
+        assert number_of_steps(txn.execute_write(transaction, operations, lambda: next(answers))) == 3
 
 
 def test_each_put_that_keeps_a_large_value_is_a_step(store: Store) -> None:

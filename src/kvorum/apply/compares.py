@@ -1,7 +1,7 @@
 """The compares of a transaction.
 
-All compares of a request see the same state. So those over ranges share one pass over their keys for each
-target. Otherwise a thousand compares over a million keys would stop all other writes for an hour. Source of
+All compares of a request see the same state. So those over ranges share one pass over their keys.
+Otherwise a thousand compares over a million keys would stop all other writes for an hour. Source of
 behaviour: etcd ``server/etcdserver/apply.go`` (applyCompare, compareKV).
 """
 
@@ -63,107 +63,110 @@ def holds_for_key(found: bytes | None, compare: Compare) -> bool:
     return bool(_HOLDS.get(compare.result, _anything)(has, of_request(compare)))
 
 
-@final
-class RangeCompares:
-    """The results of the compares over ranges. Those of one target are evaluated when the first is needed."""
+def failing_over_ranges(view: Readable, compares: Iterable[Compare]) -> Steps[set[bytes]]:
+    """Return the serialized compares that do not hold for all keys of their range.
 
-    def __init__(self, view: Readable, compares: Iterable[Compare]) -> None:
-        self._view: Final = view
-        self._by_target: Final[dict[int, dict[bytes, Compare]]] = {}
-        """The compares that are not evaluated yet, by their bytes."""
-        self._failed: Final[set[bytes]] = set()
-        for compare in compares:
-            if compare.range_end:
-                self._by_target.setdefault(_target_of(compare), {})[compare.SerializeToString()] = compare
-
-    def holds(self, compare: Compare) -> Steps[bool]:
-        """Return whether a compare holds for all keys of its range. An empty range is like an absent key."""
-        target = _target_of(compare)
-        if waiting := self._by_target.pop(target, None):
-            names = list(waiting)
-            failed = yield from _Pass(target, list(waiting.values())).run(self._view)
-            self._failed.update(names[number] for number in failed)
-        return compare.SerializeToString() not in self._failed
-
-
-def _target_of(compare: Compare) -> int:
-    """Return the target, or -1 for all unknown ones."""
-    return compare.target if compare.target in _OPERANDS else -1
+    An empty range is like an absent key. Compares of a single key are left out.
+    """
+    distinct = {compare.SerializeToString(): compare for compare in compares if compare.range_end}
+    names = list(distinct)
+    failed = yield from _Pass(list(distinct.values())).run(view)
+    return {names[number] for number in failed}
 
 
 @final
 class _Pass:
-    """Evaluates compares of one target. The ends of their ranges cut the keys into segments.
+    """Evaluates compares, which have numbers by their order. Their ranges cut the keys into segments.
 
     Each segment is read once, and only while a compare that covers it still holds.
     """
 
-    def __init__(self, target: int, compares: Sequence[Compare]) -> None:
-        self._target: Final = target
+    def __init__(self, compares: Sequence[Compare]) -> None:
         self._compares: Final = compares
         self._failed: Final[list[int]] = []
-        self._open: Final[dict[int, tuple[int, Any]]] = {}
-        """The compares that cover the current segment and hold so far: their result and operand."""
+        self._open: Final[dict[int, dict[int, tuple[int, Any]]]] = {}
+        """By target and number, the result and operand of the compares that cover this segment and hold."""
         self._without_keys: Final[set[int]] = set()
         """The compares that have begun, and whose range had no key so far."""
 
     def run(self, view: Readable) -> Steps[list[int]]:
         """Return the numbers of the compares that fail."""
-        bounds: dict[bytes, list[int]] = {}
-        empty = []
+        beginning: dict[bytes, list[int]] = {}
+        ending: dict[bytes, list[int]] = {}
         for number, compare in enumerate(self._compares):
             start, end = compare.key or _OPEN_END, compare.range_end
-            if end != _OPEN_END and end <= start:
-                empty.append(number)
-                continue
-            bounds.setdefault(start, []).append(number)
-            if end != _OPEN_END:
-                bounds.setdefault(end, []).append(~number)
-        starts = sorted(bounds)
-        of_request = _OPERANDS.get(self._target, _ALWAYS_EQUAL)[1]
-        for at, (start, end) in enumerate(zip(starts, [*starts[1:], _OPEN_END], strict=False)):
-            if at:
-                yield
-            for number in bounds[start]:
-                if number >= 0:
-                    self._open[number] = self._compares[number].result, of_request(self._compares[number])
-                    self._without_keys.add(number)
-                    continue
-                self._open.pop(~number, None)
-                if ~number in self._without_keys:
-                    self._without_keys.remove(~number)
-                    empty.append(~number)
+            if end == _OPEN_END or start < end:
+                beginning.setdefault(start, []).append(number)
+                if end != _OPEN_END:
+                    ending.setdefault(end, []).append(number)
+            elif not holds_for_key(None, compare):
+                self._failed.append(number)
+        starts = sorted(beginning.keys() | ending.keys())
+        has_read = False
+        for start, end in zip(starts, [*starts[1:], _OPEN_END], strict=False):
+            for number in ending.get(start, ()):
+                self._end(number)
+            for number in beginning.get(start, ()):
+                self._begin(number)
             if self._open:
+                if has_read:
+                    yield
+                has_read = True
                 with view.scan(start, end, 0, backwards=False) as scan:
                     yield from self._read(scan)
-        empty += self._without_keys
-        return self._failed + [number for number in empty if not holds_for_key(None, self._compares[number])]
+        for number in sorted(self._without_keys):
+            self._end(number)
+        return self._failed
+
+    def _begin(self, number: int) -> None:
+        compare = self._compares[number]
+        operand = _OPERANDS.get(compare.target, _ALWAYS_EQUAL)[1](compare)
+        self._open.setdefault(_target_of(compare), {})[number] = compare.result, operand
+        self._without_keys.add(number)
+
+    def _end(self, number: int) -> None:
+        """Apply a compare to no further keys."""
+        compare = self._compares[number]
+        same_target = self._open.get(_target_of(compare), {})
+        if same_target.pop(number, None) and not same_target:
+            del self._open[_target_of(compare)]
+        if number in self._without_keys:
+            self._without_keys.remove(number)
+            if not holds_for_key(None, compare):
+                self._failed.append(number)
 
     def _read(self, scan: Scan) -> Steps[None]:
         """Apply the open compares to the keys of a segment."""
-        of_key, in_state = _OPERANDS.get(self._target, _ALWAYS_EQUAL)[0], _IN_STATE.get(self._target)
+        in_state = self._open.keys() <= _IN_STATE.keys()
         while True:
-            found = list(map(in_state, scan.states()) if in_state else map(of_key, scan.read_unordered()))
+            found = scan.states() if in_state else scan.read_unordered()
             if found:
                 self._without_keys.clear()
-                yield from self._compare(found)
+                for target in list(self._open):
+                    of_key = _IN_STATE[target] if in_state else _OPERANDS.get(target, _ALWAYS_EQUAL)[0]
+                    yield from self._compare(target, list(map(of_key, found)))
             if scan.done or not self._open:
                 return
             yield
 
-    def _compare(self, found: list[Any]) -> Steps[None]:
-        """Apply the open compares to some keys. The smallest and the largest operand decide for all."""
-        least, most = min(found), max(found)
+    def _compare(self, target: int, operands: list[Any]) -> Steps[None]:
+        """Apply the open compares of a target to some keys. The smallest and largest decide most of them."""
+        least, most = min(operands), max(operands)
         distinct = None
-        for at, (number, (result, wanted)) in enumerate(list(self._open.items()), 1):
+        for at, (number, (result, wanted)) in enumerate(list(self._open[target].items()), 1):
             if result == Compare.NOT_EQUAL:
-                distinct = distinct or set(found)
+                distinct = distinct or set(operands)
                 holds = wanted not in distinct
             else:
                 relation = _HOLDS.get(result, _anything)
                 holds = relation(least, wanted) and relation(most, wanted)
             if not holds:
-                del self._open[number]
+                self._end(number)
                 self._failed.append(number)
             if not at % STEP_KEYS:
                 yield
+
+
+def _target_of(compare: Compare) -> int:
+    """Return the target, or -1 for all unknown ones."""
+    return compare.target if compare.target in _OPERANDS else -1

@@ -9,6 +9,7 @@ checkRequests, applyTxn).
 
 import sys
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
+from contextlib import closing
 from typing import Any, Final, final
 
 from google.protobuf.message import DecodeError
@@ -17,7 +18,7 @@ from kvorum import errors, limits
 from kvorum.apply import kv
 from kvorum.apply import range as ranges
 from kvorum.apply.alarms import cost_of_put
-from kvorum.apply.compares import RangeCompares, holds_for_key
+from kvorum.apply.compares import failing_over_ranges, holds_for_key
 from kvorum.apply.range import Readable
 from kvorum.mvcc.store import ReadView
 from kvorum.mvcc.write import WriteTxn
@@ -333,7 +334,7 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
     operations: list[Operation] = []
     waiting: list[Operation] = [(TXN, transaction)]
     work = 0
-    over_ranges: RangeCompares | None = None
+    failing: set[bytes] | None = None
     while waiting:
         kind, part = waiting.pop()
         if kind == TXN:
@@ -343,11 +344,11 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
                     work = 0
                     yield
                 if compare.range_end:
-                    over_ranges = over_ranges or RangeCompares(
-                        view, (each for one in transaction.with_nested() for each in one.compares)
-                    )
-                    succeeded = yield from over_ranges.holds(compare)
-                    work += _UNMEASURED_WORK
+                    if failing is None:
+                        compares = [each for one in transaction.with_nested() for each in one.compares]
+                        failing = yield from failing_over_ranges(view, compares)
+                    succeeded = compare.SerializeToString() not in failing
+                    work += 1
                 else:
                     found = view.get(compare.key)
                     succeeded = holds_for_key(found, compare)
@@ -407,7 +408,9 @@ def _run(
                 is_plain = not (part.range_end or part.keys_only or ranges.is_bounded(part))
                 work += 0 if is_plain else _UNMEASURED_WORK
                 if answered is None:
-                    revision, pieces = yield from ranges.execute_in_steps(view, part)
+                    revision, pieces = yield from _while_awaited(
+                        ranges.execute_in_steps(view, part), is_awaited
+                    )
                     work = _STEP_WORK
                 else:
                     revision, pieces = answered[0], [answered[1]]
@@ -429,6 +432,21 @@ def _run(
     if nested:
         _wrap_nested(operations, answers)
     return _join_short(answers)
+
+
+def _while_awaited(
+    steps: Steps[tuple[int, list[bytes]]], is_awaited: Callable[[], bool]
+) -> Steps[tuple[int, list[bytes]]]:
+    """Run the steps of a range. Returns an empty response as soon as no call waits for it."""
+    with closing(steps):
+        while is_awaited():
+            try:
+                next(steps)
+            except StopIteration as end:
+                answer: tuple[int, list[bytes]] = end.value
+                return answer
+            yield
+    return 0, []
 
 
 def _join_short(answers: list[bytes | list[bytes]]) -> list[bytes]:

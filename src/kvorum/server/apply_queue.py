@@ -67,8 +67,8 @@ class ApplyQueue:
         """The last entry that a failpoint has delayed."""
         self._pauses: Final = StepPauses(node.timers)
         self.lease_backlog: Final = LeaseBacklog(raft)
-        self._request = b""
-        """The data of the last request that has begun."""
+        self._request_id = b""
+        """The ID of the last request that has begun."""
         applier.is_awaited = self._is_awaited
 
     def apply(self, entries: Sequence[Entry]) -> None:
@@ -113,7 +113,7 @@ class ApplyQueue:
                 request_id, number, body, identity = requests.decode(entry.data)
                 if number != times.number:
                     times.begin(number)
-                self._request = entry.data
+                self._request_id = request_id
                 result = applier.begin(number, body, proposals.parsed(request_id, entry.data), identity)
                 if isinstance(result, LongRequest):
                     times.end()
@@ -138,7 +138,7 @@ class ApplyQueue:
 
     def _is_awaited(self) -> bool:
         """Return whether a call of this member waits for the response to the current request."""
-        return self._node.proposals.is_awaited(self._request)
+        return self._node.proposals.is_awaited(self._request_id)
 
     def _is_delayed(self, entry: Entry) -> bool:
         """Return whether a failpoint delays an entry. Only applying waits, as in etcd, not the event loop."""

@@ -224,9 +224,9 @@ class Proposals:
         waiting = self._pending.get(requests.decode(data)[0])
         return waiting if waiting is not None and waiting[3] == data else None
 
-    def is_awaited(self, data: bytes) -> bool:
-        """Return whether a call of this member still waits for the entry ``data``."""
-        return self._waiting_for(data) is not None
+    def is_awaited(self, request_id: bytes) -> bool:
+        """Return whether a call of this member waits for an entry with this ID."""
+        return request_id in self._pending
 
     def parsed(self, request_id: bytes, data: bytes) -> object:
         """Return the parsed request of the call that proposed the entry ``data``, or None."""
