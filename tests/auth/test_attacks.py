@@ -285,6 +285,16 @@ def test_long_requests_with_invented_tokens_have_a_bound(v3: Inside, monkeypatch
         wait_until(lambda: all(call.done() for call in invented))
 
 
+def test_the_headers_of_a_waiting_status_call_count(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It needs no user, and the queue of reads keeps it also after a reset."""
+    monkeypatch.setattr("kvorum.server.reads.MAX_QUEUED_REQUEST_BYTES", 6000)
+    with Client(v3.endpoint) as client:
+        status = client.channel.unary_unary("/etcdserverpb.Auth/AuthStatus")
+        assert status(b"", timeout=WAIT_SECONDS)
+        with refused_with(errors.ERR_REQUEST_TOO_MANY_REQUESTS()):
+            status(b"", timeout=WAIT_SECONDS, metadata=(("padding", 5000 * "x"),))
+
+
 def test_a_client_without_a_user_writes_no_log_entry(v3: Inside) -> None:
     """Members of etcd 3.4 panic at the entry of an AuthStatus request."""
     with Client(v3.endpoint) as client:

@@ -397,6 +397,9 @@ def test_windows_of_large_messages_are_granted_in_turn(server: Running) -> None:
         granted, waiting = server.ask(lambda: (connection.granted, len(connection.grants)))
         assert limits.MAX_UNFINISHED_BYTES - size < granted <= limits.MAX_UNFINISHED_BYTES
         assert waiting == 40 - granted // (size + 5 - DEFAULT_WINDOW)
+        bare.send(frames.rst_stream_frame(79, frames.CANCEL))
+        bare.wait(lambda c: len(c.engine.streams) == 39)
+        assert server.ask(lambda: len(connection.grants)) == waiting - 1, "no limit counts a reset call"
         for number in range(20):
             bare.send(frames.rst_stream_frame(2 * number + 1, frames.CANCEL))
         bare.wait(lambda c: not c.grants)

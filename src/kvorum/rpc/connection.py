@@ -2,7 +2,7 @@
 
 import asyncio
 import functools
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from time import thread_time
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
@@ -170,7 +170,7 @@ class CallConnection:
         self.flush_pending = False
         self.held = 0
         self.granted = 0
-        self.grants: deque[tuple[Stream, IncompleteMessage, int]] = deque()
+        self.grants: OrderedDict[IncompleteMessage, tuple[Stream, int]] = OrderedDict()
         self.waiting: OrderedDict[Stream, tuple[int, Callable[[], None]]] = OrderedDict()
         self.writers: dict[StreamCall, None] = {}
 
@@ -229,26 +229,26 @@ class CallConnection:
 
         Requests are granted in order, within the bound.
         """
-        self.grants.append((stream, incomplete, size))
+        self.grants[incomplete] = stream, size
         self.give_grants()
 
     def give_grants(self) -> None:
         """Open the windows that fit into the bound. One grant is always possible, whatever its size."""
         while self.grants:
-            stream, incomplete, size = self.grants[0]
+            incomplete, (stream, size) = next(iter(self.grants.items()))
             if stream.state != OPEN:
-                self.grants.popleft()
+                del self.grants[incomplete]
                 continue
             if self.granted and self.granted + size > limits.MAX_UNFINISHED_BYTES:
                 return
-            self.grants.popleft()
+            del self.grants[incomplete]
             self.granted += size
             incomplete.granted += size
             self.engine.grant(stream, size)
 
     def end_grant(self, incomplete: "IncompleteMessage") -> None:
-        """Release the grant of a message that is complete or abandoned."""
-        if incomplete.granted:
+        """Release the grant of a message that is complete or abandoned, or its request for one."""
+        if self.grants.pop(incomplete, None) is not None or incomplete.granted:
             self.granted -= incomplete.granted
             incomplete.granted = 0
             self.give_grants()

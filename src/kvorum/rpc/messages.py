@@ -20,8 +20,8 @@ ACCEPTED_ENCODINGS: Final = frozenset(("", "identity", "gzip"))
 PREFIX_BYTES: Final = 5
 """The compressed flag and the length before every message."""
 _GZIP_PIECE_BYTES: Final = 16 * 1024
-_GZIP_SECONDS: Final = 0.02
-_GZIP_SECONDS_PER_BYTE: Final = 20e-9
+_GZIP_SECONDS: Final = 0.01
+_GZIP_SECONDS_PER_BYTE: Final = 18e-9
 """CPU time for a message, and for each byte of its content. Ordinary ones need a quarter of the latter. Empty
 blocks need 0.1 s for each megabyte, and zlib does not count them."""
 _PERCENT_BYTE: Final = re.compile(rb"%([0-9a-fA-F]{2})")

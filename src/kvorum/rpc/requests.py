@@ -51,6 +51,11 @@ class Request:
         self.announce = True
         self.plan: Any = None
 
+    def text_bytes(self) -> int:
+        """Return the size of the texts whose length a client chooses."""
+        fields = sum(len(name) + len(value) for name, value in self.fields)
+        return len(self.scheme) + len(self.authority or "") + fields
+
 
 def build_request(fields: list[Field]) -> Request:
     """Check a request's header section and return the request.

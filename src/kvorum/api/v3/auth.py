@@ -89,7 +89,7 @@ class AuthService(V3Service):
         It is a read without a log entry. Members of etcd 3.4 would panic at such an entry.
         """
         parse(pb.AuthStatusRequest, body)
-        self.node.reads.wait(partial(self._answer_status, call))
+        self.node.reads.wait(partial(self._answer_status, call), call.request.text_bytes())
 
     def _answer_status(self, call: UnaryCall, error: EtcdError | None) -> None:
         if error is not None:
