@@ -694,6 +694,17 @@ def test_all_queues_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
     assert setup.hub.events == 50 * 200
 
 
+def test_answers_to_requests_count_towards_all_queues(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A client without credentials gets refusals, and may leave them unread on thousands of streams."""
+    monkeypatch.setattr("kvorum.watch.hub.WATCH_TOTAL_QUEUE_BYTES", 20_000)
+    monkeypatch.setattr("kvorum.watch.hub.WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE", 1_000)
+    hub = HubWithStore(queue_bytes=10_000).hub
+    for stream in [hub.open_stream(0.0) for _ in range(50)]:
+        while not stream.backlogged:
+            watch(stream, b"z", range_end=b"a")
+    assert hub.queued_bytes < 20_000 + 50 * 1_400
+
+
 def test_watchers_read_the_real_store(tmp_path: Path) -> None:
     store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0, map_bytes=1 << 24, headroom_bytes=1 << 20)
     hub = WatchHub(store, store.revision, header, lambda: 0.0)

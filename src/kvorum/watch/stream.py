@@ -313,7 +313,7 @@ class WatchStream:
     @property
     def backlogged(self) -> bool:
         """Whether further requests should wait until the client has read responses."""
-        return self.queued_bytes >= self._hub.queue_bytes
+        return self.queued_bytes >= self._hub.queue_bound()
 
 
 def _memory_of(key: bytes, end: bytes | None) -> int:
