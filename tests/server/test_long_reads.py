@@ -4,6 +4,7 @@ import asyncio
 import socket
 import threading
 import urllib.request
+import weakref
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
@@ -83,6 +84,50 @@ def test_other_work_gets_loop_turns_between_steps(
 
     asyncio.run(read())
     assert {later - earlier for earlier, later in pairwise(sorted(turns_with_steps)[1:])} == {distance}
+
+
+def test_a_cancelled_read_leaves_its_queue_at_once() -> None:
+    """Behind thousands of others it would wait for hours, and no limit would count it."""
+
+    def endless() -> Steps[None]:
+        while True:
+            yield
+
+    async def read() -> None:
+        reads = LongReads(asyncio.get_running_loop())
+        begins = [partial(endless) for _ in range(500)]
+        tasks = [asyncio.ensure_future(reads.finish("client", begin)) for begin in begins]
+        kept = weakref.WeakSet(begins[10:])
+        for _ in range(3):
+            await asyncio.sleep(0)
+        for task in tasks[10:]:
+            task.cancel()
+        await asyncio.wait(tasks[10:])
+        del begins[10:], tasks[10:], task
+        await asyncio.sleep(0)
+        assert not kept
+        reads.stop()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    asyncio.run(read())
+
+
+def test_a_reset_call_leaves_the_queue_of_long_reads(inside: Inside) -> None:
+    reads = inside.node.background_jobs.reads
+    queues = reads._new, reads._short.waiting, reads._long.waiting
+
+    def waiting() -> int:
+        return inside.call(lambda: sum(len(queue) for some in queues for queue in some.values()))
+
+    request = pb.RangeRequest(key=b"k", range_end=b"l", **BIG["by value, one"]).SerializeToString()
+    with Client(inside.endpoint) as client:
+        ask = client.channel.unary_unary("/etcdserverpb.KV/Range")
+        calls = [ask.future(request) for _ in range(400)]
+        wait_until(lambda: waiting() > 300, "the calls")
+        for call in calls[200:]:
+            call.cancel()
+        wait_until(lambda: waiting() <= 200, "the end of the cancelled calls")
+        assert sum(not call.done() for call in calls) > 100
 
 
 def test_a_short_read_does_not_wait_for_the_end_of_long_ones() -> None:

@@ -11,7 +11,7 @@ half of the steps.
 
 import asyncio
 import sys
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Generic, Protocol, TypeVar, final
@@ -45,6 +45,21 @@ class LongRead(Protocol):
 
     def refuse(self, error: EtcdError) -> None:
         """Answer the read with an error."""
+
+
+_Queues = dict[object, OrderedDict[LongRead, None]]
+"""Waiting reads by client, in the order of the clients' turns. No queue is empty."""
+
+
+def _remove(queues: _Queues, read: LongRead) -> bool:
+    """Remove a read. Returns whether it was there."""
+    queue = queues.get(read.client)
+    if queue is None or read not in queue:
+        return False
+    del queue[read]
+    if not queue:
+        del queues[read.client]
+    return True
 
 
 @final
@@ -108,7 +123,7 @@ class _Slots:
         self._leave: Final = leave
         self._running: Final[dict[object, tuple[LongRead, int]]] = {}
         """By client: the read in the client's slot, and the number of its steps."""
-        self._waiting: Final[dict[object, deque[LongRead]]] = {}
+        self.waiting: Final[_Queues] = {}
 
     def __bool__(self) -> bool:
         return bool(self._running)
@@ -120,7 +135,7 @@ class _Slots:
             self._running[client] = read, 0
         else:
             read.restart()
-            self._waiting.setdefault(client, deque()).append(read)
+            self.waiting.setdefault(client, OrderedDict())[read] = None
 
     def run(self, step: Callable[[LongRead], bool]) -> None:
         """Run one step of the read whose turn it is. There must be one."""
@@ -136,20 +151,20 @@ class _Slots:
 
     def _fill(self) -> None:
         """Give a free slot to the client that has waited longest and has no slot."""
-        client = next((client for client in self._waiting if client not in self._running), None)
+        client = next((client for client in self.waiting if client not in self._running), None)
         if client is None:
             return
-        queue = self._waiting.pop(client)
-        self._running[client] = queue.popleft(), 0
+        queue = self.waiting.pop(client)
+        self._running[client] = queue.popitem(last=False)[0], 0
         if queue:
-            self._waiting[client] = queue
+            self.waiting[client] = queue
 
     def clear(self) -> list[LongRead]:
         """Remove and return all reads."""
         reads = [read for read, _ in self._running.values()]
-        reads += (read for queue in self._waiting.values() for read in queue)
+        reads += (read for queue in self.waiting.values() for read in queue)
         self._running.clear()
-        self._waiting.clear()
+        self.waiting.clear()
         return reads
 
 
@@ -167,8 +182,8 @@ class LongReads:
         """The size of the long requests of all reads."""
         self._spent = 0.0
         """Time used by steps in this loop turn."""
-        self._new: Final[dict[object, deque[LongRead]]] = {}
-        """By client, in the order of their turns: the reads that wait for their first step."""
+        self._new: Final[_Queues] = {}
+        """The reads that wait for their first step."""
         self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never)
         self._short: Final = _Slots(4 * limits.MAX_LONG_READS, limits.SHORT_READ_STEPS, self._long.add)
         self._next: tuple[_Slots, _Slots] = self._short, self._long
@@ -194,7 +209,12 @@ class LongReads:
         if self._may_begin():
             self._begin(read)
         else:
-            self._new.setdefault(read.client, deque()).append(read)
+            self._new.setdefault(read.client, OrderedDict())[read] = None
+
+    def cancel(self, read: LongRead) -> None:
+        """Drop a read that waits for its turn. One that has a slot ends at its next step."""
+        if any(_remove(queues, read) for queues in (self._new, self._short.waiting, self._long.waiting)):
+            self._forget(read.request_bytes)
 
     def _count(self, request_bytes: int) -> None:
         """Count a request that is kept. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
@@ -230,6 +250,9 @@ class LongReads:
         self.start(read)
         try:
             return await read.value
+        except asyncio.CancelledError:
+            self.cancel(read)
+            raise
         finally:
             del read  # a cycle: an error's traceback refers to this frame
 
@@ -263,7 +286,7 @@ class LongReads:
         """Remove and return the next read that has not begun."""
         client = next(iter(self._new))
         queue = self._new.pop(client)
-        read = queue.popleft()
+        read = queue.popitem(last=False)[0]
         if queue:
             self._new[client] = queue  # behind the other clients
         return read

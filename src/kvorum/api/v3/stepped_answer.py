@@ -54,17 +54,23 @@ class SteppedAnswer:
     def step(self) -> bool:
         """Run one step. Returns True if the call is answered or cancelled, or waits for its client."""
         if self._steps is None and self._call.is_congested:
+            self._call.on_cancel = None
             self._call.when_writable(self.start, self.request_bytes)
             return True
         self._done = True
         self._call.run_deferred(self._next)
         if self._done:
+            self._call.on_cancel = None  # a cycle
             self.restart()
         return self._done
 
     def start(self) -> None:
         """Schedule the steps."""
+        self._call.on_cancel = self._cancel
         self._reads.start(self)
+
+    def _cancel(self) -> None:
+        self._reads.cancel(self)
 
     def _next(self) -> None:
         try:
@@ -87,5 +93,6 @@ class SteppedAnswer:
 
     def refuse(self, error: EtcdError) -> None:
         """Answer with an error."""
+        self._call.on_cancel = None
         self.restart()
         self._call.fail(error.code, error.message)
