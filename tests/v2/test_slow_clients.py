@@ -3,10 +3,12 @@
 import json
 import re
 import socket
+import sys
 import tracemalloc
 from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import Final
+from types import MethodType
+from typing import Final, cast
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -105,6 +107,22 @@ def test_events_that_a_slow_stream_has_not_got_count_as_unsent(inside: Inside) -
     wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the stream")
 
 
+def test_a_slow_stream_frees_its_events_when_its_client_disconnects(inside: Inside) -> None:
+    """A reference cycle kept them, and the collector looks at old objects rarely."""
+    http = inside.member._ports.http
+
+    def stalled_polls() -> list[object]:
+        requests = [one._current for one in http.connections if isinstance(one, HttpConnection)]
+        return [cast("MethodType", one.on_writable).__self__ for one in requests if one and one.on_writable]
+
+    with asked(inside, b"GET /v2/keys/unread?wait=true&stream=true" + HOST + b"\r\n"):
+        for _ in range(10):
+            put(inside, "unread", b"value=" + bytes(1_000_000))
+        wait_until(lambda: inside.call(lambda: http.unsent.total) > 15_000_000, "the size of all events")
+        (poll,) = inside.call(stalled_polls)
+    wait_until(lambda: sys.getrefcount(poll) <= 2, "the end of all references but this test's")
+
+
 def test_long_keys_of_unsent_events_count_with_their_memory(inside: Inside) -> None:
     """One character outside ASCII can make all others of a text take four bytes."""
     unsent = inside.member._ports.http.unsent
@@ -167,9 +185,21 @@ def test_a_large_json_document_is_written_quickly(inside: Inside) -> None:
     assert turns.longest < 2 * turns.allowed
 
 
+def test_the_longest_form_is_decoded_within_the_longest_pause(inside: Inside) -> None:
+    """Each byte of the value is escaped. That one turn takes about as long as the limit of other tests."""
+    value = bytes(range(256)) * (1_400_000 // 256)
+    ratios = []
+    for _ in range(3):
+        with watched_turns(inside) as turns:
+            answer = put(inside, "escaped", f"value=%{value.hex('%')}".encode())
+        ratios.append(turns.longest / turns.allowed)
+    assert json_string(value.decode("utf-8", "surrogateescape")).encode() in answer
+    assert min(ratios) < 2
+
+
 def test_large_binary_values_alternate_with_others(inside: Inside) -> None:
     value = bytes(range(256)) * (1_400_000 // 256)
-    escaped = f"%{value.hex('%')}".encode()
+    escaped = re.sub(rb"[%&+;]", lambda found: b"%%%02x" % found[0][0], value)
     shown = f'"value":{json_string(value.decode("utf-8", "surrogateescape"))}'.encode()
     url = f"http://{inside.endpoint}/v2/keys/"
     answers = {}

@@ -536,6 +536,7 @@ class HttpConnection(asyncio.Protocol):
         self._release_current()
         if current is not None:
             current.cancelled = True
+            current.on_writable = None  # a cycle, which would keep all that the handler has not sent
             if current.on_cancel is not None:
                 self._call(current, current.on_cancel)
         task, self._task = self._task, None

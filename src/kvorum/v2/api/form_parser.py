@@ -20,6 +20,7 @@ Form: TypeAlias = dict[str, str]
 _FORM_TYPE: Final = "application/x-www-form-urlencoded"
 _WITH_FORM: Final = frozenset(("POST", "PUT", "PATCH"))
 _BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})")
+_PERCENT_AS_EQUALS: Final = bytes.maketrans(b"%", b"=")
 _TOKEN: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 _TYPE_CHARACTERS: Final = 1024
 """Longest Content-Type. Parsing takes quadratic time: a second for 128 KiB."""
@@ -76,10 +77,12 @@ def _unescape(raw: bytes) -> str:
         raw = raw.replace(b"+", b" ")
     if b"%" in raw:
         # Quoted-printable has the same escapes with another prefix, and a decoder in C.
-        quoted = raw.replace(b"=", b"=3D").replace(b"%", b"=")
+        quoted = raw.replace(b"=", b"=3D").translate(_PERCENT_AS_EQUALS)
         decoded = a2b_qp(quoted)
         # Each valid escape, and only that, makes the text shorter by two; but so may an escaped line end.
-        if len(quoted) - len(decoded) != 2 * quoted.count(b"=") or b"=\n" in quoted or b"=\r" in quoted:
+        # The search for a single byte is much faster, so it comes first.
+        has_escaped_end = any(end in raw and b"%" + end in raw for end in (b"\n", b"\r"))
+        if len(quoted) - len(decoded) != 2 * quoted.count(b"=") or has_escaped_end:
             broken = _BROKEN_ESCAPE.search(raw)
             assert broken is not None, "one of the escapes is invalid"
             raise FormError(f"invalid URL escape {quote(raw[broken.start() :][:3])}")
