@@ -283,10 +283,11 @@ class RaftChecker:
         """Check that the member has synced the entry in the message's term or later.
 
         The message may be sent when a new leader has already replaced the entry. That is safe: the members
-        that elected this leader did not have the entry, so it was on no majority.
+        that elected this leader did not have the entry, so it was on no majority. If both leaders' entries
+        arrive before one sync, the replaced entry never reaches the disk.
         """
         reached = max((last for term, last in held.reached.items() if term >= message.term), default=0)
-        if reached < message.index:
+        if reached < message.index and held.last_term <= message.term:
             raise ViolationError(
                 "persist-before-send",
                 f"{member.name} acknowledges entry {message.index} in term {message.term}; synced are"
