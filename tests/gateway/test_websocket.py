@@ -238,7 +238,10 @@ def test_a_large_message_does_not_block_the_member(inside: Inside, text: str) ->
         assert turns.longest < turns.allowed
 
 
-def test_a_websocket_waits_until_the_client_has_read_earlier_answers(inside: Inside) -> None:
+def test_a_websocket_waits_until_the_client_has_read_earlier_answers(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "HTTP1_SECONDS_PER_TURN", 1000.0)
     page = b"GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n"
     http = inside.member._ports.http
     host, _, port = inside.endpoint.partition(":")
