@@ -40,6 +40,7 @@ class SnapshotSender:
         """Cancel the snapshot that is being sent."""
         if self._task is not None:
             self._task.cancel()
+            self._task = None  # its traceback refers to the snapshot's v2 tree
 
     async def _send(self, message: Message) -> None:
         link = self._link
