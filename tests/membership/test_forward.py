@@ -171,6 +171,24 @@ def test_renewals_are_collected_while_a_request_is_being_sent() -> None:
     run(scenario)
 
 
+def test_the_renewals_of_a_cancelled_call_are_not_sent() -> None:
+    """No limit counts them, and other clients' leases expired behind them."""
+
+    async def scenario(follower: Follower) -> None:
+        follower.network.held = asyncio.Event()
+        calls = []
+        for lease_ids in ([1], [2, 3, 4], [5]):
+            calls.append(asyncio.ensure_future(follower.leases.renew_all(lease_ids)))
+            await settle()
+        calls.pop(1).cancel()
+        await settle()
+        follower.network.held.set()
+        await asyncio.gather(*calls)
+        assert paths(follower) == [(BATCH_PATH, 1), (BATCH_PATH, 1)]
+
+    run(scenario)
+
+
 def test_batches_are_limited() -> None:
     async def scenario(follower: Follower) -> None:
         many = list(range(1, limits.MAX_LEASES_PER_REQUEST + 1))

@@ -8,7 +8,7 @@ Source: etcd ``server/lease/leasehttp/http.go``.
 """
 
 import asyncio
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, final
 
@@ -46,7 +46,7 @@ LEASE_NOT_FOUND_TTL: Final = -1
 """The TTL in the TimeToLive response for a lease that does not exist."""
 
 Ttls = list[int | None]
-_Waiting = tuple[Sequence[int], asyncio.Future[Ttls]]
+_Waiting = tuple[asyncio.Future[Ttls], Sequence[int]]
 
 
 @final
@@ -58,7 +58,7 @@ class LeaderLeases:
 
     def __init__(self, to_leader: LeaderClient) -> None:
         self._to_leader: Final = to_leader
-        self._queue: Final[deque[_Waiting]] = deque()
+        self._queue: Final[OrderedDict[asyncio.Future[Ttls], Sequence[int]]] = OrderedDict()
         self._sender: asyncio.Task[None] | None = None
         self._leader_without_batches = 0
         """The ID of the leader that only supports single requests; 0 for none."""
@@ -92,10 +92,13 @@ class LeaderLeases:
         if len(lease_ids) > most:
             return [*await self.renew_many(lease_ids[:most]), *await self.renew_many(lease_ids[most:])]
         answered: asyncio.Future[Ttls] = asyncio.get_running_loop().create_future()
-        self._queue.append((lease_ids, answered))
+        self._queue[answered] = lease_ids
         if self._sender is None:
             self._sender = asyncio.get_running_loop().create_task(self._send())
-        return await answered
+        try:
+            return await answered
+        finally:  # the renewals of cancelled streams must not delay those of others
+            self._queue.pop(answered, None)
 
     async def time_to_live(self, lease_id: int) -> LeaseTimeToLiveResponse | None:
         """Return a lease's remaining TTL, without a header; None to retry."""
@@ -115,13 +118,13 @@ class LeaderLeases:
         try:
             while self._queue:
                 taken = self._take()
-                lease_ids = [lease_id for part, _ in taken for lease_id in part]
+                lease_ids = [lease_id for _, part in taken for lease_id in part]
                 ttls = iter(await self._renew_together(lease_ids))
-                for part, answered in taken:
+                for answered, part in taken:
                     settle(answered, [next(ttls) for _ in part])
         finally:
             self._sender = None
-            for part, answered in (*taken, *self._queue):
+            for answered, part in (*taken, *self._queue.items()):
                 no_ttls: Ttls = [None] * len(part)
                 settle(answered, no_ttls)  # has no effect on futures that already have a result
             self._queue.clear()
@@ -130,9 +133,11 @@ class LeaderLeases:
         """Remove and return the queued calls for the next batch: at least one, within the size limit."""
         taken: list[_Waiting] = []
         size = 0
-        while self._queue and (not taken or size + len(self._queue[0][0]) <= limits.MAX_LEASES_PER_REQUEST):
-            taken.append(self._queue.popleft())
-            size += len(taken[-1][0])
+        while self._queue:
+            size += len(next(iter(self._queue.values())))
+            if taken and size > limits.MAX_LEASES_PER_REQUEST:
+                break
+            taken.append(self._queue.popitem(last=False))
         return taken
 
     async def _renew_together(self, lease_ids: Sequence[int]) -> Ttls:

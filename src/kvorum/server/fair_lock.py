@@ -1,7 +1,7 @@
 """A lock for long work, for which clients take turns."""
 
 import asyncio
-from collections import deque
+from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final, final
@@ -16,7 +16,7 @@ class FairLock:
 
     def __init__(self, places: int = 1) -> None:
         self._free = places
-        self._waiting: Final[dict[object, deque[asyncio.Future[None]]]] = {}
+        self._waiting: Final[dict[object, OrderedDict[asyncio.Future[None], None]]] = {}
         """The waiting tasks by client, in the order of the clients' turns."""
 
     @asynccontextmanager
@@ -26,12 +26,17 @@ class FairLock:
             self._free -= 1
         else:
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiting.setdefault(client, deque()).append(turn)
+            queue = self._waiting.setdefault(client, OrderedDict())
+            queue[turn] = None
             try:
                 await turn
             except asyncio.CancelledError:
                 if not turn.cancelled():  # the task got the lock just before it was cancelled
                     self._pass_on()
+                elif turn in queue:
+                    del queue[turn]
+                    if not queue:
+                        del self._waiting[client]
                 raise
         try:
             yield
@@ -43,7 +48,7 @@ class FairLock:
         while self._waiting:
             client = next(iter(self._waiting))
             queue = self._waiting.pop(client)
-            turn = queue.popleft()
+            turn = queue.popitem(last=False)[0]
             if queue:
                 self._waiting[client] = queue  # behind the other clients
             if not turn.done():
