@@ -189,6 +189,25 @@ def test_the_renewals_of_a_cancelled_call_are_not_sent() -> None:
     run(scenario)
 
 
+def test_cancelled_calls_take_no_turns_from_others() -> None:
+    """One answer of the leader wakes thousands of calls, and only some of them continue in each turn."""
+
+    async def scenario(follower: Follower) -> None:
+        follower.network.held = asyncio.Event()
+        count = 100 * limits.WOKEN_CALLS_PER_TURN
+        calls = [asyncio.ensure_future(follower.leases.renew_all([1])) for _ in range(count)]
+        await settle()
+        follower.network.held.set()
+        await calls[1]
+        for call in calls[:-1]:
+            call.cancel()
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert calls[-1].done()
+
+    run(scenario)
+
+
 def test_batches_are_limited() -> None:
     async def scenario(follower: Follower) -> None:
         many = list(range(1, limits.MAX_LEASES_PER_REQUEST + 1))

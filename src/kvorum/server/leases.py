@@ -179,6 +179,8 @@ class Leases:
         """Renewals with a task of their own. They are counted apart, because those of expired leases can wait
         for many seconds, and must not make the batches of other streams smaller."""
         self._woken: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
+        self._turns: Final[deque[asyncio.Future[None]]] = deque()
+        """The calls that wait for their turn. ``_woken`` has a callback for each."""
 
     def choose_id(self) -> int:
         """Return an ID for a lease whose client did not choose one."""
@@ -520,8 +522,17 @@ class Leases:
     async def _take_turn(self) -> None:
         """Continue in a later turn of the loop if many calls were woken. One answer can wake thousands."""
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._woken.add(partial(settle, turn, None))
+        self._turns.append(turn)
+        self._woken.add(self._wake_next)
         await turn
+
+    def _wake_next(self) -> None:
+        """Wake the first call that still waits. Cancelled ones must not delay it until its lease expires."""
+        while self._turns:
+            turn = self._turns.popleft()
+            if not turn.done():
+                turn.set_result(None)
+                return
 
     async def _wait_to_retry(self, deadline: float) -> None:
         """Wait before the next attempt.
