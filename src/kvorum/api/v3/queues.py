@@ -28,6 +28,8 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
 from kvorum.rpc.grpc import UnaryCall
 
+_KNOWN_PREFIXES: Final = 64
+"""Queues whose oldest key a search remembers. Each other one needs a scan. Their names may be long."""
 _NOT_APPLIED: Final = (
     errors.ERR_AUTH_OLD_REVISION,
     errors.ERR_USER_EMPTY,
@@ -187,11 +189,15 @@ class Queues:
 
     async def _delete_behind_oldest(self) -> None:
         """Delete keys by rule 2, with the oldest key of their queue. One read serves thousands of them."""
-        oldest: CreatedKey | None = None
+        known: dict[bytes, CreatedKey | None] = {}
         while self._without_older:
             place = self._without_older.popleft()
+            prefix = _prefix_of(place.key)
+            oldest = known.get(prefix)
             if self._must_delete(place) and not (oldest and self._is_before(oldest, place)):
-                oldest = await self._oldest(_prefix_of(place.key))
+                if len(known) >= _KNOWN_PREFIXES:
+                    known.clear()
+                oldest = known[prefix] = await self._oldest(prefix)
             if oldest and self._is_before(oldest, place):
                 place.older = oldest
                 self._delete(place)
