@@ -170,3 +170,21 @@ def test_cancelled_logins_are_not_checked() -> None:
         passwords.close()
 
     asyncio.run(scenario())
+
+
+def test_cancelled_logins_free_their_places_at_once() -> None:
+    """Otherwise a client that connects, logs in and disconnects could keep the queue full."""
+
+    async def scenario() -> None:
+        passwords = PasswordHasher(4)
+        slow, fast = hash_now(b"right", 10), hash_now(b"right", 4)
+        connections = range(limits.MAX_PASSWORDS_WAITING + limits.PASSWORD_THREADS)
+        gone = [asyncio.ensure_future(passwords.match(b"wrong", slow, "u", one)) for one in connections]
+        await asyncio.sleep(0)
+        for one in gone:
+            one.cancel()
+        await asyncio.wait(gone)
+        assert await passwords.match(b"right", fast, "u", "other")
+        passwords.close()
+
+    asyncio.run(scenario())

@@ -72,13 +72,21 @@ class FairQueue(Generic[T]):
                 return None
         elif self._counts[most] < self._counts.get(user, 0) + 2:
             return None
-        out = connections[longest].pop()
-        if not connections[longest]:
-            del connections[longest]
-        if not connections:
-            del self._users[most]
-        self._count(most, longest, -1)
+        out = connections[longest][-1]
+        self.discard(most, longest, out)
         return out
+
+    def discard(self, user: str, connection: Hashable, item: T) -> None:
+        """Remove an item if it still waits."""
+        connections = self._users.get(user, {})
+        if item not in connections.get(connection, ()):
+            return
+        connections[connection].remove(item)
+        if not connections[connection]:
+            del connections[connection]
+        if not connections:
+            del self._users[user]
+        self._count(user, connection, -1)
 
     def _count(self, user: str, connection: Hashable, change: int) -> None:
         self._size += change

@@ -154,7 +154,11 @@ class PasswordHasher:
         if dropped is not None and not dropped.answer.done():
             dropped.answer.set_exception(ERR_REQUEST_TOO_MANY_REQUESTS)
         self._start_next()
-        return await answer
+        try:
+            return await answer
+        except asyncio.CancelledError:
+            self._queue.discard(user, connection, waiting)
+            raise
 
     def _start_next(self) -> None:
         """Start the next checks in free threads, skipping cancelled calls."""
