@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
 from copy import copy
+from itertools import pairwise
 from typing import cast
 
 import pytest
@@ -180,6 +181,30 @@ def test_connections_share_the_time_of_a_turn(monkeypatch: pytest.MonkeyPatch) -
         for client in clients:
             assert client.recv(1000).startswith(b"HTTP/1.1 200 OK")
     assert len(set(answered_in[CLIENTS:])) == CLIENTS
+
+
+def test_other_work_gets_turns_between_slow_pipelined_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A put needs several turns. With pages of metrics in each of them, it took up to 0.1 s."""
+    monkeypatch.setattr(limits, "HTTP1_SECONDS_PER_TURN", -1)
+    turn, answered_in = 0, list[int]()
+
+    def next_turn() -> None:
+        nonlocal turn
+        turn += 1
+        if len(answered_in) < CLIENTS:
+            asyncio.get_running_loop().call_soon(next_turn)
+
+    def answer(request: HttpRequest) -> HttpResponse:
+        if not answered_in:
+            next_turn()
+        answered_in.append(turn)
+        return HttpResponse()
+
+    get = b"GET / HTTP/1.1\r\n" + HOST
+    with serving(lambda http: http.route("GET", "/", answer), plain=True) as server:
+        answers = server.talk((get + b"\r\n") * (CLIENTS - 1) + get + b"Connection: close\r\n\r\n")
+    assert answers.count(b" 200 OK") == CLIENTS
+    assert min(later - earlier for earlier, later in pairwise(answered_in)) > limits.PAUSE_TURNS
 
 
 def test_an_idle_connection_is_closed(server: Serving) -> None:

@@ -115,7 +115,17 @@ class HttpConnection(asyncio.Protocol):
         except Exception:
             self.abort()
             raise
+        if self._scheduled and self._queue and self.turn_is_over:
+            self._rest(limits.PAUSE_TURNS + 1)
+            return False
         return self._scheduled
+
+    def _rest(self, turns: int) -> None:
+        """Continue after some turns of the loop, because pipelined requests have used up this one."""
+        if turns:
+            self._loop.call_soon(self._rest, turns - 1)
+        else:
+            self._server.turns.add(self)
 
     def _continue(self) -> bool:
         self._feeding = True
