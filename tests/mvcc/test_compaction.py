@@ -3,6 +3,7 @@
 import random
 import shutil
 from collections.abc import Callable
+from itertools import pairwise
 from pathlib import Path
 
 import lmdb
@@ -373,3 +374,21 @@ def test_skipped_revisions_count_as_compacted(tmp_path: Path) -> None:
     assert store.revision == old + 2001
     store.close()
     assert check_database(str(tmp_path / "db")).problems == ()
+
+
+def test_a_slice_visits_few_long_keys(tmp_path: Path) -> None:
+    """Each of them is copied and hashed."""
+    store = open_store(tmp_path / "db")
+    keys = [b"%02d" % number + bytes(500_000) for number in range(40)]
+    for value in (b"old", b"new"):
+        with store.write() as txn:
+            for key in keys:
+                txn.put(key, value)
+    store.compact(store.revision)
+    kept, is_done = [len(keys)], False
+    while not is_done:
+        is_done = store.compaction_step(0.0, no_time)
+        kept.append(sum(store.index.get_at(key, 2) is not None for key in keys))
+    assert kept[-1] == 0
+    assert max(before - after for before, after in pairwise(kept)) <= 4
+    store.close()
