@@ -381,7 +381,7 @@ def _run(
     """Run the operations, and return the TxnResponse without its header, in pieces.
 
     Once the response is too large to be sent, further ranges return nothing. Otherwise, 128 ranges of the
-    whole store would fill the memory of every member, and again at each start.
+    whole store would fill the member's memory.
     """
     answers: list[bytes | list[bytes]] = []
     size = work = 0
