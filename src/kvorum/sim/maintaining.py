@@ -118,6 +118,11 @@ class Maintainer:
 
     def _hashed(self, member: str, revision: int, response: HashKVResponse) -> None:
         at = (revision or response.header.revision, response.compact_revision)
+        model = self._cluster.oracle.model
+        if response.compact_revision < at[0] <= model.compacted and not any(
+            model.at(key, at[0]) for key in model.past
+        ):
+            return  # without keys, a compaction's hash may differ from earlier ones (``mvcc/hash.py``)
         known, first = self._hashes.setdefault(at, (response.hash, member))
         if known != response.hash:
             raise ViolationError("hash-kv", f"{member} and {first} differ at revision {at[0]}")

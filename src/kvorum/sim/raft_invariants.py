@@ -315,11 +315,14 @@ class RaftChecker:
         held = self.held[member_id]
         return held.last_term, held.last
 
-    def forget_uncommitted(self) -> None:
+    def forget_uncommitted(self, survivor_id: int) -> None:
         """Forget uncommitted entries, because the members that had them never come back.
 
-        A member that continues alone may write other entries with the same term and index.
+        A member that continues alone may write other entries with the same term and index. It may also lead
+        a term that it has not heard of.
         """
+        for term in [term for term in self.leaders if term > self.held[survivor_id].term]:
+            del self.leaders[term]
         for term, index in list(self._entries):
             if index > self.last_committed:
                 del self._entries[term, index]

@@ -261,7 +261,7 @@ class Run:
             if member.running is not None:
                 cluster.crashed(member, power=False)
         survivor.removed = False
-        cluster.raft_checker.forget_uncommitted()
+        cluster.raft_checker.forget_uncommitted(survivor.id)
         survivor.start(alone=True)
         await asyncio.sleep(ALONE_SECONDS)
 
