@@ -72,6 +72,27 @@ def data_of(number: int, body: bytes) -> bytes:
     return requests.encode(number, body, varint(7))
 
 
+def test_a_range_that_fails_on_one_member_does_not_refuse_the_writes() -> None:
+    """The other members do not run it. If this one went on without the writes, its data would differ."""
+    calls: list[None] = []
+
+    def fail_during_the_range() -> bool:
+        calls.append(None)
+        if len(calls) > 1:
+            raise ValueError("a bug")
+        return True
+
+    read = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"z", keys_only=True))
+    body = pb.TxnRequest(success=[put(b"k"), read]).SerializeToString()
+    with replica() as there:
+        there._applier.is_awaited = fail_during_the_range
+        with pytest.raises(Exception, match="a range of a transaction with writes has failed"):
+            there._applier.apply(requests.TXN, body)
+        there._applier.is_awaited = lambda: False  # as after the restart
+        assert there._applier.apply(requests.TXN, body).error is None
+        assert there.store.get(b"k") is not None
+
+
 def nested(depth: int) -> bytes:
     """Return a put nested in this many transactions."""
     body = pb.TxnRequest(success=[put(b"deep", value=b"1")]).SerializeToString()

@@ -10,7 +10,8 @@ same on every member and has changed nothing.
   ``ERR_NOT_APPLIED``. All members have the same bytes and the same state, so they get the same result.
 
 ``apply`` itself only raises for causes outside the entry (``_FATAL``): a failing disk, a lack of memory, an
-error in the watch hub (``NotifyError``), and failpoints. After a restart, the entry can be applied.
+error in the watch hub (``NotifyError``) or in a range that only this member runs (``RangeFailedError``), and
+failpoints. After a restart, the entry can be applied.
 """
 
 from collections.abc import Callable, Generator, Sequence
@@ -132,7 +133,14 @@ class NotifyError(Exception):
     """The watch hub failed after a revision was written, so watchers would miss events from now on."""
 
 
-_FATAL: Final = (BackendError, OSError, MemoryError, NotifyError, failpoint.FailpointPanicError)
+_FATAL: Final = (
+    BackendError,
+    OSError,
+    MemoryError,
+    NotifyError,
+    txn.RangeFailedError,
+    failpoint.FailpointPanicError,
+)
 """Errors that stop the member."""
 ERR_NOT_APPLIED: Final = errors.known_error(
     errors.UNKNOWN, "etcdserver: the request cannot be applied and has changed nothing"

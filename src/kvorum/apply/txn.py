@@ -71,6 +71,14 @@ whether the compares succeeded.
 """
 
 
+class RangeFailedError(Exception):
+    """A checked range of a write transaction has failed, which only a bug or the machine can cause.
+
+    The other members leave the range out and apply the writes, so this member must not refuse the entry. It
+    stops. After its restart no call waits, so it applies the entry as they did.
+    """
+
+
 @final
 class ParsedTxn:
     """A TxnRequest in parsed form, because repeated access to a protobuf message's fields is slow.
@@ -308,6 +316,7 @@ def execute_write(
     Raises:
         EtcdError: ERR_KEY_NOT_FOUND: a put keeps the value or lease of a key that an earlier operation has
             deleted. The caller must roll the transaction back.
+        RangeFailedError: the member must stop.
     """
     pieces = yield from _run(txn, operations, is_awaited)
     return txn.revision, pieces
@@ -404,16 +413,20 @@ def _run(
             work += _UNMEASURED_WORK if part.ignore_lease else 0
         elif kind == RANGE:
             if size <= limits.MAX_SEND_BYTES and is_awaited():
-                answered = ranges.execute_if_small(view, part)
-                is_plain = not (part.range_end or part.keys_only or ranges.is_bounded(part))
-                work += 0 if is_plain else _UNMEASURED_WORK
-                if answered is None:
-                    revision, pieces = yield from _while_awaited(
-                        ranges.execute_in_steps(view, part), is_awaited
-                    )
-                    work = _STEP_WORK
-                else:
-                    revision, pieces = answered[0], [answered[1]]
+                try:
+                    answered = ranges.execute_if_small(view, part)
+                    if answered is None:
+                        steps = ranges.execute_in_steps(view, part)
+                        revision, pieces = yield from _while_awaited(steps, is_awaited)
+                        work = _STEP_WORK
+                    else:
+                        revision, pieces = answered[0], [answered[1]]
+                except Exception as error:
+                    if isinstance(view, WriteTxn):
+                        raise RangeFailedError("a range of a transaction with writes has failed") from error
+                    raise
+                if part.range_end or part.keys_only or ranges.is_bounded(part):
+                    work += _UNMEASURED_WORK
                 answer = _response_in_pieces(_RANGE_TAG, revision, pieces)
         elif kind == BEGIN:
             nested = nested or bool(answers)
