@@ -317,8 +317,7 @@ class Outbound:
             self.send_budget = _SEND_BUDGET
 
     def _enqueue(self, stream: Stream, outgoing: SendQueue) -> None:
-        if not outgoing.queued and outgoing.size and stream.send_window > 0:
-            outgoing.queued = True
+        if outgoing.size and stream.send_window > 0:
             self.sendable[stream] = None
 
     def _pump(self) -> None:
@@ -328,7 +327,6 @@ class Outbound:
             stream = sendable.popitem(last=False)[0]
             outgoing = stream.outgoing
             assert outgoing is not None, "a closed stream is not sendable"
-            outgoing.queued = False
             if stream.send_window <= 0:
                 continue
             self._data_frame(stream, outgoing)
@@ -413,8 +411,8 @@ class Outbound:
                 assert outgoing.size == sum(len(chunk) for chunk in outgoing.chunks)
                 unsent += outgoing.size
                 saving += 0 if outgoing.shared is None else outgoing.size - outgoing.shared[2]
-                assert outgoing.queued == (stream in self.sendable)
-                assert outgoing.queued or not outgoing.size or stream.send_window <= 0
+                assert stream in self.sendable or not outgoing.size or stream.send_window <= 0
+        assert all(stream.id in self.streams and stream.outgoing is not None for stream in self.sendable)
         assert (unsent, saving) == (self.unsent, self.shared_saving)
 
 

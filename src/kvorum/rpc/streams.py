@@ -36,19 +36,18 @@ class ReceiveWindow:
 
 @final
 class SendQueue:
-    """A stream's data that is not sent yet. ``queued`` means that the stream is in ``sendable``.
+    """A stream's data that is not sent yet.
 
     ``shared`` is None, or describes the last message if other streams may share it: its pieces, their size,
     and the memory that this queue needs besides them.
     """
 
-    __slots__ = ("chunks", "queued", "shared", "size", "trailers")
+    __slots__ = ("chunks", "shared", "size", "trailers")
 
     def __init__(self) -> None:
         self.chunks: deque[bytes | memoryview] = deque()
         self.size = 0
         self.trailers: bytes | None = None
-        self.queued = False
         self.shared: tuple[list[bytes], int, int] | None = None
 
 
