@@ -81,7 +81,7 @@ def _unescape(raw: bytes) -> str:
         decoded = a2b_qp(quoted)
         # Each valid escape, and only that, makes the text shorter by two; but so may an escaped line end.
         # The search for a single byte is much faster, so it comes first.
-        has_escaped_end = any(end in raw and b"%" + end in raw for end in (b"\n", b"\r"))
+        has_escaped_end = (b"\n" in raw and b"%\n" in raw) or (b"\r" in raw and b"%\r" in raw)
         if len(quoted) - len(decoded) != 2 * quoted.count(b"=") or has_escaped_end:
             broken = _BROKEN_ESCAPE.search(raw)
             assert broken is not None, "one of the escapes is invalid"
