@@ -29,9 +29,11 @@ from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
 from kvorum.tls.dial import ClientTls, HandshakeError
 from kvorum.urls import Url, parse_url
 from tests.http.serving import HOST, Serving, read_all, serving
-from tests.peer.test_transport import Run
+from tests.peer.test_transport import Run, run
 from tests.support.certificates import Authority, Pair
 from tests.support.examples import examples
+
+__all__ = ["run"]
 
 BOUND: Final = 8
 SECONDS: Final = 1.5
@@ -52,6 +54,18 @@ def server_pair(authority: Authority) -> Pair:
 @pytest.fixture(scope="module")
 def client_pair(authority: Authority) -> Pair:
     return authority.issue("client", common_name="alice")
+
+
+@pytest.fixture
+def server_context(server_pair: Pair) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(server_pair.cert, server_pair.key)
+    return context
+
+
+@pytest.fixture
+def one_piece_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
 
 
 def routes(http: HttpServer) -> None:
@@ -574,16 +588,14 @@ def test_http_and_https_on_one_port(authority: Authority, server_pair: Pair) -> 
 
 
 def test_a_server_that_resets_before_the_last_message_of_the_client(
-    authority: Authority, server_pair: Pair
+    authority: Authority, server_context: ssl.SSLContext
 ) -> None:
     """uvloop raises RuntimeError at each use of that transport, which ended a starting member."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(server_pair.cert, server_pair.key)
 
     async def dial(own: socket.socket, server: socket.socket) -> None:
         handshake = await ClientTls.of(authority.context()).new_handshake("localhost", "localhost:1")
         await asyncio.get_running_loop().create_connection(lambda: handshake, sock=own)
-        channel = Channel(context, server_side=True)
+        channel = Channel(server_context, server_side=True)
         channel.handshake(server.recv(65536))
         server.sendall(channel.take_output())
         server.close()
@@ -593,14 +605,11 @@ def test_a_server_that_resets_before_the_last_message_of_the_client(
     uvloop.run(dial(*socket.socketpair()))
 
 
-@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.usefixtures("one_piece_per_turn")
 def test_a_response_is_complete_although_its_server_closes_at_once(
-    authority: Authority, server_pair: Pair, monkeypatch: pytest.MonkeyPatch, run: Run
+    authority: Authority, server_context: ssl.SSLContext, run: Run
 ) -> None:
     """The last read has the close_notify, and more bytes than the client parses in one turn."""
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(server_pair.cert, server_pair.key)
     body = LARGE[:30_000]
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -610,7 +619,7 @@ def test_a_response_is_complete_although_its_server_closes_at_once(
 
     async def ask() -> None:
         client = PeerClient(tls=authority.context())
-        async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context) as server:
+        async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=server_context) as server:
             got = await client.get(f"https://localhost:{server.sockets[0].getsockname()[1]}", "/")
             client.close()
             await client.wait_closed()
@@ -619,15 +628,12 @@ def test_a_response_is_complete_although_its_server_closes_at_once(
     run(ask())
 
 
-@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+@pytest.mark.usefixtures("one_piece_per_turn")
 def test_records_of_one_byte_are_decrypted_in_several_turns(
-    authority: Authority, server_pair: Pair, monkeypatch: pytest.MonkeyPatch, run: Run
+    authority: Authority, server_context: ssl.SSLContext, run: Run
 ) -> None:
     """One read has 11,000 of them. Fifty such connections blocked a member for a second."""
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(server_pair.cert, server_pair.key)
-    data, server = LARGE[:3000], Channel(context, server_side=True)
+    data, server = LARGE[:3000], Channel(server_context, server_side=True)
 
     async def receive(own: socket.socket, other: socket.socket) -> None:
         loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(limit=50)  # it pauses often
