@@ -41,6 +41,8 @@ class Maintainer:
         self._client: Final = SimulatedClient(cluster, name, dice)
         self._hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}
         """The hash and the first member that returned it, by revision and compacted revision."""
+        self._second_hashes: Final[dict[tuple[int, int], tuple[int, str]]] = {}
+        """Without keys, a compaction's hash may differ from that of a request (``mvcc/hash.py``)."""
         self._removed_until: Final[dict[int, int]] = {}
         """The last compaction that each member had finished when it sent its latest answer."""
         self._client.connection.on_answer = self._note_compaction
@@ -118,11 +120,14 @@ class Maintainer:
 
     def _hashed(self, member: str, revision: int, response: HashKVResponse) -> None:
         at = (revision or response.header.revision, response.compact_revision)
-        model = self._cluster.oracle.model
-        if response.compact_revision < at[0] <= model.compacted and not any(
-            model.at(key, at[0]) for key in model.past
-        ):
-            return  # without keys, a compaction's hash may differ from earlier ones (``mvcc/hash.py``)
         known, first = self._hashes.setdefault(at, (response.hash, member))
+        model = self._cluster.oracle.model
+        may_be_of_compaction = 0 < response.compact_revision < at[0] <= model.compacted
+        if (
+            known != response.hash
+            and may_be_of_compaction
+            and not any(model.at(key, at[0]) for key in model.past)
+        ):
+            known, first = self._second_hashes.setdefault(at, (response.hash, member))
         if known != response.hash:
             raise ViolationError("hash-kv", f"{member} and {first} differ at revision {at[0]}")
