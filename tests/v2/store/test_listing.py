@@ -54,6 +54,19 @@ def test_a_listing_in_steps_equals_one_without_steps() -> None:
     assert listed(store) == at_once(store)
 
 
+@pytest.mark.parametrize(
+    "text",
+    ["", "?", '"', "\\", "<", "\x7f", "\n", "é", "\u2028", "\udcff", "x" * 70_000],
+    ids=lambda text: ascii(text[:1]),
+)
+def test_special_names_and_values_are_listed_between_plain_ones(text: str) -> None:
+    store = filled("k")
+    store.set(f"/1/d/k00007{text}", False, "v", 0)
+    store.set("/1/d/k00009", False, text, 0)
+    store.set("/1/d/k00011", False, text, EXPIRES)
+    assert listed(store) == at_once(store)
+
+
 def test_a_replaced_directory_is_listed_with_its_old_content_and_index() -> None:
     """The response contains the store's index. A client that watches from there must not miss a change."""
     store = filled("old")

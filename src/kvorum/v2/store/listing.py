@@ -11,7 +11,7 @@ nodes that it shows.
 from collections import deque
 from collections.abc import Iterator
 from heapq import merge
-from itertools import chain
+from itertools import chain, islice
 from typing import Final, Protocol, final
 
 from kvorum.steps import Steps
@@ -120,7 +120,7 @@ class Listing:
         separator = ""
         while levels:
             closing, rest = levels[-1]
-            node = next(rest, None)
+            node, separator = self._add_plain_values(rest, separator)
             if node is None:
                 levels.pop()
                 self._add(closing)
@@ -145,6 +145,25 @@ class Listing:
                 self._end_piece()
                 yield
         self._end_piece()
+
+    def _add_plain_values(self, nodes: Iterator[TreeNode], separator: str) -> tuple[TreeNode | None, str]:
+        """Write values without escapes and expiry, until the step is full. Their views take twice as long.
+
+        Returns:
+            The next node, which the caller must write, or None at the end; and the separator before it.
+        """
+        parts, trim = self._parts, self._trim
+        for node in islice(nodes, max(0, STEP_NODES - 1 - len(parts))):
+            work = self._work + node.json_bytes
+            if work >= STEP_CHARACTERS or not node.is_plain or node.children is not None or node.expires:
+                return node, separator
+            self._work = work
+            parts.append(
+                f'{separator}{{"key":"{node.path.removeprefix(trim)}","value":"{node.value}",'
+                f'"modifiedIndex":{node.modified_index},"createdIndex":{node.created_index}}}'
+            )
+            separator = ","
+        return next(nodes, None), separator
 
     def _add_long(self, view: NodeView) -> Steps[None]:
         for piece in view.in_pieces(self._trim):
@@ -180,7 +199,7 @@ class Listing:
             run = [
                 child
                 for child in children[at : at + _RUN_NODES]
-                if saved.get(child.path, child) is child and child.path[name_at] != "_"
+                if child.path[name_at] != "_" and (not saved or saved.get(child.path, child) is child)
             ]
             if self._ordered:
                 run.sort(key=name_of)

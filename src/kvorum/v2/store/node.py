@@ -17,8 +17,14 @@ _PLAIN: Final = bytes(code for code in range(0x20, 0x80) if code not in b'"\\<>&
 
 def json_bytes_of(path: str, value: str) -> int:
     """Return how many bytes a node takes in a snapshot's JSON, at most. An escaped character takes six."""
+    return _measure(path, value)[0]
+
+
+def _measure(path: str, value: str) -> tuple[int, bool]:
+    """Return ``json_bytes_of``, and whether all characters are plain."""
     text = (path + path[path.rfind("/") + 1 :] + value).encode("ascii", "replace")
-    return _FIELDS_BYTES + len(text) + 5 * len(text.translate(None, _PLAIN))
+    escaped = len(text.translate(None, _PLAIN))
+    return _FIELDS_BYTES + len(text) + 5 * escaped, not escaped
 
 
 def seconds_until(expires: int, now: int) -> int:
@@ -31,6 +37,7 @@ class TreeNode:
     """A value, or a directory if ``children`` is not None.
 
     ``expires`` is in nanoseconds since 1970, or 0. ``id`` is the key of the node's record in the backend.
+    ``is_plain`` means that path and value can be written as JSON without escapes.
     Once a node is in the store's tree, only the content of ``children`` changes.
     """
 
@@ -39,6 +46,7 @@ class TreeNode:
         "created_index",
         "expires",
         "id",
+        "is_plain",
         "json_bytes",
         "modified_index",
         "path",
@@ -53,7 +61,9 @@ class TreeNode:
         self.created_index = index
         self.modified_index = index
         self.value: Final = value
-        self.json_bytes: Final = json_bytes_of(path, value)
+        json_bytes, is_plain = _measure(path, value)
+        self.json_bytes: Final = json_bytes
+        self.is_plain: Final = is_plain
         self.expires = expires
         self.children: dict[str, TreeNode] | None = {} if is_dir else None
 
