@@ -80,6 +80,16 @@ class EtcdError(Exception):
         return _copy, (type(self), self.code, self.message), self.__dict__
 
 
+def drop_frames(error: BaseException | None) -> None:
+    """Remove the tracebacks of a handled error and of the errors that caused it.
+
+    Their frames may refer to the error. That cycle would keep the request in memory until a collection.
+    """
+    while error is not None:
+        error.__traceback__ = None
+        error = error.__context__
+
+
 def _copy(kind: type[EtcdError], code: int, message: str) -> EtcdError:
     """Return an error of a class whose constructor may have other arguments."""
     error = kind.__new__(kind)

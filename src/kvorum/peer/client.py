@@ -376,6 +376,7 @@ class PeerClient:
         except HandshakeError as error:
             raise NotSentError(str(error)) from error
         except OSError as error:
+            error.__traceback__ = None  # a cycle: its frames refer to the error
             raise NotSentError(f"dial tcp {key.address}: {_reason(error)}") from error
         if connection.failure is None:
             self._open[connection] = None

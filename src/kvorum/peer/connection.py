@@ -23,6 +23,8 @@ Sink: TypeAlias = Callable[[bytes], None]
 """Receives a piece of a body."""
 Ended: TypeAlias = Callable[[BaseException | None], None]
 """Called once when a body is complete (None) or has failed (the error)."""
+_NO_PARSER: Final = httptools.HttpResponseParser(object())
+"""Stands in before the first exchange and after the last one. A connection and its own parser are a cycle."""
 
 
 class PeerConnectionError(ConnectionError):
@@ -69,7 +71,7 @@ class ClientConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._reading: PacedReading | None = None
         self._unparsed = memoryview(b"")
-        self._parser = httptools.HttpResponseParser(self)
+        self._parser = _NO_PARSER
         self._head: asyncio.Future[ResponseHead] | None = None
         self._headers: list[tuple[str, str]] = []
         self._bytes_without_body = 0
@@ -120,6 +122,7 @@ class ClientConnection(asyncio.Protocol):
         if self._reading is not None:
             self._reading.release()
         self.fail(exc or PeerConnectionError("EOF"))
+        self._parser = _NO_PARSER
 
     def pause_writing(self) -> None:
         """Pause the sender of a body."""

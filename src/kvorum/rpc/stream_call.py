@@ -13,7 +13,7 @@ from typing import final
 from kvorum import limits
 from kvorum.callbacks import settle
 from kvorum.errors import CANCELLED as CODE_CANCELLED
-from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError, drop_frames
 from kvorum.rpc.connection import (
     ANSWERED,
     CANCELLED,
@@ -356,7 +356,7 @@ class StreamCall(Stream):
             self.finish(OK, "")
         except (EtcdError, StatusError) as refusal:
             self.fail(refusal.code, refusal.message)
-            refusal.__traceback__ = None  # a cycle: its frames refer to the error, and to the request
+            drop_frames(refusal)
         except Exception as error:
             self.connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")

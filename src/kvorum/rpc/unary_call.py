@@ -15,7 +15,7 @@ from typing import Final, final
 
 from kvorum import limits
 from kvorum.errors import CANCELLED as CODE_CANCELLED
-from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError, drop_frames
 from kvorum.rpc.connection import (
     ANSWERED,
     CANCELLED,
@@ -133,6 +133,11 @@ class UnaryCall(Stream):
         self._count_failure(code)
         self._send_status(code, message)
 
+    def fail_with(self, refusal: EtcdError) -> None:
+        """Answer with an error that was raised and caught."""
+        self.fail(refusal.code, refusal.message)
+        drop_frames(refusal)
+
     def _count_failure(self, code: int) -> None:
         self.request.plan.counters.handled[code] += 1
         counters = self.connection.call_counters
@@ -203,7 +208,7 @@ class UnaryCall(Stream):
         try:
             plan.unary_handler(self, message)
         except EtcdError as refusal:
-            self.fail(refusal.code, refusal.message)
+            self.fail_with(refusal)
         except Exception as error:
             connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")
@@ -226,7 +231,7 @@ class UnaryCall(Stream):
         try:
             work()
         except EtcdError as refusal:
-            self.fail(refusal.code, refusal.message)
+            self.fail_with(refusal)
         except Exception as error:
             self.connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")

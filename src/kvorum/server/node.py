@@ -10,6 +10,7 @@ import random
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from typing import Final, final
 
@@ -305,7 +306,7 @@ class Node:
         self.reads.wait(HealthCheck(read) if is_health_check else read, request_bytes)
         error = await confirmed
         if error is not None:
-            raise error
+            raise copy(error)  # the reads of a batch share the error, and this frame refers to it
 
     async def catch_up(self) -> None:
         """Do a ``linearizable_read`` that an election only delays. Raises the other errors of that call."""

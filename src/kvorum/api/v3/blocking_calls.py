@@ -161,8 +161,7 @@ class BlockingCalls:
                 # Reading it marks it as retrieved: if the call is gone, run_deferred does nothing.
                 error = task.exception()
                 call.run_deferred(reply)
-                if error is not None:
-                    error.__traceback__ = None  # a cycle: its frames refer to the task
+                errors.drop_frames(error)
 
         self._tasks[call] = end
         call.on_cancel = cancel

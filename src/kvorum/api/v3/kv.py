@@ -98,7 +98,7 @@ class KvService(V3Service):
             answered = ranges.execute_if_small(self.node.view(), request)
         except EtcdError as refused:
             self._times.observe(0.0, call.started, success="false")
-            call.fail(refused.code, refused.message)
+            call.fail_with(refused)
             return
         if answered is not None:
             self._times.answered += 1
