@@ -66,7 +66,8 @@ def fetch_batch(store: Store, revisions: list[bytes]) -> list[bytes]:
     kvs: list[bytes] = []
     size = 0
     while len(kvs) < len(revisions) and size < STEP_BYTES:
-        fetched = store.fetch(revisions[len(kvs) : len(kvs) + _UNMEASURED_RECORDS])
+        count = _UNMEASURED_RECORDS if kvs else 1  # if the first is large, the others probably are as well
+        fetched = store.fetch(revisions[len(kvs) : len(kvs) + count])
         size += sum(map(len, fetched))
         kvs += fetched
     return kvs
