@@ -446,6 +446,7 @@ class HttpConnection(asyncio.Protocol):
             elif result is not None:
                 self._hold_current(request.size)
                 self._task = self._loop.create_task(self._run(request, result))
+                self._task.add_done_callback(lambda _: result.close())  # a cancelled task may never begin
 
     async def _run(self, request: HttpRequest, handling: Coroutine[Any, Any, HttpResponse | None]) -> None:
         try:
