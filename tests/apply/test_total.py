@@ -1,5 +1,7 @@
 """Applying any entry gives a complete change or an error, and the same one on every member."""
 
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,6 +14,7 @@ from hypothesis import strategies as st
 
 from kvorum import errors
 from kvorum.apply.applier import ERR_NOT_APPLIED, Result
+from kvorum.mvcc.backend import ReadError
 from kvorum.mvcc.store import Store
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited, fields, varint
@@ -233,3 +236,31 @@ def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
             assert result is not None
             assert result.error is None
         assert there.store.revision == 3
+
+
+def test_a_lack_of_memory_in_the_parser_is_not_an_invalid_entry() -> None:
+    """The other members have enough memory, and apply the entry."""
+    script = """
+import contextlib, resource, psutil
+from kvorum.proto.rpc_pb2 import PutRequest
+from kvorum.server import requests
+from tests.apply.test_total import replica
+
+body = PutRequest(key=b"k", value=bytes(100 << 20)).SerializeToString()
+with replica() as there:
+    before = resource.getrlimit(resource.RLIMIT_AS)
+    resource.setrlimit(resource.RLIMIT_AS, (psutil.Process().memory_info().vms + (10 << 20), before[1]))
+    with contextlib.suppress(MemoryError):
+        raise SystemExit(f"the entry was answered: {there._applier.apply(requests.PUT, body).error}")
+    resource.setrlimit(resource.RLIMIT_AS, before)
+"""
+    subprocess.run([sys.executable, "-c", script], check=True, cwd=Path(__file__).parents[2])
+
+
+def test_a_read_error_of_the_database_is_not_an_invalid_entry(tmp_path: Path) -> None:
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    applier = Replica(store, silent_log())._applier
+    applier.apply(requests.PUT, pb.PutRequest(key=b"k").SerializeToString())
+    store.backend.abandon()
+    with pytest.raises(ReadError):
+        applier.apply(requests.TXN, pb.TxnRequest(success=[put(b"k", ignore_value=True)]).SerializeToString())

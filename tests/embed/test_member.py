@@ -23,6 +23,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from kvorum import failpoint
 from kvorum.client import Client, DeadlineExceededError, EtcdError, Put
 from kvorum.embed import Cluster, LoopMember, Member, StartError
 from kvorum.flags import FlagError
@@ -714,3 +715,29 @@ def test_a_log_for_the_device_of_stdout_does_not_hide_the_address() -> None:
 def test_a_port_above_the_highest_is_refused() -> None:
     with pytest.raises(StartError, match="listen tcp: address 99999: invalid port"):
         Member(listen_client_urls="http://127.0.0.1:99999").start()
+
+
+def test_a_member_in_the_loop_that_fails_stops_and_applies_the_entry_later(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A commit after the failure would mark the entry as applied. The other members would have its key."""
+
+    def refuses_connections(url: str) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", int(url.rpartition(":")[2]))) != 0
+
+    async def main() -> None:
+        async with LoopMember(data_dir=tmp_path) as etcd, etcd.async_client() as client:
+            failpoint.configure("beforeWritebackBuf=panic*1")
+            with pytest.raises(EtcdError):
+                await client.txn(then=[Put("key", "value")])
+            assert isinstance(await etcd.failure(), failpoint.FailpointPanicError)
+            await asyncio.to_thread(wait_until, partial(refuses_connections, etcd.endpoints[0]))
+        async with LoopMember(data_dir=tmp_path) as etcd, etcd.async_client() as client:
+            assert await client.get("key") is not None
+
+    try:
+        asyncio.run(main())
+    finally:
+        failpoint.configure("")
+    assert "the member has failed" in caplog.text

@@ -25,11 +25,12 @@ from kvorum.apply.alarms import NOSPACE, Alarms
 from kvorum.apply.auth import AuthApplier
 from kvorum.lease.lessor import Lessor
 from kvorum.logging import Logger
-from kvorum.mvcc.backend import BackendError
+from kvorum.mvcc.backend import BackendError, ReadError
 from kvorum.mvcc.keyvalue import is_delete, key_of, parse
 from kvorum.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.mvcc.write import WriteTxn
+from kvorum.proto.descriptors import raise_if_out_of_memory
 from kvorum.proto.go_strings import readable_text, with_bytes
 from kvorum.proto.membership_pb2 import (
     ClusterMemberAttrSetRequest,
@@ -135,6 +136,7 @@ class NotifyError(Exception):
 
 _FATAL: Final = (
     BackendError,
+    ReadError,
     OSError,
     MemoryError,
     NotifyError,
@@ -323,6 +325,7 @@ class Applier:
             # Tracebacks would keep the callers' entries in memory until a garbage collection.
             error.__context__ = None
             return Result(0, b"", error.with_traceback(None))
+        raise_if_out_of_memory(error)
         return self._refuse(number, error)
 
     def _refuse(self, number: int, reason: object) -> Result:
@@ -334,7 +337,7 @@ class Applier:
         transaction = self._store.write()
         try:
             answer = yield from change(transaction)
-        except BackendError:
+        except (BackendError, ReadError):
             self._store.abandon_write()
             raise
         except Exception:

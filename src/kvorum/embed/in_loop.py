@@ -52,6 +52,7 @@ class LoopMember(Served):
         self._remove_data: Callable[[], object] | None = None
         self._member: ServerMember | None = None
         self._needs_stop = False
+        self._stopping: asyncio.Task[None] | None = None
         self._starting: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
         """Concurrent calls of ``start`` and ``close`` share these tasks. The end of a close clears both."""
@@ -115,15 +116,22 @@ class LoopMember(Served):
         arguments = [f"--{name}={text}" for name, text in (own | self._flags).items()]
         config = load(complete_flags(arguments), {}, server_log)
         config.validate()
-        self._member = ServerMember(config, server_log)
-        self._needs_stop = True
-        await self._member.start()
+        member = self._member = ServerMember(config, server_log)
+        self._needs_stop, self._stopping = True, None
+        await member.start()
+        member.failed.add_done_callback(lambda _: self._stop_after_failure(member))
+
+    def _stop_after_failure(self, member: "ServerMember") -> None:
+        """Close the ports of a failed member, because its answers could be wrong."""
+        member.log.error("the member has failed, and stops", error=member.failed.result())
+        if member is self._member and self._stopping is None:
+            self._stopping = asyncio.create_task(member.stop(grace_seconds=0))
 
     async def failure(self) -> BaseException:
         """Wait until the member fails, because the disk or the member itself has a fault. Return the reason.
 
-        The program must then end without ``close``: the member's state in memory may be wrong. Writes that it
-        has acknowledged are on the disk.
+        The member then stops by itself. Writes that it has acknowledged are on the disk. To start it again,
+        call ``close`` and then ``start``.
         """
         assert self._member is not None, "the member was never started"
         return await asyncio.shield(self._member.failed)
@@ -141,7 +149,8 @@ class LoopMember(Served):
                 await asyncio.gather(self._starting, return_exceptions=True)
             if self._member is not None and self._needs_stop:
                 self._needs_stop = False
-                await self._member.stop()
+                self._stopping = self._stopping or asyncio.create_task(self._member.stop())
+                await self._stopping
                 gc.unfreeze()  # the member has excluded its keys from collections, and all else with them
             if self._remove_data is not None:
                 self._remove_data()

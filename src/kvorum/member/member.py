@@ -394,7 +394,12 @@ class Member:
     # --- callbacks of the node ---------------------------------------------------------------------------
 
     def _fail(self, error: BaseException) -> None:
-        """Report a failure that the member cannot recover from."""
+        """Report a failure that the member cannot recover from.
+
+        A commit would now mark a failed entry as applied. Hashes, backups and ``stop`` all begin with one.
+        """
+        if self._parts is not None:
+            self._parts.store.backend.forbid_commits()
         if not self.failed.done():
             self.failed.set_result(error)
 
@@ -448,7 +453,8 @@ class Member:
             return
         if self._auto_compaction is not None:
             self._auto_compaction.stop()
-        await self._cluster_services.leader_transfer.before_stop()
+        if not self.failed.done():
+            await self._cluster_services.leader_transfer.before_stop()
         self.node.stop()
         # Stop the Ready loop first: it may be installing a snapshot whose database the transport holds.
         idle = asyncio.Event()

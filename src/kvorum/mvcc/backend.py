@@ -89,6 +89,10 @@ class BackendError(Exception):
     """The database failed or is inconsistent: the process must stop and acknowledge nothing more."""
 
 
+ReadError: Final = lmdb.Error
+"""What a read raises if the database is damaged or closed. Reads are too frequent to convert their errors."""
+
+
 def _reserve_lock_file(path: str) -> None:
     """Write zeros where the lock file of a database has no disk space yet.
 
@@ -395,6 +399,15 @@ class Backend:
         """Make the backend unusable; return the error to raise."""
         self._failure = BackendError(f"the database failed to {what}: {error}")
         return self._failure
+
+    def forbid_commits(self) -> None:
+        """Refuse all later commits, because the open transaction may contain a part of a failed entry."""
+        self._failure = self._failure or BackendError("the member has failed")
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether commits are refused."""
+        return self._failure is not None
 
     def commit(self) -> None:
         """Make everything written so far durable.

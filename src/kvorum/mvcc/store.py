@@ -355,7 +355,7 @@ class Store:
         Raises:
             BackendError: that commit failed.
         """
-        if self.paused:  # the entry is in the Raft log and will be applied again
+        if self.paused or self.backend.has_failed:  # the Raft log has the entries that are not committed
             self.backend.abandon()
             return
         assert not self._writing, "closed inside a transaction"
