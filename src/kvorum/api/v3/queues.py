@@ -14,7 +14,6 @@ Source: etcd ``client/v3/concurrency``. Its deletions have no such conditions.
 """
 
 import asyncio
-from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -28,8 +27,6 @@ from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
 from kvorum.rpc.grpc import UnaryCall
 
-_KNOWN_PREFIXES: Final = 64
-"""Queues whose oldest key a search remembers. Each other one needs a scan. Their names may be long."""
 _NOT_APPLIED: Final = (
     errors.ERR_AUTH_OLD_REVISION,
     errors.ERR_USER_EMPTY,
@@ -75,8 +72,9 @@ class Queues:
         self._newest: Final[dict[bytes, _Place]] = {}
         """For each prefix, the newest key that calls use. The next call waits for that key, and so doesn't
         need to read all keys with the prefix."""
-        self._without_older: Final[deque[_Place]] = deque()
-        """Keys to delete by rule 2, for which no older key is known."""
+        self._without_older: Final[dict[bytes, list[_Place]]] = {}
+        """By prefix: keys to delete by rule 2, for which no older key is known."""
+        self._searched_keys = 0
         self._search: asyncio.Task[None] | None = None
 
     def must_put_again(self, found: KeyValue) -> bool:
@@ -163,12 +161,18 @@ class Queues:
         # An older key that this member is deleting will be gone first.
         while place.older and (before := self._places.get(place.older)) and not before.calls and before.older:
             place.older = before.older
+        if place.is_new and place.mod_revision == place.create_revision:
+            self._propose_deletion(place, None)
+        elif place.older is not None and self._is_before(place.older, place):
+            self._propose_deletion(place, place.older)
+        else:
+            self._start_search(place)
+
+    def _propose_deletion(self, place: _Place, older: CreatedKey | None) -> None:
+        """Propose to delete a key by rule 2, or by rule 1 if ``older`` is None."""
         conditions = [put_at(place.key, place.mod_revision)]
-        if not place.is_new or place.mod_revision != place.create_revision:
-            if place.older is None or not self._is_before(place.older, place):
-                self._start_search(place)
-                return
-            conditions.append(created_at(*place.older))
+        if older is not None:
+            conditions.append(created_at(*older))
         self.client.delete_as_root(place.key, conditions, partial(self._deleted, place))
 
     def _deleted(self, place: _Place, result: Result) -> None:
@@ -180,30 +184,29 @@ class Queues:
 
     def _start_search(self, place: _Place) -> None:
         """Look for an older key in the background. If too many keys need that, this one stays."""
-        if len(self._without_older) >= limits.MAX_WAITING_CALLS:
+        if self._searched_keys >= limits.MAX_WAITING_CALLS:
             self._forget(place)
             return
-        self._without_older.append(place)
+        self._searched_keys += 1
+        self._without_older.setdefault(_prefix_of(place.key), []).append(place)
         if self._search is None or self._search.done():
             self._search = asyncio.get_running_loop().create_task(self._delete_behind_oldest())
 
     async def _delete_behind_oldest(self) -> None:
         """Delete keys by rule 2, with the oldest key of their queue. One read serves thousands of them."""
-        known: dict[bytes, CreatedKey | None] = {}
         while self._without_older:
-            place = self._without_older.popleft()
-            prefix = _prefix_of(place.key)
-            oldest = known.get(prefix)
-            if self._must_delete(place) and not (oldest and self._is_before(oldest, place)):
-                if len(known) >= _KNOWN_PREFIXES:
-                    known.clear()
-                oldest = known[prefix] = await self._oldest(prefix)
-            if oldest and self._is_before(oldest, place):
-                place.older = oldest
-                self._delete(place)
-            else:
-                self._forget(place)
-            await asyncio.sleep(0)
+            prefix = next(iter(self._without_older))
+            oldest: CreatedKey | None = None
+            for place in self._without_older.pop(prefix):
+                if self._must_delete(place) and not (oldest and self._is_before(oldest, place)):
+                    oldest = await self._oldest(prefix)
+                self._searched_keys -= 1
+                if oldest and self._is_before(oldest, place) and self._must_delete(place):
+                    place.older = oldest
+                    self._propose_deletion(place, oldest)
+                else:
+                    self._forget(place)
+                await asyncio.sleep(0)
 
     def _is_before(self, other: CreatedKey, place: _Place) -> bool:
         """Return whether another key is before a key in its queue."""
