@@ -14,6 +14,7 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
+from pathlib import Path
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Final
 
@@ -28,6 +29,7 @@ from kvorum.raft.types import Entry
 from kvorum.rpc import frames
 from kvorum.rpc.connection import CallPlan
 from kvorum.rpc.requests import Request
+from kvorum.rpc.unary_call import UnaryCall
 from tests.auth.test_gate import LEASE, REQUESTS
 from tests.auth.test_routes import GATEWAY
 from tests.auth.users import Users
@@ -215,3 +217,19 @@ def test_nothing_stays_of_http_requests(target: Target, end: str) -> None:
                 with connect(inside) as last:  # the member reads it after the others
                     last.sendall(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n")
                     assert last.recv(12) == b"HTTP/1.1 200"
+
+
+def test_cancelled_calls_drop_their_headers_while_they_wait_for_a_leader(tmp_path: Path) -> None:
+    def fields_in_memory() -> int:
+        calls = [found for found in gc.get_objects() if isinstance(found, UnaryCall) and found.cancelled]
+        assert len(calls) > REPEATS
+        return sum(len(call.request.fields) for call in calls)
+
+    with running_inside(tmp_path, ["--strict-reconfig-check=false"]) as inside:
+        with Client(inside.endpoint) as client:
+            client.member_add("http://127.0.0.1:1")
+        with closing(Calls(Target(inside))) as calls:
+            made = calls.all(("x-long", "x" * 1000))
+            calls.send(*made.values())
+            calls.send(*map(reset, made))
+            assert inside.call(fields_in_memory) == 0

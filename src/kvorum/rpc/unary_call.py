@@ -275,6 +275,7 @@ class UnaryCall(Stream):
                 callback()
             except Exception as error:
                 self.connection.handler_failed(self, error)
+        self.request = self.request.without_texts()  # the call may stay in a queue, which does not count them
 
     def _send_status(self, code: int, message: str) -> None:
         connection = self.connection
