@@ -99,5 +99,23 @@ def test_small_ranges_count_towards_the_largest_response(
 ) -> None:
     monkeypatch.setattr("kvorum.limits.MAX_SEND_BYTES", 3 * len(MEGABYTE))
     reads = [RequestOp(request_range=RangeRequest(key=b"large00"))] * 20
-    _, pieces = finish(txn.execute_read_only(store.read(), txn.parse_txn(TxnRequest(success=reads))))
-    assert 3 * len(MEGABYTE) < sum(map(len, pieces)) < 5 * len(MEGABYTE)
+    with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
+        finish(txn.execute_read_only(store.read(), txn.parse_txn(TxnRequest(success=reads))))
+    assert store.ranges == 3
+
+
+def test_a_response_may_be_twice_as_large_as_the_database(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So a user who may read a few megabytes cannot make the member build gigabytes."""
+    monkeypatch.setattr(txn, "_ALLOWED_RESPONSE_BYTES", len(MEGABYTE))
+    store.commit()
+
+    def read_all(times: int) -> int:
+        reads = [RequestOp(request_range=RangeRequest(key=b"\0", range_end=b"\0"))] * times
+        parsed = txn.parse_txn(TxnRequest(success=reads))
+        return sum(map(len, finish(txn.execute_read_only(store.read(), parsed, store.backend.size))[1]))
+
+    assert read_all(2) > 40 * len(MEGABYTE)
+    with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
+        read_all(3)

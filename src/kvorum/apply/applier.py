@@ -4,7 +4,8 @@ An entry that is committed stays in the log, and is applied again at every start
 stop every member permanently. So an operation has two outcomes: a change of state, or an error that is the
 same on every member and has changed nothing.
 
-- An operation first reads and checks. It raises ``EtcdError`` only before it writes.
+- An operation first reads and checks. It raises ``EtcdError`` only before it writes, or for a response that
+  is too large.
 - All writes to keys are one transaction, which is rolled back if any of them fails.
 - Any other exception is a bug, or caused by a request that no member writes. It is logged, and the result is
   ``ERR_NOT_APPLIED``. All members have the same bytes and the same state, so they get the same result.
@@ -435,7 +436,13 @@ class Applier:
         if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:
             raise errors.ERR_NO_SPACE
         operations = yield from txn.check(self._store.read(), parsed_txn, self._lessor)
-        return (yield from self._write(lambda write: txn.execute_write(write, operations, self.is_awaited)))
+        size = self._store.backend.size
+        answer = yield from self._write(
+            lambda write: txn.execute_write(write, operations, self.is_awaited, size)
+        )
+        if not answer[1]:  # the writes stay, as when gRPC refuses to send a response
+            raise txn.ERR_RESPONSE_TOO_LARGE
+        return answer
 
     def _lease_grant(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_growth()

@@ -46,6 +46,11 @@ _OPERATION_MEMORY_BYTES: Final = 400
 """What a parsed operation needs. In a request it may have seven bytes."""
 _SHORT_BYTES: Final = 64 * 1024
 """Responses up to this size are joined with their neighbours."""
+_ALLOWED_RESPONSE_BYTES: Final = 256 * 1024 * 1024
+"""A response may have this size, or twice the size of the database. Only one that repeats keys is larger."""
+ERR_RESPONSE_TOO_LARGE: Final = errors.known_error(
+    errors.RESOURCE_EXHAUSTED, "grpc: trying to send message larger than max (the response of a transaction)"
+)
 
 # Field numbers of TxnRequest, and of the transaction in RequestOp.
 _COMPARE_FIELD: Final = 1
@@ -306,35 +311,43 @@ def refuse_lost_keys(transaction: ParsedTxn, deleted_from: bytes = b"") -> bytes
 
 
 def execute_write(
-    txn: WriteTxn, operations: list[Operation], is_awaited: Callable[[], bool] = lambda: True
+    txn: WriteTxn,
+    operations: list[Operation],
+    is_awaited: Callable[[], bool] = lambda: True,
+    database_bytes: int = 0,
 ) -> Steps[tuple[int, list[bytes]]]:
     """Run the operations that ``check`` has returned for the same state. Returns the response in pieces.
 
     Ranges change nothing, and all other writes wait for them. So they are left out once ``is_awaited``
-    returns False: the call is another member's, or has timed out. The response is useless then.
+    returns False: the call is another member's, or has timed out. The response is useless then. There are
+    no pieces if the response is too large for a database of ``database_bytes``. The writes are done anyway.
 
     Raises:
         EtcdError: ERR_KEY_NOT_FOUND: a put keeps the value or lease of a key that an earlier operation has
             deleted. The caller must roll the transaction back.
         RangeFailedError: the member must stop.
     """
-    pieces = yield from _run(txn, operations, is_awaited)
+    pieces = yield from _run(txn, operations, is_awaited, database_bytes)
     return txn.revision, pieces
 
 
-def execute_read_only(view: ReadView, transaction: ParsedTxn) -> Steps[tuple[int, list[bytes]]]:
+def execute_read_only(
+    view: ReadView, transaction: ParsedTxn, database_bytes: int = 0
+) -> Steps[tuple[int, list[bytes]]]:
     """Run a transaction that contains only ranges, and return the response in pieces.
 
     All data is read at the revision of the view. Writes are allowed between the steps.
 
     Raises:
-        EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
+        EtcdError: ERR_COMPACTED, ERR_FUTURE_REV, ERR_RESPONSE_TOO_LARGE.
         StoreReplacedError: start again.
     """
     with view:
         operations = yield from decide(view, transaction)
         _check_ranges(view, operations)
-        pieces = yield from _run(view, operations, lambda: True)
+        pieces = yield from _run(view, operations, lambda: True, database_bytes)
+    if not pieces:
+        raise ERR_RESPONSE_TOO_LARGE
     return view.revision, pieces
 
 
@@ -385,13 +398,17 @@ def _check_ranges(view: ReadView, operations: list[Operation]) -> None:
 
 
 def _run(
-    view: "Readable | WriteTxn", operations: list[Operation], is_awaited: Callable[[], bool]
+    view: "Readable | WriteTxn",
+    operations: list[Operation],
+    is_awaited: Callable[[], bool],
+    database_bytes: int,
 ) -> Steps[list[bytes]]:
     """Run the operations, and return the TxnResponse without its header, in pieces.
 
-    Once the response is too large to be sent, further ranges return nothing. Otherwise, 128 ranges of the
-    whole store would fill the member's memory.
+    Once the response is too large, further ranges do not run, and there are no pieces. Otherwise, 128 ranges
+    of the same keys would fill the member's memory.
     """
+    max_bytes = min(max(_ALLOWED_RESPONSE_BYTES, 2 * database_bytes), limits.MAX_SEND_BYTES)
     answers: list[bytes | list[bytes]] = []
     size = work = 0
     plain_put = b""
@@ -412,22 +429,9 @@ def _run(
             work += len(view.changes[-1]) // _BYTES_PER_OPERATION
             work += _UNMEASURED_WORK if part.ignore_lease else 0
         elif kind == RANGE:
-            if size <= limits.MAX_SEND_BYTES and is_awaited():
-                try:
-                    answered = ranges.execute_if_small(view, part)
-                    if answered is None:
-                        steps = ranges.execute_in_steps(view, part)
-                        revision, pieces = yield from _while_awaited(steps, is_awaited)
-                        work = _STEP_WORK
-                    else:
-                        revision, pieces = answered[0], [answered[1]]
-                except Exception as error:
-                    if isinstance(view, WriteTxn):
-                        raise RangeFailedError("a range of a transaction with writes has failed") from error
-                    raise
-                if part.range_end or part.keys_only or ranges.is_bounded(part):
-                    work += _UNMEASURED_WORK
-                answer = _response_in_pieces(_RANGE_TAG, revision, pieces)
+            if size <= max_bytes and is_awaited():
+                answer, effort = yield from _range(view, part, is_awaited)
+                work += effort
         elif kind == BEGIN:
             nested = nested or bool(answers)
             answer = _SUCCEEDED if part else b""
@@ -442,9 +446,30 @@ def _run(
         copied = _size(answer)
         size += copied
         work += 1 + copied // _BYTES_PER_OPERATION
+    if size > max_bytes:
+        return []
     if nested:
         _wrap_nested(operations, answers)
     return _join_short(answers)
+
+
+def _range(
+    view: "Readable | WriteTxn", request: RangeRequest, is_awaited: Callable[[], bool]
+) -> Steps[tuple[bytes | list[bytes], int]]:
+    """Run a range. Returns its response, and its work besides copying that response."""
+    work = _UNMEASURED_WORK if request.range_end or request.keys_only or ranges.is_bounded(request) else 0
+    try:
+        answered = ranges.execute_if_small(view, request)
+        if answered is None:
+            revision, pieces = yield from _while_awaited(ranges.execute_in_steps(view, request), is_awaited)
+            work = _STEP_WORK
+        else:
+            revision, pieces = answered[0], [answered[1]]
+    except Exception as error:
+        if isinstance(view, WriteTxn):
+            raise RangeFailedError("a range of a transaction with writes has failed") from error
+        raise
+    return _response_in_pieces(_RANGE_TAG, revision, pieces), work
 
 
 def _while_awaited(

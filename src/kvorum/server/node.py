@@ -197,6 +197,11 @@ class Node:
         return max(backend.size, backend.size_in_use)
 
     @property
+    def db_file_bytes(self) -> int:
+        """The size of the database at its last commit. Unlike ``db_size_bytes``, it takes no time."""
+        return self.store.backend.size
+
+    @property
     def db_size_in_use_bytes(self) -> int:
         """Bytes of the database file that hold data."""
         return self.store.backend.size_in_use

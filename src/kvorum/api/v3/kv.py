@@ -184,7 +184,7 @@ class KvService(V3Service):
     def _txn_steps(self, call: UnaryCall, request: ParsedTxn) -> Steps[tuple[int, list[bytes]]]:
         if self.users.enabled:
             self.gate.check_txn(call, request)
-        return txn.execute_read_only(self.node.view(), request)
+        return txn.execute_read_only(self.node.view(), request, self.node.db_file_bytes)
 
     def compact(self, call: UnaryCall, body: bytes) -> None:
         """Compact the history of keys. With ``physical``, answer after the revisions are deleted."""
