@@ -2,6 +2,7 @@
 
 import http.client
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from typing import Any, Final
 
 import grpc
@@ -68,6 +69,7 @@ def test_a_foreign_page_cannot_change_anything(inside: Inside, headers: dict[str
         ("/v2/keys/", {"Host": "evil.example:2379", "Accept-Language": "*", "User-Agent": "node"}, 421),
         ("/v2/keys/", {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "no-cors"}, 403),  # an image
         ("/new", {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}, 403),
+        ("/new", {"Host": "[::ffff:7f00:1]:2379"}, 403),
         ("/v2/keys/", {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}, 200),  # a link
         (
             "/v2/keys/",
@@ -164,3 +166,13 @@ def test_a_page_makes_no_grpc_call(inside: Inside) -> None:
             with pytest.raises(grpc.RpcError) as refused:
                 call(request, metadata=(("origin", origin),), timeout=20)
             assert refused.value.code() == code
+
+
+@pytest.mark.parametrize(("headers", "caching"), [(PAGE, "no-store"), ({}, None)])
+def test_a_browser_does_not_cache_an_answer(
+    inside: Inside, headers: dict[str, str], caching: str | None
+) -> None:
+    """Firefox names no site to this address. A page could then read the answer from the cache."""
+    with closing(http.client.HTTPConnection(inside.endpoint, timeout=20)) as connection:
+        connection.request("GET", "/v2/keys/", headers={"Host": "[::ffff:7f00:1]:2379", **headers})
+        assert connection.getresponse().getheader("Cache-Control") == caching

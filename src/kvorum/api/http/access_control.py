@@ -37,6 +37,8 @@ _HARMLESS: Final = ("/health", "/livez", "/readyz", "/version", "/metrics")
 """Endpoints for probes and dashboards. They expose no data."""
 _CREATES: Final = "/new"
 """The only route whose GET request changes data (the discovery service)."""
+_NOT_FOR_OTHER_PAGES: Final = b"Cache-Control: no-store\r\nVary: Origin\r\n"
+"""Headers for browsers. A page could read an answer from their cache, without a request that names it."""
 
 
 class TransportInfo(Protocol):
@@ -81,6 +83,8 @@ class BrowserGuard:
                 return _foreign_origin("of another site")
         elif _MODE in marks:
             return None  # fetch() of Node.js, which is not a browser
+        elif request.path == _CREATES:  # Firefox names no site to ::ffff:127.0.0.1
+            return _foreign_origin("of an unknown site")
         host = host_of(authority)
         return None if self._allows_host(host) else _foreign_host(host)
 
@@ -140,6 +144,8 @@ class AccessController:
             origin = request.header("origin") or ""
             if origin in self._origins:
                 request.extra_head = _cors_head(origin)
+        if any(name in _MARKS for name, _ in request.headers):
+            request.extra_head += _NOT_FOR_OTHER_PAGES
         if request.method == "OPTIONS":
             return HttpResponse(200, b"", ())
         return None
