@@ -11,12 +11,13 @@ from typing import Any
 import grpc
 import pytest
 
+from kvorum.errors import ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3lock_pb2
 from tests.conftest import StartMember
 from tests.proxy.support import PROGRAMS, grpc_proxy
 from tests.support import process
-from tests.support.client import Client
+from tests.support.client import Client, op_put, refused_with
 from tests.support.process import Member, Program, kvorum
 from tests.support.waiting import wait_until
 
@@ -188,3 +189,20 @@ def test_a_key_is_no_longer_owned_after_its_leasing_key_was_deleted(member: Memb
         owned(client, direct, b"k")
         direct.delete(b"\0", b"\0")
         wait_until(lambda: client.get(b"k") is None, "the deletion", 10)
+
+
+def test_a_transaction_whose_keys_are_not_examined_is_refused(
+    start_member: StartMember, tmp_path: Path
+) -> None:
+    """The member would allow it, and the proxy would keep the old value."""
+    member = start_member(process.kvorum(), flags=["--max-txn-ops=10000"])
+    with (
+        Client(member.endpoint) as direct,
+        grpc_proxy(kvorum(), tmp_path, member.endpoint, PREFIX) as address,
+        Client(address, 5) as client,
+    ):
+        client.put(b"k0", b"old")
+        owned(client, direct, b"k0")
+        with refused_with(ERR_TOO_MANY_OPS()):
+            client.txn(success=[op_put(b"k%d" % number, b"a new and long value") for number in range(5000)])
+        assert client.get(b"k0") == direct.get(b"k0") == b"old"

@@ -26,7 +26,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, TypeAlias, final
 
 from kvorum import limits
-from kvorum.errors import ERR_TIMEOUT, EtcdError
+from kvorum.errors import ERR_TIMEOUT, ERR_TOO_MANY_OPS, EtcdError
 from kvorum.key_range import prefix_end
 from kvorum.logging import Logger
 from kvorum.proto import rpc_pb2
@@ -166,7 +166,7 @@ class LeasedKeys:
     async def txn(self, message: bytes, send: SendRequest, metadata: Metadata) -> bytes:
         """Run a transaction."""
         if takes_long_to_parse(message, rpc_pb2.TxnRequest, limits.MAX_REQUEST_ELEMENTS):
-            return await send(message)  # the members refuse it
+            raise ERR_TOO_MANY_OPS  # members may allow it, but finding its keys would take seconds
         request = rpc_pb2.TxnRequest.FromString(message)
         written = list(dict.fromkeys(written_intervals(request)))
         if not written:
