@@ -11,6 +11,7 @@ import uvloop
 
 from kvorum import failpoint
 from kvorum.raft.types import Entry, HardState
+from kvorum.wal.disk import OsDisk
 from kvorum.wal.errors import WalFailedError
 from kvorum.wal.kernel_sync import KernelSync
 from kvorum.wal.memdisk import MemoryDisk
@@ -191,3 +192,20 @@ def test_the_thread_cuts_segments(tmp_path: Path) -> None:
 
     uvloop.run(write())
     assert len(recover(str(tmp_path / "wal"), WalSnapshot(), segment_bytes=2048).entries) == 39
+
+
+def test_the_thread_survives_any_failure_of_a_preallocation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: int) -> None:
+        raise MemoryError
+
+    async def write() -> None:
+        wal = Wal.create(str(tmp_path / "wal"), METADATA)
+        monkeypatch.setattr(OsDisk, "preallocate", fail)
+        writer = WalWriter(wal, asyncio.get_running_loop(), kernel_sync=False)
+        await asyncio.wait_for(flush_in_thread(writer, wal, [entry(1)]), 20)
+        writer.close()
+        wal.close()
+
+    asyncio.run(write())

@@ -199,7 +199,7 @@ class WalWriter:
         """Preallocate the next segment while no batch waits. The cut tries again after a failure."""
         try:
             self._wal.make_next_segment()
-        except OSError as error:
+        except Exception as error:  # the thread must stay, or batches would wait forever
             _LOGGER.warning(
                 "failed to preallocate space when creating a new WAL", extra={"error": str(error)}
             )
