@@ -19,6 +19,7 @@ from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import psutil
 import pytest
@@ -27,6 +28,7 @@ from kvorum import failpoint
 from kvorum.client import Client, DeadlineExceededError, EtcdError, Put
 from kvorum.embed import Cluster, LoopMember, Member, StartError
 from kvorum.flags import FlagError
+from kvorum.mvcc.backend import BackendError
 from kvorum.rpc.sockets import ListenError
 from tests.support.waiting import wait_until
 
@@ -741,3 +743,36 @@ def test_a_member_in_the_loop_that_fails_stops_and_applies_the_entry_later(
     finally:
         failpoint.configure("")
     assert "the member has failed" in caplog.text
+
+
+@pytest.mark.parametrize("fails", ["the start of a thread", "the last commit"])
+def test_a_member_in_the_loop_starts_again_after_a_failed_start_or_close(tmp_path: Path, fails: str) -> None:
+    etcd = LoopMember(data_dir=tmp_path)
+    start_thread = threading.Thread.start
+
+    def without_wal_thread(thread: threading.Thread) -> None:
+        if thread.name == "kvorum-wal":
+            raise RuntimeError("can't start new thread")
+        start_thread(thread)
+
+    async def main() -> None:
+        await etcd.start()
+        if fails == "the last commit":
+            failpoint.configure("backend_before_commit=eio")
+            with pytest.raises(BackendError):
+                await etcd.close()
+            failpoint.configure("")
+        else:
+            await etcd.close()
+            with (
+                mock.patch.object(threading.Thread, "start", without_wal_thread),
+                pytest.raises(RuntimeError),
+            ):
+                await etcd.start()
+        async with etcd, etcd.async_client() as client:
+            await client.put("key", "value")
+
+    try:
+        asyncio.run(main())
+    finally:
+        failpoint.configure("")

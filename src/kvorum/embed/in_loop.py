@@ -143,20 +143,25 @@ class LoopMember(Served):
 
     async def _close(self) -> None:
         try:
-            await in_own_thread(self._close_clients)
-            if self._starting is not None:
-                self._starting.cancel()
-                await asyncio.gather(self._starting, return_exceptions=True)
-            if self._member is not None and self._needs_stop:
-                self._needs_stop = False
-                self._stopping = self._stopping or asyncio.create_task(self._member.stop())
-                await self._stopping
-                gc.unfreeze()  # the member has excluded its keys from collections, and all else with them
-            if self._remove_data is not None:
-                self._remove_data()
+            try:
+                await in_own_thread(self._close_clients)
+            finally:
+                await self._stop()
         finally:
             self._starting = self._closing = None
             self._starters = 0
+
+    async def _stop(self) -> None:
+        if self._starting is not None:
+            self._starting.cancel()
+            await asyncio.gather(self._starting, return_exceptions=True)
+        if self._member is not None and self._needs_stop:
+            self._needs_stop = False
+            self._stopping = self._stopping or asyncio.create_task(self._member.stop())
+            await self._stopping
+            gc.unfreeze()  # the member has excluded its keys from collections, and all else with them
+        if self._remove_data is not None:
+            self._remove_data()
 
 
 def _remove(directory: str, process: int) -> None:

@@ -10,6 +10,7 @@ restartNode).
 import os
 import random
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Final, final
 
@@ -92,9 +93,10 @@ class MemberParts:
 
     def close(self) -> None:
         """Close the files. The WAL's writer thread must have ended."""
-        self.store.close()
-        self.wal.close()
-        self.lock.release()
+        with ExitStack() as others:
+            others.callback(self.lock.release)
+            others.callback(self.wal.close)
+            self.store.close()
 
 
 def _unchanged(config: RaftConfig) -> RaftConfig:

@@ -92,6 +92,8 @@ class Member:
         self._tokens: Tokens | None = None
         self._passwords: Final = PasswordHasher(checked_cost(config.bcrypt_cost, log))
         self._local_host = ""
+        self._is_open = False
+        """Whether the node and the parts around it exist."""
         self._security: Security
         self._transport: MemberTransport
         self._cluster_services: ClusterServices
@@ -128,6 +130,7 @@ class Member:
         bootstrap, joined = await self._bootstrap(security)
         had_data = bootstrap.has_data
         self._open(bootstrap, joined)
+        self._is_open = True
         assert self._parts is not None, "opened before"
         join_check = JoinCheck(config, self.node.cluster, self._parts.raft)
         self._parts.raft.campaign_only_if(join_check.has_all_members)
@@ -448,9 +451,18 @@ class Member:
         await self._ports.shutdown_clients(grace_seconds)
         if self._traces is not None:
             await asyncio.to_thread(self._traces.close)
-        if self._parts is None or self._writer is None:
-            await self._ports.shutdown_peers(0)
-            return
+        if self._is_open:
+            await self._stop_node()
+        elif self._parts is not None:  # the start has failed halfway
+            self._parts.store.backend.forbid_commits()
+        await self._ports.shutdown_peers(0)
+        if self._writer is not None:
+            self._writer.close()
+        self._background.shutdown()
+        if self._parts is not None:
+            self._parts.close()
+
+    async def _stop_node(self) -> None:
         if self._auto_compaction is not None:
             self._auto_compaction.stop()
         if not self.failed.done():
@@ -462,10 +474,6 @@ class Member:
         await idle.wait()
         self._cluster_services.stop()
         await self._transport.stop()
-        await self._ports.shutdown_peers(0)
-        self._writer.close()
-        self._background.shutdown()
-        self._parts.close()
 
 
 def _files_of(config: Config, parts: MemberParts, sink: SnapshotSink) -> MemberFiles:
