@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from kvorum import errors
 from kvorum.apply.applier import ERR_NOT_APPLIED, Result
-from kvorum.mvcc.backend import ReadError
+from kvorum.mvcc.backend import BackendError, ReadError
 from kvorum.mvcc.store import Store
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited, fields, varint
@@ -264,3 +264,13 @@ def test_a_read_error_of_the_database_is_not_an_invalid_entry(tmp_path: Path) ->
     store.backend.abandon()
     with pytest.raises(ReadError):
         applier.apply(requests.TXN, pb.TxnRequest(success=[put(b"k", ignore_value=True)]).SerializeToString())
+
+
+def test_a_transaction_that_cannot_be_undone_stops_the_member(tmp_path: Path) -> None:
+    """A failed allocation can leave a change half done. The error of the undo must not count as a refusal."""
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    transaction = store.write()
+    transaction.changes.append(transaction.put(b"k", b"v"))  # a change that has no record
+    with pytest.raises(BackendError, match="failed to undo"):
+        transaction.rollback()
+    store.close()

@@ -4,6 +4,7 @@ import errno
 import os
 import random
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from crc32c import crc32c
@@ -142,3 +143,17 @@ def test_a_disk_failure_at_any_call_leaves_no_partial_snapshot(number: int) -> N
             newest = Snapshotter(SNAP_DIR, disk=after).load_newest()
             assert newest == snapshot(20) or (newest == snapshot(10) and not saved), (at, seed)
             assert not any(name.endswith(".broken") for name in after.list(SNAP_DIR)), (at, seed)
+
+
+def test_a_file_that_cannot_be_read_now_is_kept() -> None:
+    """The log may begin after it. Without the file, the member could never start again."""
+    disk = MemoryDisk()
+    disk.make_dirs(SNAP_DIR)
+    snapshotter = Snapshotter(SNAP_DIR, disk=disk)
+    snapshotter.save(snapshot(10))
+    with (
+        mock.patch.object(MemoryDisk, "open", side_effect=OSError(errno.EMFILE, "Too many open files")),
+        pytest.raises(OSError, match="Too many"),
+    ):
+        snapshotter.load_newest()
+    assert snapshotter.load_newest() == snapshot(10)

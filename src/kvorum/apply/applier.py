@@ -31,7 +31,7 @@ from kvorum.mvcc.keyvalue import is_delete, key_of, parse
 from kvorum.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.mvcc.write import WriteTxn
-from kvorum.proto.descriptors import raise_if_out_of_memory
+from kvorum.out_of_memory import raise_if_out_of_memory
 from kvorum.proto.go_strings import readable_text, with_bytes
 from kvorum.proto.membership_pb2 import (
     ClusterMemberAttrSetRequest,
@@ -326,7 +326,7 @@ class Applier:
             # Tracebacks would keep the callers' entries in memory until a garbage collection.
             error.__context__ = None
             return Result(0, b"", error.with_traceback(None))
-        raise_if_out_of_memory(error)
+        raise_if_out_of_memory()
         return self._refuse(number, error)
 
     def _refuse(self, number: int, reason: object) -> Result:

@@ -207,6 +207,13 @@ class WriteTxn:
 
     def undo(self) -> Steps[None]:
         """Do the work of ``rollback`` in steps."""
+        try:
+            yield from self._undo_changes()
+        except Exception as error:  # the failure of the transaction has left a change half done
+            raise self._store.backend.fail("undo a transaction", error) from error
+        self._store.txn_rolled_back(self)
+
+    def _undo_changes(self) -> Steps[None]:
         store = self._store
         read_bytes = 0
 
@@ -220,15 +227,11 @@ class WriteTxn:
             change = self.changes[sub]
             self._index.undo(key_of(change), record)
             packed = pack_revision(self.main, sub << 1 | is_delete(change))
-            try:
-                deleted = self._lmdb.delete(packed, b"", self._db)
-            except lmdb.Error as error:
-                raise store.backend.fail("delete", error) from error
+            deleted = self._lmdb.delete(packed, b"", self._db)
             assert deleted, "a change without a record"
             if not sub % STEP_KEYS or read_bytes >= STEP_BYTES:
                 read_bytes = 0
                 yield
-        store.txn_rolled_back(self)
 
     def __enter__(self) -> WriteTxn:
         return self

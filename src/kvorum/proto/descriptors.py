@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
-from google.protobuf.message import DecodeError, EncodeError, Message
+from google.protobuf.message import Message
 
 _factory: Final[Any] = message_factory  # the type stubs know only the newest version
 
@@ -27,12 +27,3 @@ def message_class(kind: Descriptor) -> type[Message]:
     else:
         found = _factory.MessageFactory(kind.file.pool).GetPrototype(kind)
     return found
-
-
-def raise_if_out_of_memory(error: Exception) -> None:
-    """Raise MemoryError if protobuf has failed for a lack of memory, and not because of the bytes.
-
-    Old versions of its parser do not name the reason.
-    """
-    if isinstance(error, EncodeError) or (isinstance(error, DecodeError) and "alloc failed" in str(error)):
-        raise MemoryError(str(error)) from error

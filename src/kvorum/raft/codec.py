@@ -15,8 +15,8 @@ from google.protobuf.message import DecodeError as ProtobufDecodeError
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum.limits import RAFT_MAX_FIELDS_PER_MESSAGE, RAFT_MAX_SIZE_PER_MESSAGE
+from kvorum.out_of_memory import raise_if_out_of_memory
 from kvorum.proto import raft_pb2
-from kvorum.proto.descriptors import raise_if_out_of_memory
 from kvorum.proto.elements import has_more_fields
 from kvorum.proto.wire import SHORT_VARINTS, varint
 from kvorum.raft.types import (
@@ -407,6 +407,6 @@ def _parse(message: _M, data: Bytes, what: str) -> _M:
     try:
         message.ParseFromString(bytes(data))
     except ProtobufDecodeError as error:
-        raise_if_out_of_memory(error)
+        raise_if_out_of_memory()
         raise CodecError(f"not {what}: {error}") from error
     return message

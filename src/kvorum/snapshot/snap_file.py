@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, final
 from crc32c import crc32c
 
 from kvorum import failpoint
+from kvorum.out_of_memory import raise_if_out_of_memory
 from kvorum.proto import snap_pb2
 from kvorum.proto.wire import varint
 from kvorum.raft.codec import CodecError, decode_snapshot, encode_snapshot
@@ -60,6 +61,7 @@ def decode_snap_file(content: bytes, path: str) -> Snapshot:
     try:
         message.ParseFromString(content)
     except Exception as error:  # protobuf's DecodeError has moved between its releases
+        raise_if_out_of_memory()
         raise SnapFileError(f"snap: {path} is not a snapshot file: {error}") from error
     if not message.data or not message.crc:
         raise SnapFileError(f"snap: {path} is empty")
@@ -184,12 +186,13 @@ class Snapshotter:
             self._disk.sync_dir(self.directory)
 
     def _load(self, name: str) -> Snapshot | None:
+        """Read a file, or rename it if it is damaged. Raises OSError, because the next read may succeed."""
         path = os.path.join(self.directory, name)
         try:
             snapshot = read_snap_file(path, self._disk)
             if snap_name(snapshot.metadata.term, snapshot.metadata.index) != name:
                 raise SnapFileError(f"snap: {path} does not have the snapshot that its name says")
-        except (SnapFileError, OSError) as error:
+        except SnapFileError as error:
             _LOGGER.warning("failed to read a snap file", extra={"path": path, "error": str(error)})
         else:
             return snapshot
