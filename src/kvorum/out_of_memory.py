@@ -6,13 +6,20 @@ error for an invalid log entry would skip the entry, while the other members app
 
 from typing import Final
 
+from google.protobuf.message import DecodeError
+
 _PROBE_BYTES: Final = 64 * 1024 * 1024
-"""More than the parser needs for a request of the default size limit."""
+"""More than the parser needs for a request of the default size limit, besides its copies."""
 
 
-def raise_if_out_of_memory() -> None:
-    """Raise MemoryError if memory is short. Call it in the error's handler, before its data is freed.
+def raise_if_out_of_memory(error: Exception, message_bytes: int) -> None:
+    """Raise MemoryError if a lack of memory may have caused an error with a message of this size.
 
-    The pages of the probe are never used, so this takes some microseconds.
+    Call it in the error's handler, before its data is freed. The pages of the probe are never used, so this
+    takes some microseconds.
     """
-    bytes(_PROBE_BYTES)
+    if isinstance(error, DecodeError) and "alloc failed" in str(
+        error
+    ):  # only new versions of protobuf name the reason
+        raise MemoryError from error
+    bytes(_PROBE_BYTES + 3 * message_bytes)

@@ -249,7 +249,7 @@ from tests.apply.test_total import replica
 body = PutRequest(key=b"k", value=bytes(100 << 20)).SerializeToString()
 with replica() as there:
     before = resource.getrlimit(resource.RLIMIT_AS)
-    resource.setrlimit(resource.RLIMIT_AS, (psutil.Process().memory_info().vms + (10 << 20), before[1]))
+    resource.setrlimit(resource.RLIMIT_AS, (psutil.Process().memory_info().vms + (80 << 20), before[1]))
     with contextlib.suppress(MemoryError):
         raise SystemExit(f"the entry was answered: {there._applier.apply(requests.PUT, body).error}")
     resource.setrlimit(resource.RLIMIT_AS, before)

@@ -230,6 +230,7 @@ class Applier:
         v2: V2Applier | None = None,
     ) -> None:
         self.alarms: Final = Alarms(store.table(b"alarm"))
+        self._request_bytes = 0
         self.is_awaited: Callable[[], bool] = lambda: True
         """Returns whether a call waits for the response to the current request."""
         self._store: Final = store
@@ -276,6 +277,7 @@ class Applier:
         self, number: int, body: bytes, parsed: object = None, identity: bytes = b""
     ) -> Result | LongRequest:
         """Apply a request like ``apply``, but return a LongRequest with the remaining steps if it is long."""
+        self._request_bytes = len(body)
         try:
             if isinstance(parsed, LocalWork):
                 return self._start(number, parsed.begin(), _without_response)
@@ -326,7 +328,7 @@ class Applier:
             # Tracebacks would keep the callers' entries in memory until a garbage collection.
             error.__context__ = None
             return Result(0, b"", error.with_traceback(None))
-        raise_if_out_of_memory()
+        raise_if_out_of_memory(error, self._request_bytes)
         return self._refuse(number, error)
 
     def _refuse(self, number: int, reason: object) -> Result:

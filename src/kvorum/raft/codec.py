@@ -407,6 +407,6 @@ def _parse(message: _M, data: Bytes, what: str) -> _M:
     try:
         message.ParseFromString(bytes(data))
     except ProtobufDecodeError as error:
-        raise_if_out_of_memory()
+        raise_if_out_of_memory(error, len(data))
         raise CodecError(f"not {what}: {error}") from error
     return message

@@ -61,7 +61,7 @@ def decode_snap_file(content: bytes, path: str) -> Snapshot:
     try:
         message.ParseFromString(content)
     except Exception as error:  # protobuf's DecodeError has moved between its releases
-        raise_if_out_of_memory()
+        raise_if_out_of_memory(error, len(content))
         raise SnapFileError(f"snap: {path} is not a snapshot file: {error}") from error
     if not message.data or not message.crc:
         raise SnapFileError(f"snap: {path} is empty")
