@@ -38,6 +38,11 @@ def put(client: Connection, key: str, body: bytes) -> Answer:
     return client.ask("PUT", f"/v2/keys/{key}".encode(), (FORM,), body)
 
 
+def test_a_form_above_the_limit_is_refused_before_it_is_decoded(client: Connection) -> None:
+    refused = put(client, "large", b"dir=" + b"\xff" * (4 * MIB))
+    assert json.loads(refused.body)["cause"] == "etcdserver: request is too large"
+
+
 def test_values_above_the_limit_are_refused(client: Connection, member: Member) -> None:
     assert put(client, "large", b"value=" + b"x" * (MIB + MIB // 4)).status == 201
     refused = put(client, "large", b"value=" + b"x" * (2 * MIB))

@@ -236,3 +236,20 @@ def test_ttls_overflow_like_in_go() -> None:
     assert expiration_of(1 << 63, NOW) == NOW
     assert expiration_of((1 << 64) - 1, NOW) == NOW - 1_000_000_000
     assert expiration_of(10_000_000_000, NOW) < 0
+
+
+@given(
+    st.lists(st.sampled_from([b"%", b"4", b"1", b"=", b"x", b"\n", b"%41", b"%3D"])).map(b"".join),
+    st.integers(1, 5),
+)
+def test_a_value_is_decoded_in_pieces_as_at_once(value: bytes, piece_bytes: int) -> None:
+    def outcome() -> str:
+        try:
+            return parse_key_request(request_of("PUT", "", b"value=" + value), NOW)[0].val
+        except V2Error as error:
+            return error.to_json().decode()
+
+    at_once = outcome()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("kvorum.v2.api.form_parser._PIECE_BYTES", piece_bytes)
+        assert outcome() == at_once

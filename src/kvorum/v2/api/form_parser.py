@@ -20,6 +20,8 @@ Form: TypeAlias = dict[str, str]
 _FORM_TYPE: Final = "application/x-www-form-urlencoded"
 _WITH_FORM: Final = frozenset(("POST", "PUT", "PATCH"))
 _BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})")
+_PIECE_BYTES: Final = 1 << 16
+"""Bytes that are decoded at once. The search for a broken escape is slow, so it covers only one piece."""
 _PERCENT_AS_EQUALS: Final = bytes.maketrans(b"%", b"=")
 _TOKEN: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 _TYPE_CHARACTERS: Final = 1024
@@ -76,18 +78,30 @@ def _unescape(raw: bytes) -> str:
     if b"+" in raw:
         raw = raw.replace(b"+", b" ")
     if b"%" in raw:
-        # Quoted-printable has the same escapes with another prefix, and a decoder in C.
-        quoted = raw.replace(b"=", b"=3D").translate(_PERCENT_AS_EQUALS)
-        decoded = a2b_qp(quoted)
-        # Each valid escape, and only that, makes the text shorter by two; but so may an escaped line end.
-        # The search for a single byte is much faster, so it comes first.
-        has_escaped_end = (b"\n" in raw and b"%\n" in raw) or (b"\r" in raw and b"%\r" in raw)
-        if len(quoted) - len(decoded) != 2 * quoted.count(b"=") or has_escaped_end:
-            broken = _BROKEN_ESCAPE.search(raw)
-            assert broken is not None, "one of the escapes is invalid"
-            raise FormError(f"invalid URL escape {quote(raw[broken.start() :][:3])}")
-        raw = decoded
+        pieces = []
+        at = 0
+        while at < len(raw):
+            end = raw.find(b"%", at + _PIECE_BYTES)  # no valid escape contains a second one
+            end = len(raw) if end < 0 else end
+            pieces.append(_unescape_piece(raw, at, end))
+            at = end
+        raw = b"".join(pieces)
     return raw.decode("utf-8", "surrogateescape")
+
+
+def _unescape_piece(raw: bytes, at: int, end: int) -> bytes:
+    """Decode ``raw[at:end]`` as quoted-printable, which has the same escapes with another prefix."""
+    piece = raw[at:end]
+    quoted = piece.replace(b"=", b"=3D").translate(_PERCENT_AS_EQUALS)
+    decoded = a2b_qp(quoted)
+    # Each valid escape, and only that, makes the text shorter by two; but so may an escaped line end.
+    # The search for a single byte is much faster, so it comes first.
+    has_escaped_end = (b"\n" in piece and b"%\n" in piece) or (b"\r" in piece and b"%\r" in piece)
+    if len(quoted) - len(decoded) != 2 * quoted.count(b"=") or has_escaped_end:
+        broken = _BROKEN_ESCAPE.search(raw, at)
+        assert broken is not None, "one of the escapes is invalid"
+        raise FormError(f"invalid URL escape {quote(raw[broken.start() :][:3])}")
+    return decoded
 
 
 def media_type(header: str) -> tuple[str, str]:

@@ -55,6 +55,7 @@ class V2Api:
     def install(self, http: HttpServer, max_request_bytes: int) -> None:
         """Register all routes below ``/v2``."""
         body_bytes = max_request_bytes * limits.V2_FORM_FACTOR + limits.V2_FORM_OVERHEAD_BYTES
+        self._keys.max_form_bytes = max_request_bytes + limits.V2_FORM_OVERHEAD_BYTES
         for path in (PREFIX, PREFIX + "/"):
             http.route(METHODS, path, self._keys, max_body_bytes=body_bytes)
         self._auth.install(http)

@@ -5,10 +5,11 @@ read needs a task. So does a request with a password, because the password is ch
 etcd 3.4.23 ``v2http/client.go`` (keysHandler), ``v2_server.go``.
 """
 
+import sys
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeAlias, final
 
-from kvorum.errors import EtcdError
+from kvorum.errors import ERR_REQUEST_TOO_LARGE, EtcdError
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.v2.api.credentials import UpToDate, V2Access
 from kvorum.v2.api.key_request import PREFIX, parse_key_request
@@ -97,11 +98,16 @@ class KeysHandler:
         self._access: Final = access
         self._up_to_date: Final = up_to_date
         self._clock: Final = clock
+        self.max_form_bytes = sys.maxsize
+        """The size of a decoded form from which its values cannot fit into a log entry."""
 
     def __call__(
         self, request: HttpRequest
     ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
         """Handle a request. Returns the same as ``KeyOperations.run``."""
+        body = request.body
+        if len(body) > self.max_form_bytes and len(body) - 2 * body.count(b"%") > self.max_form_bytes:
+            return self._responses.outcome(request, ERR_REQUEST_TOO_LARGE())  # decoding it would take long
         try:
             parsed, no_value = parse_key_request(request, self._clock())
         except V2Error as error:

@@ -6,6 +6,7 @@ checks whether an update changes anything. Source: etcd 3.4.23 ``v2auth/auth.go`
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final, TypeAlias, final
 
 from kvorum.golang import json_string
@@ -50,9 +51,15 @@ class Permissions:
 
     def allow(self, key: str, *, write: bool, recursive: bool) -> bool:
         """Return whether a key, or all keys below it, may be read or written."""
-        return any(
-            _matches(pattern, key, recursive) for pattern in (self.write if write else self.read) or ()
-        )
+        if key.startswith(self._prefixes[write]):
+            return True
+        return not recursive and key in ((self.write if write else self.read) or ())
+
+    @cached_property
+    def _prefixes(self) -> list[tuple[str, ...]]:
+        """The prefixes to read, and those to write. A user may have 100,000 patterns."""
+        both = self.read or (), self.write or ()
+        return [tuple(pattern[:-1] for pattern in some if pattern.endswith("*")) for some in both]
 
     def to_json(self) -> str:
         """Return etcd's JSON."""
@@ -201,9 +208,3 @@ def _with(names: Names, more: Names, what: str) -> Names:
 
 def _without(names: Names, less: Names) -> Names:
     return _in_order(set(names or ()).difference(less or ()))
-
-
-def _matches(pattern: str, key: str, recursive: bool) -> bool:
-    if pattern.endswith("*"):
-        return key.startswith(pattern[:-1])
-    return not recursive and key == pattern

@@ -28,8 +28,7 @@ def join(parent: str, name: str) -> str:
 def is_hidden(watched: str, path: str) -> bool:
     """Return whether ``path`` is hidden from a watcher of ``watched``: a part below begins with ``_``.
 
-    If ``watched`` is longer than ``path``, it was inside a deleted directory. That event isn't hidden.
+    Both are clean. If ``watched`` is longer than ``path``, it was inside a deleted directory. That event
+    isn't hidden.
     """
-    if len(watched) > len(path):
-        return False
-    return "/_" in clean("/" + path[len(watched) :])
+    return path.find("/_", len(watched) - 1) >= 0
