@@ -316,3 +316,12 @@ def test_names_too_long_for_etcd_are_rejected() -> None:
         with pytest.raises(EtcdError) as refused:
             add("x" * 32_769)
         assert refused.value == errors.ERR_INVALID_AUTH_MGMT()
+
+
+def test_many_checks_across_two_roles_merge_them() -> None:
+    """Each check follows fewer ranges than a merge needs, but a transaction makes thousands of them."""
+    ranges = [(b"%04d" % number, b"%04d" % (number + 1)) for number in range(990)]
+    union = Union([Coverage(ranges[::2]), Coverage(ranges[1::2])])
+    started = time.thread_time()
+    assert all(union.covers(b"0000", b"0990") for _ in range(2000))
+    assert time.thread_time() - started < 4 * fixed_work()

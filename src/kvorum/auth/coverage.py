@@ -25,7 +25,9 @@ _FEW_RANGES: Final = 100
 _MOST_MARKS: Final = 16
 """Unions that a set of keys notes. Those of earlier permissions are among them."""
 _FEW_STEPS: Final = 1000
-"""Ranges of several sets that one check follows, in 2 ms. If it needs more, it merges the sets."""
+"""Ranges of several sets that all checks of a union follow, in 2 ms. After that, it merges the sets."""
+_FEW_LOOKUPS: Final = 8
+"""A set of keys notes the result of a check that has looked up more keys than this."""
 
 
 @final
@@ -87,12 +89,14 @@ class Coverage:
 class Union:
     """What several sets cover together, until one of them changes."""
 
-    __slots__ = ("_mark", "_parts")
+    __slots__ = ("_mark", "_parts", "_steps")
 
     def __init__(self, parts: Iterable[Coverage]) -> None:
         self._mark: Final = object()
         """Stands for this union in ``KeySet.covered``, which may be kept for longer."""
         self._parts: Final[list[Coverage]] = []
+        self._steps = 0
+        """How often checks have followed a range into the next one. One request can make thousands."""
         small: list[tuple[bytes, bytes]] = []
         for part in parts:
             if len(part) <= _FEW_RANGES:
@@ -129,7 +133,7 @@ class Union:
                 return False
             key = keys.first(end) if end else None
             steps += 1
-        if steps > _FEW_RANGES:
+        if steps > _FEW_LOOKUPS:
             if covered is None or len(covered.by) == _MOST_MARKS:
                 covered = keys.covered = Covered()
             covered.by.append(self._mark)
@@ -142,11 +146,10 @@ class Union:
         whose end is not after its key is covered if the key is.
         """
         end = self._end_at(key)
-        steps = 0
         while end and (range_end == OPEN_END or end < range_end):
             end = self._end_at(end)
-            steps += 1
-            if steps == _FEW_STEPS:
+            self._steps += end is not None
+            if self._steps >= _FEW_STEPS and len(self._parts) > 1:
                 self._parts[:] = [Coverage.of_merged(chain.from_iterable(map(Coverage.ranges, self._parts)))]
         return end is not None
 

@@ -47,6 +47,8 @@ _STEP_USERS: Final = 256
 _TREE_RANGES: Final = 1000
 """The largest ``SearchTree``, which takes 5 ms. With more permissions, a user may read each reversed range
 whose key is permitted."""
+_TREE_BYTES: Final = 4 * 1024 * 1024
+"""The same for the size of the user's roles."""
 
 READ: Final = int(Permission.Type.READ)
 WRITE: Final = int(Permission.Type.WRITE)
@@ -469,7 +471,12 @@ class AuthStore:
 
     def _tree_of(self, access: UserPermissions, kinds: tuple[int, int]) -> SearchTree | None:
         ranges: list[tuple[bytes, bytes]] = []
-        for role in filter(None, map(self.role, sorted(access.roles, key=raw_bytes))):
+        size = 0
+        for name in sorted(access.roles, key=raw_bytes):
+            size += self.role_bytes(name)
+            if size > _TREE_BYTES:
+                return None
+            role = self.role(name) or Role()
             granted = (_keys_of(each) for each in role.keyPermission if each.permType in kinds)
             ranges += filter(None, map(bounds_of, granted))
             if len(ranges) > _TREE_RANGES:

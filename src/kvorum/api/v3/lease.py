@@ -36,6 +36,8 @@ from kvorum.steps import Steps
 # LeaseKeepAliveResponse: ID = 2, TTL = 3. LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
 _ID_TAG: Final = b"\x10"
 _TTL_TAG: Final = b"\x18"
+_CHECKED_LEASES_PER_STEP: Final = 32
+"""A check looks up a key of the lease for each range that the user may read."""
 _LEASES_TAG: Final = b"\x12"
 _STATUS_ID_TAG: Final = b"\x08"
 
@@ -223,10 +225,11 @@ class LeaseService(V3Service):
         revision, lessor = self.node.revision, self.node.lessor
         names = lessor.names()
         sorter: Sorter[tuple[float, int]] = Sorter(tuple, descending=False, limit=0)
-        for at in range(0, len(names), STEP_KEYS):
+        step = _CHECKED_LEASES_PER_STEP if self.users.enabled else STEP_KEYS
+        for at in range(0, len(names), step):
             if at:
                 yield
-            some = [*map(number_of, names[at : at + STEP_KEYS])]
+            some = [*map(number_of, names[at : at + step])]
             if self.users.enabled:
                 self.gate.check_lease_keys(call, some)
             sorter.add(lessor.expiries(some))
