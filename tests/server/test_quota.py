@@ -7,6 +7,7 @@ import grpc
 from kvorum import errors
 from kvorum.member.metrics import NodeHealth
 from kvorum.proto import rpc_pb2 as pb
+from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.inside import running_inside
 
@@ -81,3 +82,19 @@ def test_health_checks_read_each_type_of_alarm_once(tmp_path: Path) -> None:
             request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member, alarm=pb.NOSPACE)
             client.call("etcdserverpb.Maintenance/Alarm", request, pb.AlarmResponse)
         assert inside.call(NodeHealth(inside.node, 1.0).alarms) == ["NOSPACE"]
+
+
+def test_waiting_puts_that_keep_their_values_are_limited(tmp_path: Path) -> None:
+    """Each stores the value again. The quota is checked before they are proposed, and cannot count that."""
+    flags = (f"--quota-backend-bytes={QUOTA}", f"--max-request-bytes={1 << 27}")  # eight may wait
+    keep = pb.TxnRequest(success=[op_put(key, b"", ignore_value=True) for key in (b"a", b"b")])
+    with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
+        client.txn(success=[op_put(b"a", b""), op_put(b"b", b"")])
+        with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+            for _ in range(2):  # the second time shows that applied puts count no longer
+                calls = [
+                    raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(6)
+                ]
+                raw.flush()
+                texts = [raw.finish(call).get("grpc-message", "") for call in calls]
+                assert texts == [""] * 4 + [errors.ERR_REQUEST_TOO_MANY_REQUESTS.message] * 2

@@ -138,6 +138,15 @@ class ParsedTxn:
         return costs[self]
 
     @property
+    def kept_values(self) -> int:
+        """The number of puts with ``ignore_value``, in all branches."""
+        count = 0
+        for transaction in self.with_nested():
+            for kind, part in (*transaction.success, *transaction.failure):
+                count += kind == PUT and part.ignore_value
+        return count
+
+    @property
     def memory_bytes(self) -> int:
         """Roughly the memory of this object, without its keys and values and without nested transactions."""
         return _OPERATION_MEMORY_BYTES * (len(self.compares) + len(self.success) + len(self.failure))

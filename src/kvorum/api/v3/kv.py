@@ -10,6 +10,7 @@ from typing import Final, TypeVar, final
 from kvorum import errors, failpoint, limits
 from kvorum.api.gate import LENIENT_VERSIONS, Gate
 from kvorum.api.v3 import kv_checks
+from kvorum.api.v3.kept_values import ValueKeepingPuts
 from kvorum.api.v3.service import Methods, V3Service, known_fields, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.apply import range as ranges
@@ -58,6 +59,7 @@ class KvService(V3Service):
         node.reads.run_batch = self._times.run
         self._max_txn_ops: Final = max_txn_ops
         self._chunk_bytes: Final = max_request_bytes
+        self._kept_values: Final = ValueKeepingPuts(node, max_request_bytes)
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -128,7 +130,8 @@ class KvService(V3Service):
             call.fail(error.code, error.message)
         else:
             done = partial(self.answer, call)
-            self.propose_body(call, requests.PUT, put_for_log(request, body), done, request)
+            through = partial(self._kept_values.propose, 1) if request.ignore_value else None
+            self.propose_body(call, requests.PUT, put_for_log(request, body), done, request, through)
 
     def delete_range(self, call: UnaryCall, body: bytes) -> None:
         """Delete the keys of a range."""
@@ -157,7 +160,9 @@ class KvService(V3Service):
             if self.node.cluster.version in LENIENT_VERSIONS:
                 txn.refuse_lost_keys(opened)
                 body = txn.for_lenient_members(body, opened)
-            self.propose_body(call, requests.TXN, body, partial(self.answer, call), parsed)
+            kept = opened.kept_values
+            through = partial(self._kept_values.propose, kept) if kept else None
+            self.propose_body(call, requests.TXN, body, partial(self.answer, call), parsed, through)
         else:
             size = len(body) + opened.memory_bytes
             run = partial(self._run_txn, call, opened, size)

@@ -1,6 +1,7 @@
 """The base class of the v3 services, and functions to parse requests and encode answers."""
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
@@ -19,6 +20,7 @@ from kvorum.server.node import Node
 from kvorum.server.propose import Done
 
 M = TypeVar("M", bound=Message)
+Propose = Callable[[int, bytes, Done, object, bytes], None]
 
 
 class Methods(Protocol):
@@ -58,24 +60,43 @@ class V3Service:
         """
         self.propose_body(call, number, known_fields(request), done or partial(self.answer, call), parsed)
 
-    def propose_body(self, call: UnaryCall, number: int, body: bytes, done: Done, parsed: object) -> None:
-        """Propose a request as ``propose`` does, in the form that enters the log."""
+    def propose_body(
+        self,
+        call: UnaryCall,
+        number: int,
+        body: bytes,
+        done: Done,
+        parsed: object,
+        through: Propose | None = None,
+    ) -> None:
+        """Propose a request as ``propose`` does, in the form that enters the log.
+
+        ``through`` is called instead of ``Node.propose``.
+        """
+        through = through or self.node.propose
         user = self.gate.log_identity(call) if self.users.enabled else b""
         if user and self.gate.must_check_entry(number, body, parsed, user):
-            propose = partial(self._propose_allowed, call, number, body, done, parsed)
+            propose = partial(self._propose_allowed, through, call, number, body, done, parsed)
             self.node.reads.wait(lambda error: call.run_deferred(partial(propose, error)), len(body))
         else:
-            self.node.propose(number, body, done, parsed, user)
+            through(number, body, done, parsed, user)
 
     def _propose_allowed(
-        self, call: UnaryCall, number: int, body: bytes, done: Done, parsed: object, error: EtcdError | None
+        self,
+        through: Propose,
+        call: UnaryCall,
+        number: int,
+        body: bytes,
+        done: Done,
+        parsed: object,
+        error: EtcdError | None,
     ) -> None:
         """Propose a request only if its user has the permission now. This member knows the newest users."""
         if error is not None:
             raise error
         user = self.gate.log_identity(call)
         self.gate.check_entry(number, body, parsed, user)
-        self.node.propose(number, body, done, parsed, user)
+        through(number, body, done, parsed, user)
 
     def answer(self, call: UnaryCall, result: Result) -> None:
         """Answer with the result of the applied request."""

@@ -1,0 +1,39 @@
+"""Limits the waiting puts with ``ignore_value``.
+
+Such a put is short, but it stores the key's value again. The quota is checked before a request is proposed,
+so it cannot count that value. Thousands of waiting puts could fill the disks of all members.
+"""
+
+from typing import Final, final
+
+from kvorum.apply.applier import Result
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.server.node import Node
+from kvorum.server.propose import Done
+
+_ALLOWED_BYTES: Final = 1 << 30
+"""What the waiting puts may add if each keeps a value of the largest size, unless the quota is larger."""
+
+
+@final
+class ValueKeepingPuts:
+    """Counts the puts with ``ignore_value`` that this member has proposed and not yet applied."""
+
+    def __init__(self, node: Node, max_request_bytes: int) -> None:
+        self._node: Final = node
+        self._max_puts: Final = max(node.quota_bytes, _ALLOWED_BYTES) // max_request_bytes
+        self._puts = 0
+
+    def propose(self, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
+        """Propose a request with this many such puts, as ``Node.propose`` does. One request always passes."""
+        if self._puts and self._puts + puts > self._max_puts and self._node.quota_bytes:
+            raise ERR_REQUEST_TOO_MANY_REQUESTS
+
+        def applied(result: Result) -> None:
+            nonlocal puts
+            self._puts -= puts
+            puts = 0  # this is called again if ``done`` raises
+            done(result)
+
+        self._node.propose(number, body, applied, parsed, user)
+        self._puts += puts
