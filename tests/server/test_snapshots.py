@@ -21,6 +21,9 @@ from kvorum.raft.types import (
 )
 from kvorum.server.snapshots import LoadedState, SnapshotOptions, Snapshots
 from kvorum.wal.record import WalSnapshot
+from tests.support.client import Client
+from tests.support.inside import running_inside
+from tests.support.waiting import wait_until
 
 VOTERS = ConfState((1, 2, 3))
 
@@ -107,3 +110,22 @@ def test_a_member_is_alone(tmp_path: Path, members: ConfState, alone: bool) -> N
     store.conf_state = encode_conf_state(members)
     assert snapshots_of(raft, store, Files()).is_alone() is alone
     store.close()
+
+
+def test_large_entries_cause_a_snapshot_and_leave_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They delete nothing, so the quota does not limit them."""
+    monkeypatch.setattr("kvorum.server.snapshots._LOG_BYTES", 1_000_000)
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        client.member_add("http://127.0.0.1:1", learner=True)  # a lone member keeps no entries anyway
+        raft = inside.node._raft
+
+        def log_bytes() -> int:
+            return sum(len(entry.data) for entry in raft.committed_after(0))
+
+        for _ in range(4):
+            client.delete(bytes(300_000))
+        wait_until(lambda: inside.call(log_bytes) < 1_000_000)
+        assert inside.call(log_bytes) > 900_000
+        assert list((tmp_path / "member" / "snap").glob("*.snap"))

@@ -74,6 +74,7 @@ class ApplyQueue:
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""
         self._waiting.extend(entries)
+        self._snapshots.new_bytes += sum([len(entry.data) for entry in entries])
         if self._long is None and not self._is_deferred:
             self._apply_waiting()
 

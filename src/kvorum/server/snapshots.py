@@ -10,6 +10,9 @@ that is alone keeps almost none. While a snapshot is being sent to another membe
 entries are dropped. Otherwise the receiver would miss the entries after its snapshot, and would need one
 snapshot after another.
 
+Both numbers also have a limit in bytes, which etcd lacks. Entries that change nothing do not count towards
+the quota, so large ones could fill the memory and the disk.
+
 Source: etcd ``server/etcdserver/server.go`` (triggerSnapshot, snapshot).
 """
 
@@ -29,6 +32,9 @@ from kvorum.wal.record import WalSnapshot
 
 InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
+
+_LOG_BYTES: Final = 256 * 1024 * 1024
+"""The size of new entries after which a snapshot is due, and the size of those that are kept after it."""
 
 
 @final
@@ -108,6 +114,8 @@ class Snapshots:
         self._dropped_to = 0
         """The newest entry that other members must not get (``drop_log``)."""
         self._saving = False
+        self.new_bytes = 0
+        """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False
         """Whether a snapshot from the leader has arrived and is not installed yet."""
 
@@ -155,6 +163,7 @@ class Snapshots:
         ):
             self._truncate_log(applied_index)
         is_due = applied_index - self._index >= self._options.count or self._dropped_to > self._index
+        is_due = is_due or (self.new_bytes >= _LOG_BYTES and applied_index > self._index)
         if is_due and not self._saving:
             self._take(applied_index)
 
@@ -184,6 +193,7 @@ class Snapshots:
 
     def _take(self, index: int) -> None:
         self._saving = True
+        self.new_bytes = 0
         self._log.info(
             "triggering snapshot",
             local_member_applied_index=index,
@@ -207,7 +217,7 @@ class Snapshots:
         if index > self._index:  # false if a snapshot from the leader was installed meanwhile
             self._index = index
             self._files.release_to(index)
-        keep_from = index - self._options.catchup_entries
+        keep_from = self._last_to_drop(index)
         if keep_from > self._truncated_to and not self.is_alone():
             if self._in_flight():
                 self._log.info("skip compaction since there is an inflight snapshot")
@@ -215,6 +225,16 @@ class Snapshots:
                 self._truncate_log(keep_from)
                 self._log.info("compacted Raft logs", compact_index=keep_from)
         self._in_background(lambda: self._files.purge(marker), self._purged)
+
+    def _last_to_drop(self, index: int) -> int:
+        """Return the entry before those that are kept for other members, after a snapshot at ``index``."""
+        by_count = index - self._options.catchup_entries
+        size = 0
+        for entry in reversed(self._raft.committed_after(by_count)):
+            size += len(entry.data)
+            if size > _LOG_BYTES:
+                return min(entry.index, index)
+        return by_count
 
     def _purged(self) -> None:
         self._saving = False
