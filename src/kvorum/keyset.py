@@ -40,7 +40,8 @@ class Covered:
     __slots__ = ("by", "new")
 
     def __init__(self) -> None:
-        self.by: Final[list[object]] = []
+        self.by: Final[dict[object, int]] = {}
+        """The permissions, each with the number of keys that a check of the whole set looks up."""
         self.new: Final[list[bytes]] = []
         """Keys that were added later. Some may have been removed again."""
 

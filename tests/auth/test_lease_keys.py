@@ -17,7 +17,7 @@ from tests.auth.users import Users
 from tests.support.client import op_put
 from tests.support.inside import running_inside
 from tests.support.tables import MemoryTable, MemoryTables
-from tests.support.turns import watched_turns
+from tests.support.turns import fixed_work, watched_turns
 
 LEASE: Final = 7
 KEYS: Final = [b"%c%d" % (letter, number) for letter in b"abcd" for number in range(5)]
@@ -111,3 +111,16 @@ def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
         inside.call(lambda: lessor.restore(without_keys))  # the store does not have the keys
         made.close()
     assert turns.longest < turns.allowed
+
+
+def test_new_keys_cost_no_more_than_a_check_of_all_ranges() -> None:
+    """A transaction may name hundreds of such leases."""
+    permitted = coverage.Union([coverage.Coverage([(b"%d/" % at, b"%d0" % at) for at in range(9)])])
+    leases = [KeySet.of([b"%d/" % at for at in range(9)]) for _ in range(300)]
+    for keys in leases:
+        assert permitted.has_all(keys)
+        for number in range(990):
+            keys.add(b"0/%d" % number)
+    started = time.thread_time()
+    assert all(map(permitted.has_all, leases))
+    assert time.thread_time() - started < 2 * fixed_work()

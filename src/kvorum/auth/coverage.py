@@ -120,10 +120,11 @@ class Union:
     def has_all(self, keys: KeySet) -> bool:
         """Return whether all keys of a set are covered. Looks up one or two keys for each range.
 
-        If there are many, the set notes the result, and the next call checks only the keys added since.
+        If there are many, the set notes the result, and the next call checks only the keys added since,
+        if they are fewer.
         """
         covered = keys.covered
-        if covered is not None and self._mark in covered.by:
+        if covered is not None and len(covered.new) < covered.by.get(self._mark, 0):
             return all(self.has(key) for key in covered.new if key in keys)
         steps = 0
         key = keys.first(b"")
@@ -136,7 +137,7 @@ class Union:
         if steps > _FEW_LOOKUPS:
             if covered is None or len(covered.by) == _MOST_MARKS:
                 covered = keys.covered = Covered()
-            covered.by.append(self._mark)
+            covered.by[self._mark] = steps
         return True
 
     def covers(self, key: bytes, range_end: bytes) -> bool:
