@@ -63,12 +63,12 @@ def _parse_pairs(data: bytes, form: Form) -> str:
     for pair in data.split(b"&"):
         if b";" in pair:
             fault = "invalid semicolon separator in query"
-        elif pair:
+        elif pair and not fault:
             raw_name, _, raw_value = pair.partition(b"=")
             try:
                 name, value = _unescape(raw_name), _unescape(raw_value)
             except FormError as error:
-                fault = fault or str(error)
+                fault = str(error)
             else:
                 form.setdefault(name, value)
     return fault
