@@ -86,15 +86,16 @@ def test_health_checks_read_each_type_of_alarm_once(tmp_path: Path) -> None:
 
 def test_waiting_puts_that_keep_their_values_are_limited(tmp_path: Path) -> None:
     """Each stores the value again. The quota is checked before they are proposed, and cannot count that."""
-    flags = (f"--quota-backend-bytes={QUOTA}", f"--max-request-bytes={1 << 27}")  # eight may wait
+    flags = (f"--quota-backend-bytes={QUOTA}", f"--max-request-bytes={1 << 27}")  # 64 may wait
     keep = pb.TxnRequest(success=[op_put(key, b"", ignore_value=True) for key in (b"a", b"b")])
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         client.txn(success=[op_put(b"a", b""), op_put(b"b", b"")])
         with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
             for _ in range(2):  # the second time shows that applied puts count no longer
                 calls = [
-                    raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(6)
+                    raw.add("/etcdserverpb.KV/Txn", prefixed(keep.SerializeToString())) for _ in range(18)
                 ]
-                raw.flush()
+                single = pb.PutRequest(key=b"a", ignore_value=True).SerializeToString()
+                calls.append(raw.request("/etcdserverpb.KV/Put", prefixed(single)))
                 texts = [raw.finish(call).get("grpc-message", "") for call in calls]
-                assert texts == [""] * 4 + [errors.ERR_REQUEST_TOO_MANY_REQUESTS.message] * 2
+                assert texts == [""] * 16 + [errors.ERR_REQUEST_TOO_MANY_REQUESTS.message] * 2 + [""]

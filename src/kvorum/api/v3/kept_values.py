@@ -13,6 +13,8 @@ from kvorum.server.propose import Done
 
 _ALLOWED_BYTES: Final = 1 << 30
 """What the waiting puts may add if each keeps a value of the largest size, unless the quota is larger."""
+_ALLOWED_PUTS: Final = 64
+"""So many may wait, however large values may be."""
 
 
 @final
@@ -21,12 +23,13 @@ class ValueKeepingPuts:
 
     def __init__(self, node: Node, max_request_bytes: int) -> None:
         self._node: Final = node
-        self._max_puts: Final = max(node.quota_bytes, _ALLOWED_BYTES) // max_request_bytes
+        self._max_puts: Final = max(max(node.quota_bytes, _ALLOWED_BYTES) // max_request_bytes, _ALLOWED_PUTS)
         self._puts = 0
 
     def propose(self, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
         """Propose a request with this many such puts, as ``Node.propose`` does. One request always passes."""
-        if self._puts and self._puts + puts > self._max_puts and self._node.quota_bytes:
+        most = self._max_puts if puts == 1 else self._max_puts // 2  # a few transactions must not take all
+        if self._puts and self._puts + puts > most and self._node.quota_bytes:
             raise ERR_REQUEST_TOO_MANY_REQUESTS
 
         def applied(result: Result) -> None:
