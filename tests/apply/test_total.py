@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from kvorum import errors
 from kvorum.apply.applier import ERR_NOT_APPLIED, Result
+from kvorum.auth.store import AuthStore
 from kvorum.mvcc.backend import BackendError, ReadError
 from kvorum.mvcc.store import Store
 from kvorum.proto import rpc_pb2 as pb
@@ -274,3 +275,12 @@ def test_a_transaction_that_cannot_be_undone_stops_the_member(tmp_path: Path) ->
     with pytest.raises(BackendError, match="failed to undo"):
         transaction.rollback()
     store.close()
+
+
+def test_a_user_with_an_unknown_option_from_etcd_is_read() -> None:
+    """etcd stores the options of the request as they are. The record may arrive in a snapshot."""
+    unknown = varint(99 << 3 | 2) + b"\x81\x80\x80\x80\x80\x00x"
+    with replica() as there:
+        record = delimited(b"\x0a", b"u") + delimited(b"\x22", b"\x08\x01" + unknown)
+        there.store.table(b"authUsers").put(b"u", record)
+        assert AuthStore(there.store).known_user("u").options.no_password

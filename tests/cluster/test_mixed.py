@@ -4,12 +4,14 @@
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
+import grpc
 import pytest
 
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.wire import delimited, varint
 from tests.auth.users import Users
 from tests.cluster.conftest import Form, programs
 from tests.support import process
@@ -130,3 +132,33 @@ def test_a_follower_forwards_the_token_with_a_promotion(form: Form) -> None:
             there.log_in("root")  # afterwards, the leader has applied the first login as well
         promoted = root.call("etcdserverpb.Cluster/MemberPromote", request, pb.MemberPromoteResponse)
     assert not any(member.isLearner for member in promoted.members)
+
+
+@pytest.mark.parametrize("release", [process.etcd36, process.etcd37])
+def test_requests_that_only_go_can_parse_are_applied(form: Form, release: Callable[[], Program]) -> None:
+    """etcd copies unknown fields into the log as they are. A password's hash must be refused equally, too."""
+    cluster = form([release(), process.kvorum()], ["--bcrypt-cost=4"])
+    etcd, ours = map(cluster.client, cluster.members)
+    long_length = varint(99 << 3 | 2) + b"\x81\x80\x80\x80\x80\x00x"
+    deep_groups = varint(99 << 3 | 3) * 200 + varint(99 << 3 | 4) * 200
+    for number, unknown in enumerate((long_length, deep_groups)):
+        put = pb.PutRequest(key=b"k%d" % number, value=b"v").SerializeToString() + unknown
+        operation = delimited(b"\x12", put) + unknown
+        nested = delimited(b"\x22", delimited(b"\x12", operation) + unknown)
+        compare = delimited(b"\x0a", pb.Compare(key=b"missing").SerializeToString() + unknown)
+        for method, request in (
+            ("KV/Put", put),
+            ("KV/Txn", compare + delimited(b"\x12", nested) + unknown),
+            (
+                "Auth/UserAdd",
+                pb.AuthUserAddRequest(name=f"u{number}", password="p").SerializeToString() + unknown,
+            ),
+        ):
+            etcd.channel.unary_unary(f"/etcdserverpb.{method}")(request, timeout=20)
+        assert ours.range(b"k%d" % number).kvs[0].version == 2
+    for hashed in ("AAAA=", "AAAA====", "AAA", "AAAA", "AA=="):
+        request = pb.AuthUserChangePasswordRequest(name="u0", hashedPassword=hashed).SerializeToString()
+        with suppress(grpc.RpcError):
+            ours.channel.unary_unary("/etcdserverpb.Auth/UserChangePassword")(request, timeout=20)
+    status = "etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse
+    assert etcd.call(*status).authRevision == ours.call(*status).authRevision == 5

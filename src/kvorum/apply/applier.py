@@ -32,6 +32,7 @@ from kvorum.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.mvcc.write import WriteTxn
 from kvorum.out_of_memory import raise_if_out_of_memory
+from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import readable_text, with_bytes
 from kvorum.proto.membership_pb2 import (
     ClusterMemberAttrSetRequest,
@@ -408,7 +409,7 @@ class Applier:
 
     def _put(self, body: bytes, parsed: object) -> Answer | LongAnswer:
         self.alarms.refuse_growth()
-        request = parsed if isinstance(parsed, PutRequest) else PutRequest.FromString(body)
+        request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
         if request.lease or request.ignore_value or request.ignore_lease:
             # Outside a transaction, the lease is checked before the key, as in etcd.
             kv.check_lease(request, self._lessor)
@@ -429,7 +430,7 @@ class Applier:
 
     def _delete_range(self, body: bytes, _parsed: object) -> LongAnswer:
         self.alarms.refuse_corrupt()
-        request = DeleteRangeRequest.FromString(body)
+        request = parse_from_go(DeleteRangeRequest, body)
         return self._write(lambda transaction: kv.delete_range(transaction, request))
 
     def _txn(self, body: bytes, parsed: object) -> LongAnswer:
@@ -448,14 +449,14 @@ class Applier:
 
     def _lease_grant(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_growth()
-        request = LeaseGrantRequest.FromString(body)
+        request = parse_from_go(LeaseGrantRequest, body)
         ttl = self._lessor.grant(request.ID, request.TTL, self._clock())
         return self._store.revision, LeaseGrantResponse(ID=request.ID, TTL=ttl).SerializeToString()
 
     def _lease_revoke(self, body: bytes, _parsed: object) -> LongAnswer:
         """Revoke a lease. Its keys are deleted in one transaction, in their order."""
         self.alarms.refuse_corrupt()
-        lease_id = LeaseRevokeRequest.FromString(body).ID
+        lease_id = parse_from_go(LeaseRevokeRequest, body).ID
         if lease_id not in self._lessor:
             raise errors.ERR_LEASE_NOT_FOUND
         yield from self._write(lambda transaction: self._delete_attached(transaction, lease_id))
@@ -475,20 +476,20 @@ class Applier:
         return 0, [b""]
 
     def _lease_checkpoint(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
-        for checkpoint in LeaseCheckpointRequest.FromString(body).checkpoints:
+        for checkpoint in parse_from_go(LeaseCheckpointRequest, body).checkpoints:
             self._lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL, self._clock())
         return self._store.revision, b""
 
     def _range(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_corrupt()
-        return ranges.execute(self._store.read(), RangeRequest.FromString(body))
+        return ranges.execute(self._store.read(), parse_from_go(RangeRequest, body))
 
     def _compaction(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_corrupt()
         try:
             if failpoint.enabled:
                 failpoint.hit("compactBeforeCommitScheduledCompact")
-            self._store.compact(CompactionRequest.FromString(body).revision)
+            self._store.compact(parse_from_go(CompactionRequest, body).revision)
             if failpoint.enabled:
                 failpoint.hit("compactAfterCommitScheduledCompact")
         except CompactedError:
@@ -498,7 +499,7 @@ class Applier:
         return self._store.revision, b""
 
     def _alarm(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
-        request = AlarmRequest.FromString(body)
+        request = parse_from_go(AlarmRequest, body)
         alarms = self.alarms
         answer: list[AlarmMember] = []
         if request.action == AlarmRequest.AlarmAction.GET:

@@ -6,8 +6,8 @@ every member makes the same decision. Source: etcd ``server/etcdserver/apply_aut
 are named in the code), ``apply.go``.
 """
 
+import re
 from base64 import b64decode
-from binascii import Error as Base64Error
 from collections.abc import Callable, Collection
 from typing import Any, Final, Protocol, TypeAlias, final
 
@@ -24,6 +24,7 @@ from kvorum.errors import EtcdError
 from kvorum.keyset import KeySet
 from kvorum.logging import Logger
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
+from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import text, with_bytes
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.proto.rpc_pb2 import (
@@ -80,6 +81,8 @@ AUTH_ROLE_GET: Final = 1202
 AUTH_ROLE_GRANT_PERMISSION: Final = 1203
 AUTH_ROLE_REVOKE_PERMISSION: Final = 1204
 
+_BASE64: Final = re.compile(rb"[A-Za-z0-9+/]*+={0,2}")
+"""What Go accepts, if the length is a multiple of four. Python's own check differs between its releases."""
 _ALL_KEYS: Final = (Permission(permType=Permission.Type.READWRITE, range_end=b"\0"),)
 """What the role root has, as etcd describes it since 3.6."""
 _NEED_ADMIN: Final = frozenset(
@@ -183,15 +186,15 @@ class AuthApplier:
         return None if refuses is None else refuses(user, body, parsed)
 
     def _range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        request = RangeRequest.FromString(body)
+        request = parse_from_go(RangeRequest, body)
         return self.store.refuses_read(user, request.key, request.range_end)
 
     def _put(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        request = parsed if isinstance(parsed, PutRequest) else PutRequest.FromString(body)
+        request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
         return refuses_put(self.store, self._leases, user, request)
 
     def _delete_range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        request = DeleteRangeRequest.FromString(body)
+        request = parse_from_go(DeleteRangeRequest, body)
         refused = self.store.refuses_write(user, request.key, request.range_end)
         if refused is None and request.prev_kv:
             return self.store.refuses_read(user, request.key, request.range_end)
@@ -201,7 +204,7 @@ class AuthApplier:
         return refuses_txn(self.store, self._leases, user, txn.txn_of_entry(body, parsed))
 
     def _lease_revoke(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        return refuses_lease(self.store, self._leases, user, LeaseRevokeRequest.FromString(body).ID)
+        return refuses_lease(self.store, self._leases, user, parse_from_go(LeaseRevokeRequest, body).ID)
 
     def _user_get_refused(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
         """Return why a user may not read a user's record.
@@ -274,10 +277,10 @@ class AuthApplier:
         """
         if password and not hashed:
             return (yield from self._hash_password(password))
-        try:
-            return b64decode(hashed.replace(b"\r", b"").replace(b"\n", b""), validate=True)
-        except (Base64Error, ValueError):
-            raise ERR_NO_PASSWORD_USER from None
+        encoded = hashed.replace(b"\r", b"").replace(b"\n", b"")
+        if len(encoded) % 4 or not _BASE64.fullmatch(encoded):
+            raise ERR_NO_PASSWORD_USER
+        return b64decode(encoded)
 
     def _user_add(self, body: bytes, _parsed: object) -> _LongAnswer:
         request = _parse(AuthUserAddRequest, body)
@@ -459,4 +462,4 @@ def _refuses_operation(
 
 def _parse(kind: type[Message], body: bytes) -> Any:
     """Parse a request whose strings may hold any bytes (``proto/go_strings.py``)."""
-    return with_bytes(kind).FromString(body)
+    return parse_from_go(with_bytes(kind), body)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, MutableSequence, Sequence
 from contextlib import closing
 from typing import Any, Final, final
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from kvorum import errors, limits
 from kvorum.apply import kv
@@ -22,8 +22,9 @@ from kvorum.apply.compares import failing_over_ranges, holds_for_key
 from kvorum.apply.range import Readable
 from kvorum.mvcc.store import ReadView
 from kvorum.mvcc.write import WriteTxn
+from kvorum.proto.go_messages import fields_before_unknown, parse_from_go
 from kvorum.proto.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from kvorum.proto.wire import delimited, submessages, varint
+from kvorum.proto.wire import delimited, varint
 from kvorum.steps import Steps
 
 _SUCCEEDED: Final = b"\x10\x01"
@@ -203,10 +204,11 @@ def txn_of_entry(body: bytes, proposed: object) -> ParsedTxn:
 def decode_txn(body: bytes) -> ParsedTxn:
     """Decode a serialized TxnRequest with any depth of nested transactions.
 
-    Protobuf's own parser refuses messages with more than 100 levels, but members of etcd accept them.
+    Protobuf's own parser refuses messages with more than 100 levels, but members of etcd accept them. The
+    same holds for some unknown fields (``go_messages.py``).
 
     Raises:
-        DecodeError, ValueError: the bytes are not a TxnRequest.
+        DecodeError: the bytes are not a TxnRequest.
     """
     try:
         return parse_txn(TxnRequest.FromString(body))
@@ -219,21 +221,26 @@ def _decode_nested(body: bytes) -> ParsedTxn:
     waiting: list[tuple[ParsedTxn, bytes]] = [(outermost, body)]
     while waiting:
         transaction, data = waiting.pop()
-        for number, content in submessages(data):
+        for number, content in _submessages(TxnRequest, data):
             if number == _COMPARE_FIELD:
-                transaction.compares.append(Compare.FromString(content))
+                transaction.compares.append(parse_from_go(Compare, content))
                 continue
             branch = {_SUCCESS_FIELD: transaction.success, _FAILURE_FIELD: transaction.failure}.get(number)
             if branch is None:
                 continue
-            requests = list(submessages(content))
+            requests = _submessages(RequestOp, content)
             if requests and requests[-1][0] == _NESTED_TXN_FIELD:  # in a oneof, the last field wins
                 nested = ParsedTxn([], [], [])
                 waiting.append((nested, requests[-1][1]))
                 branch.append((TXN, nested))
             else:
-                branch += _parse_all([RequestOp.FromString(content)], [sys.maxsize])
+                branch += _parse_all([parse_from_go(RequestOp, content)], [sys.maxsize])
     return outermost
+
+
+def _submessages(kind: type[Message], data: bytes) -> list[tuple[int, bytes]]:
+    found = fields_before_unknown(kind.DESCRIPTOR, data)
+    return [(number, content) for number, content in found if isinstance(content, bytes)]
 
 
 def check(view: ReadView, transaction: ParsedTxn, leases: kv.LeaseSet) -> Steps[list[Operation]]:

@@ -25,6 +25,7 @@ from kvorum.errors import EtcdError, known_error
 from kvorum.keyset import KeySet
 from kvorum.limits import MAX_AUTH_NAME_BYTES
 from kvorum.proto.auth_pb2 import Permission, Role, User, UserAddOptions
+from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import raw_bytes, text
 from kvorum.steps import Steps, finish
 from kvorum.tables import BackendTable, BackendTables, key_of_name
@@ -179,7 +180,7 @@ class AuthStore:
 
     def users(self) -> list[User]:
         """Return all users, sorted by name."""
-        return sorted((User.FromString(value) for _, value in self._users.iterate()), key=_name_of)
+        return sorted((parse_from_go(User, value) for _, value in self._users.iterate()), key=_name_of)
 
     def roles(self) -> list[Role]:
         """Return all roles, sorted by name."""
@@ -324,7 +325,7 @@ class AuthStore:
         self._ranges.pop(name, None)
         self._changed()
         for number, (_, record) in enumerate([*self._users.iterate()], 1):
-            user = User.FromString(record)
+            user = parse_from_go(User, record)
             if raw_bytes(name) in user.roles:
                 self._without_role(user, name)
             if not number % _STEP_USERS:
@@ -531,4 +532,4 @@ def check_name(name: str) -> None:
 
 def _record(table: BackendTable, name: str, kind: type[R]) -> R | None:
     value = table.get(key_of_name(raw_bytes(name))) if name else None
-    return None if value is None else kind.FromString(value)
+    return None if value is None else parse_from_go(kind, value)

@@ -104,13 +104,6 @@ def field_views(data: memoryview) -> Iterator[tuple[int, int | memoryview]]:
         raise ValueError("the data ends inside a group")
 
 
-def submessages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the number and the content of each delimited field. Raises ValueError like ``fields``."""
-    for number, content in fields(data):
-        if isinstance(content, bytes):
-            yield number, content
-
-
 def int64(unsigned: int) -> int:
     """Convert a decoded varint to a signed number."""
     return unsigned - (1 << 64) if unsigned >> 63 else unsigned

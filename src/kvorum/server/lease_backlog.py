@@ -10,6 +10,7 @@ from typing import Final, final
 
 from google.protobuf.message import DecodeError
 
+from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL
@@ -48,7 +49,7 @@ class LeaseBacklog:
                 _, number, body, _ = requests.decode(entry.data)
                 if number in _REQUESTS:
                     with suppress(DecodeError):  # such an entry changes nothing
-                        change = number, _REQUESTS[number].FromString(body).ID
+                        change = number, parse_from_go(_REQUESTS[number], body).ID
                         changed_at[change] = entry.index
                         changed_at.move_to_end(change)
         self._read_index = self._raft.commit

@@ -14,6 +14,7 @@ from kvorum.lease.lessor import Lessor
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.store import Store
 from kvorum.proto.auth_pb2 import Role, User
+from kvorum.proto.go_messages import parse_from_go
 from kvorum.raft.codec import decode_conf_state
 from kvorum.server.versions import check_not_older, parse_version
 from kvorum.urls import parse_urls
@@ -41,7 +42,7 @@ def check_tables(store: Store, minimum_ttl: int = 0) -> Lessor:
         lessor = Lessor(store.table(b"lease"), minimum_ttl=minimum_ttl)
         for name, message in _AUTH_TABLES.items():
             for _, value in store.table(name).iterate():
-                message.FromString(value)
+                parse_from_go(message, value)
     except Exception as error:  # the parsers of all these tables may raise anything for foreign data
         raise BackendError(
             f"the database {store.backend.path} has records that cannot be read: {error!r}"

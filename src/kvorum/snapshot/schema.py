@@ -22,6 +22,7 @@ from kvorum.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, KEY_TABLE, META_TA
 from kvorum.mvcc.keyvalue import parse
 from kvorum.mvcc.revision import etcd_key, from_etcd_key, is_tombstone, main_of
 from kvorum.proto.auth_pb2 import Role, User
+from kvorum.proto.go_messages import parse_from_go
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
 from kvorum.tables import is_whole_name, key_of_name
@@ -48,7 +49,7 @@ STORAGE_VERSION: Final = b"storageVersion"
 
 
 _NAMED: Final[dict[bytes, Callable[[bytes], bytes]]] = {
-    b"authUsers": lambda record: User.FromString(record).name,
+    b"authUsers": lambda record: parse_from_go(User, record).name,
     b"authRoles": lambda record: Role.FromString(record).name,
 }
 """The buckets whose keys are names, and how to find the name in a record."""
