@@ -75,3 +75,11 @@ def test_any_entry_has_a_text() -> None:
     assert text_of_entry(b"\1", 77, b"", b"") == "header:<ID:1>"
     assert text_of_entry(b"\1", requests.PUT, b"\xff", b"") == "header:<ID:1> put:<>"
     assert [type_of(number) for number in (requests.DELETE_RANGE, 77)] == ["DeleteRange", "unknown"]
+
+
+def test_a_nested_transaction_with_very_many_operations_is_described_by_its_size() -> None:
+    request = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))] * 10)
+    for _ in range(3):
+        request = pb.TxnRequest(success=[pb.RequestOp(request_txn=request)] * 10)
+    text = text_of_entry(b"\x01", requests.TXN, request.SerializeToString(), b"")
+    assert text == f"header:<ID:1> txn:<size:{request.ByteSize()}>"

@@ -16,6 +16,7 @@ from google.protobuf.text_encoding import CEscape
 from kvorum import limits
 from kvorum.auth.identity import decode as decode_identity
 from kvorum.proto.descriptors import is_repeated
+from kvorum.proto.elements import has_more_elements
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
 from kvorum.proto.wire import read_varint
@@ -26,6 +27,8 @@ _SIZE_ONLY: Final = frozenset(
     {"etcdserverpb.PutRequest.value", "etcdserverpb.Compare.value", "etcdserverpb.Request.Val"}
 )
 _SECRET: Final = frozenset({"password", "hashedPassword", "simple_token"})
+_MOST_ELEMENTS: Final = 2000
+"""Fields of a request that is described, in 20 ms. Nested transactions may have 600,000."""
 
 
 @functools.cache
@@ -57,6 +60,8 @@ def text_of_entry(request_id: bytes, number: int, body: bytes, identity: bytes) 
     if field is None:
         return f"header:<{header}>"
     request = getattr(InternalRaftRequest(), field.name)
+    if has_more_elements(body, type(request), _MOST_ELEMENTS):
+        return f"header:<{header}> {field.name}:<size:{len(body)}>"
     try:
         request.MergeFromString(body)
     except DecodeError:
