@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from kvorum import errors
 from kvorum.apply.applier import ERR_NOT_APPLIED, Result
+from kvorum.apply.txn import decode_txn
 from kvorum.auth.store import AuthStore
 from kvorum.mvcc.backend import BackendError, ReadError
 from kvorum.mvcc.store import Store
@@ -22,6 +23,7 @@ from kvorum.proto.wire import delimited, fields, varint
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.server.replay import Replica
+from kvorum.steps import finish
 from kvorum.v2.store.errors import V2Error
 from kvorum.v2.store.event import V2Event
 from tests.apply.requests import ENTRIES
@@ -284,3 +286,12 @@ def test_a_user_with_an_unknown_option_from_etcd_is_read() -> None:
         record = delimited(b"\x0a", b"u") + delimited(b"\x22", b"\x08\x01" + unknown)
         there.store.table(b"authUsers").put(b"u", record)
         assert AuthStore(there.store).known_user("u").options.no_password
+
+
+def test_a_transaction_with_very_many_operations_is_read_in_steps() -> None:
+    """Members of etcd log it before they check its user."""
+    level = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))] * 100)
+    body = pb.TxnRequest(success=[pb.RequestOp(request_txn=level)] * 200).SerializeToString()
+    assert sum(1 for _ in decode_txn(body)) > 50
+    parsed = finish(decode_txn(body))
+    assert [[part.key for _, part in one.success] for _, one in parsed.success] == [[b"k"] * 100] * 200

@@ -9,6 +9,7 @@ import grpc
 import pytest
 
 from kvorum.auth.search_tree import SearchTree
+from kvorum.steps import finish
 from tests.auth.users import AuthClient, Kind, Users
 from tests.conftest import StartMember
 from tests.support import process
@@ -65,7 +66,7 @@ def test_reversed_ranges_are_permitted_as_in_etcd(start_member: StartMember, see
 
 def test_checks_among_many_permissions_are_short() -> None:
     """A transaction may contain a thousand such ranges. The range with the key is the last in the tree."""
-    tree = SearchTree([(b"a", b"z"), *((b"b%04d" % number, b"b%04d\0" % number) for number in range(999))])
+    tree = finish(SearchTree.build([(b"a", b"z"), *((b"b%04d" % at, b"b%04d\0" % at) for at in range(999))]))
     started = time.thread_time()
     assert all(tree.finds(b"y", b"x") for _ in range(1000))
     assert time.thread_time() - started < fixed_work()

@@ -10,11 +10,13 @@ from typing import Final
 import grpc
 import pytest
 
+from kvorum.errors import ERR_KEY_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited, varint
 from tests.auth.users import Users
 from tests.cluster.conftest import Form, programs
 from tests.support import process
+from tests.support.client import op_delete, op_put, refused_with
 from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
 from tests.support.workload import everything, many, same_everywhere
@@ -162,3 +164,39 @@ def test_requests_that_only_go_can_parse_are_applied(form: Form, release: Callab
             ours.channel.unary_unary("/etcdserverpb.Auth/UserChangePassword")(request, timeout=20)
     status = "etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse
     assert etcd.call(*status).authRevision == ours.call(*status).authRevision == 5
+
+
+@pytest.mark.parametrize("release", [process.etcd36, process.etcd37])
+def test_kvorum_proposes_nothing_that_ends_etcd(form: Form, release: Callable[[], Program]) -> None:
+    cluster = form([release(), process.kvorum()])
+    etcd, ours = map(cluster.client, cluster.members)
+    for request in (b"\x08\x01", varint(99 << 3) + b"\xff" * 9 + b"\x7f"):  # unknown fields that Go refuses
+        nested = request
+        for _ in range(40):
+            nested = delimited(b"\x12", delimited(b"\x22", nested))
+        ours.channel.unary_unary("/etcdserverpb.KV/Txn")(nested, timeout=20)
+    ours.put(b"k", b"v")
+    with refused_with(ERR_KEY_NOT_FOUND()):
+        ours.txn(success=[op_delete(b"a", b"\0"), op_put(b"k", b"", ignore_value=True)])
+    assert etcd.get(b"k") == b"v"
+
+
+def test_a_reversed_range_among_many_permissions_is_checked_as_in_etcd(form: Form) -> None:
+    """The range has no keys, but its check decides about the other operations of the transaction."""
+    cluster = form([process.etcd37(), process.kvorum()], ["--bcrypt-cost=4"])
+    with closing(Users(cluster.members[1].endpoint)) as users:
+        users.role("many", *(("READWRITE", b"p%04d" % number + bytes(10), b"") for number in range(1010)))
+        users.add("user", "many")
+        users.add("root", "root")
+        users.enable()
+        user = users.log_in("user")
+        outcomes = set()
+        for number in range(0, 1010, 50):
+            key = b"p%04d" % number + bytes(10)
+            with suppress(grpc.RpcError):
+                user.txn(op_put(key, b"v"), op_delete(key, b"a"))
+            with closing(users.at(cluster.members[0].endpoint)) as there:
+                written = there.log_in("user").range(key).count
+            assert user.range(key).count == written
+            outcomes.add(written)
+        assert outcomes == {0, 1}

@@ -291,6 +291,8 @@ class Applier:
             if operation is None:
                 return self._refuse(number, "unknown request")
             if self._users.enabled:
+                if number in (_TXN, _DELETE_RANGE):
+                    return self._start(number, self._if_permitted(number, body, parsed, identity), _in_pieces)
                 refusal = self._auth.refusal(number, body, parsed, identity)
                 if refusal is not None:
                     return Result(0, b"", refusal)
@@ -302,6 +304,15 @@ class Applier:
         if isinstance(answer, tuple):
             return Result(*answer)
         return self._start(number, answer, _in_pieces)
+
+    def _if_permitted(self, number: int, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
+        """Check the permissions for a transaction or a deletion in steps, and then run it."""
+        if number == _TXN:
+            parsed = yield from txn.txn_of_entry(body, parsed)
+        refusal = yield from self._auth.refusal_in_steps(number, body, parsed, identity)
+        if refusal is not None:
+            raise refusal
+        return (yield from (self._txn if number == _TXN else self._delete_range)(body, parsed))
 
     def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
         """Run the first steps. Returns the result if there are no more."""
@@ -434,7 +445,7 @@ class Applier:
         return self._write(lambda transaction: kv.delete_range(transaction, request))
 
     def _txn(self, body: bytes, parsed: object) -> LongAnswer:
-        parsed_txn = txn.txn_of_entry(body, parsed)
+        parsed_txn = yield from txn.txn_of_entry(body, parsed)
         self.alarms.refuse_corrupt()
         if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:
             raise errors.ERR_NO_SPACE

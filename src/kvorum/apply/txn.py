@@ -9,7 +9,7 @@ checkRequests, applyTxn).
 
 import sys
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Final, final
 
 from google.protobuf.message import DecodeError, Message
@@ -22,6 +22,7 @@ from kvorum.apply.compares import failing_over_ranges, holds_for_key
 from kvorum.apply.range import Readable
 from kvorum.mvcc.store import ReadView
 from kvorum.mvcc.write import WriteTxn
+from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.go_messages import fields_before_unknown, parse_from_go
 from kvorum.proto.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
 from kvorum.proto.wire import delimited, varint
@@ -47,6 +48,8 @@ _OPERATION_MEMORY_BYTES: Final = 400
 """What a parsed operation needs. In a request it may have seven bytes."""
 _SHORT_BYTES: Final = 64 * 1024
 """Responses up to this size are joined with their neighbours."""
+_DISCARDED_LEVELS: Final = 16
+"""Nested transactions that one call of ``DiscardUnknownFields`` certainly reaches."""
 _ALLOWED_RESPONSE_BYTES: Final = 256 * 1024 * 1024
 """A response may have this size, or twice the size of the database. Only one that repeats keys is larger."""
 ERR_RESPONSE_TOO_LARGE: Final = errors.known_error(
@@ -164,33 +167,39 @@ class ParsedTxn:
 def parse_txn(request: TxnRequest, max_total: int = sys.maxsize) -> ParsedTxn:
     """Convert a TxnRequest to a ParsedTxn.
 
+    It discards the unknown fields of deeply nested transactions. protobuf's own function stops at 64 levels
+    of messages, and members of etcd may panic at such fields.
+
     Raises:
         EtcdError: ERR_TOO_MANY_OPS: it has more than ``max_total`` compares and operations, including nested
             ones.
     """
-    return _parse(request, [max_total])
+    return _parse(request, [max_total], 0)
 
 
-def _parse(request: TxnRequest, left: list[int]) -> ParsedTxn:
+def _parse(request: TxnRequest, left: list[int], depth: int) -> ParsedTxn:
     """Convert a TxnRequest; ``left`` holds the number of compares and operations that are still allowed."""
     left[0] -= len(request.compare) + len(request.success) + len(request.failure)
     if left[0] < 0:
         raise errors.ERR_TOO_MANY_OPS
-    return ParsedTxn(request.compare, _parse_all(request.success, left), _parse_all(request.failure, left))
+    if depth and not depth % _DISCARDED_LEVELS:
+        request.DiscardUnknownFields()
+    success, failure = _parse_all(request.success, left, depth), _parse_all(request.failure, left, depth)
+    return ParsedTxn(request.compare, success, failure)
 
 
-def _parse_all(ops: Sequence[RequestOp], left: list[int]) -> list[Operation]:
+def _parse_all(ops: Sequence[RequestOp], left: list[int], depth: int = 0) -> list[Operation]:
     operations: list[Operation] = []
     for op in ops:
         kind = op.WhichOneof("request")
         if kind == TXN:
-            operations.append((kind, _parse(op.request_txn, left)))
+            operations.append((kind, _parse(op.request_txn, left, depth + 1)))
         else:
             operations.append((kind, None if kind is None else getattr(op, kind)))
     return operations
 
 
-def txn_of_entry(body: bytes, proposed: object) -> ParsedTxn:
+def txn_of_entry(body: bytes, proposed: object) -> Steps[ParsedTxn]:
     """Return the transaction to apply for an entry. Raises as ``decode_txn``.
 
     The member with the client passes the client's request as ``proposed``, parsed or serialized. The entry
@@ -198,37 +207,43 @@ def txn_of_entry(body: bytes, proposed: object) -> ParsedTxn:
     """
     if isinstance(proposed, ParsedTxn):
         return proposed
-    return decode_txn(proposed if isinstance(proposed, bytes) else body)
+    return (yield from decode_txn(proposed if isinstance(proposed, bytes) else body))
 
 
-def decode_txn(body: bytes) -> ParsedTxn:
+def decode_txn(body: bytes) -> Steps[ParsedTxn]:
     """Decode a serialized TxnRequest with any depth of nested transactions.
 
     Protobuf's own parser refuses messages with more than 100 levels, but members of etcd accept them. The
-    same holds for some unknown fields (``go_messages.py``).
+    same holds for some unknown fields (``go_messages.py``). They also accept 200,000 operations, so such
+    a request is decoded in steps.
 
     Raises:
         DecodeError: the bytes are not a TxnRequest.
     """
-    try:
-        return parse_txn(TxnRequest.FromString(body))
-    except DecodeError:
-        return _decode_nested(body)
+    if not takes_long_to_parse(body, TxnRequest, limits.MAX_REQUEST_ELEMENTS):
+        with suppress(DecodeError):
+            return parse_txn(TxnRequest.FromString(body))
+    return (yield from _decode_in_steps(body))
 
 
-def _decode_nested(body: bytes) -> ParsedTxn:
+def _decode_in_steps(body: bytes) -> Steps[ParsedTxn]:
     outermost = ParsedTxn([], [], [])
+    work = 0
     waiting: list[tuple[ParsedTxn, bytes]] = [(outermost, body)]
     while waiting:
         transaction, data = waiting.pop()
         for number, content in _submessages(TxnRequest, data):
+            work += 1 + len(content) // _BYTES_PER_OPERATION
+            if work >= _STEP_WORK:
+                work = 0
+                yield
             if number == _COMPARE_FIELD:
                 transaction.compares.append(parse_from_go(Compare, content))
                 continue
             branch = {_SUCCESS_FIELD: transaction.success, _FAILURE_FIELD: transaction.failure}.get(number)
             if branch is None:
                 continue
-            requests = _submessages(RequestOp, content)
+            requests = list(_submessages(RequestOp, content))
             if requests and requests[-1][0] == _NESTED_TXN_FIELD:  # in a oneof, the last field wins
                 nested = ParsedTxn([], [], [])
                 waiting.append((nested, requests[-1][1]))
@@ -238,9 +253,9 @@ def _decode_nested(body: bytes) -> ParsedTxn:
     return outermost
 
 
-def _submessages(kind: type[Message], data: bytes) -> list[tuple[int, bytes]]:
+def _submessages(kind: type[Message], data: bytes) -> Iterator[tuple[int, bytes]]:
     found = fields_before_unknown(kind.DESCRIPTOR, data)
-    return [(number, content) for number, content in found if isinstance(content, bytes)]
+    return ((number, content) for number, content in found if isinstance(content, bytes))
 
 
 def check(view: ReadView, transaction: ParsedTxn, leases: kv.LeaseSet) -> Steps[list[Operation]]:

@@ -11,6 +11,11 @@ them, so members of etcd with different releases may disagree, too.
 from collections.abc import Iterable
 from typing import Final, final
 
+from kvorum.steps import Steps
+
+_STEP_RANGES: Final = 256
+"""Ranges that one step inserts, in a millisecond."""
+
 
 def _reach(end: bytes) -> tuple[bool, bytes]:
     """Return an end in a form that can be compared."""
@@ -41,11 +46,29 @@ class SearchTree:
 
     __slots__ = ("_root",)
 
-    def __init__(self, ranges: Iterable[tuple[bytes, bytes]]) -> None:
+    def __init__(self) -> None:
         self._root: _Node | None = None
-        for begin, end in ranges:
-            self._insert(begin, end)
-        _measure(self._root)
+
+    @staticmethod
+    def build(ranges: Iterable[tuple[bytes, bytes]]) -> "Steps[SearchTree]":
+        """Return the tree of these ranges, in steps."""
+        tree = SearchTree()
+        for number, (begin, end) in enumerate(ranges, 1):
+            tree._insert(begin, end)
+            if not number % _STEP_RANGES:
+                yield
+        nodes = [tree._root] if tree._root else []
+        for number, node in enumerate(nodes, 1):
+            nodes += filter(None, node.children)
+            if not number % _STEP_RANGES:
+                yield
+        for number, node in enumerate(reversed(nodes), 1):  # each node before its parent
+            if node.parent is not None:
+                node.parent.reach = max(node.parent.reach, node.reach)
+                node.parent = None  # a cycle
+            if not number % _STEP_RANGES:
+                yield
+        return tree
 
     def finds(self, key: bytes, range_end: bytes) -> bool:
         """Return whether etcd permits the reversed range from ``key`` to ``range_end``.
@@ -112,11 +135,3 @@ class SearchTree:
             parent.children[int(parent.children[1] is node)] = child
         child.children[side] = node
         node.parent = child
-
-
-def _measure(node: _Node | None) -> tuple[bool, bytes]:
-    """Calculate and return the reach of a node, after those below it."""
-    if node is None:
-        return False, b""
-    node.reach = max(node.reach, *map(_measure, node.children))
-    return node.reach

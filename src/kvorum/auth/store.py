@@ -12,8 +12,9 @@ same permissions by roles; ``_ranges`` has only existing roles, with their curre
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
+from itertools import accumulate
 from typing import Final, TypeVar, final
 
 from kvorum import errors
@@ -45,11 +46,9 @@ _OFF: Final = b"\x00"
 _STEP_USERS: Final = 256
 """Users that lose a role in one step, which takes a millisecond."""
 
-_TREE_RANGES: Final = 1000
-"""The largest ``SearchTree``, which takes 5 ms. With more permissions, a user may read each reversed range
-whose key is permitted."""
-_TREE_BYTES: Final = 4 * 1024 * 1024
-"""The same for the size of the user's roles."""
+_TREE_BYTES: Final = 16 * 1024
+"""The size of the roles whose ``SearchTree`` is built at once, in 10 ms. With larger ones, a check permits
+each reversed range whose key is permitted, until ``build_trees`` has run."""
 
 READ: Final = int(Permission.Type.READ)
 WRITE: Final = int(Permission.Type.WRITE)
@@ -103,7 +102,17 @@ R = TypeVar("R", User, Role)
 class AuthStore:
     """Users and roles, which only ``apply`` changes, and permission checks."""
 
-    __slots__ = ("_auth", "_by_roles", "_permissions", "_ranges", "_roles", "_users", "enabled", "revision")
+    __slots__ = (
+        "_auth",
+        "_by_roles",
+        "_permissions",
+        "_ranges",
+        "_roles",
+        "_users",
+        "enabled",
+        "has_guessed",
+        "revision",
+    )
 
     def __init__(self, tables: BackendTables) -> None:
         self._auth: Final = tables.table(b"auth")
@@ -112,6 +121,8 @@ class AuthStore:
         self._permissions: Final[dict[str, UserPermissions]] = {}
         self._by_roles: Final[dict[frozenset[str], UserPermissions]] = {}
         self._ranges: Final[dict[str, RoleRanges]] = {}
+        self.has_guessed = False
+        """Set by a check that has permitted a reversed range without its tree. etcd may refuse that range."""
         self.enabled = False
         self.revision = 0
         self.reload()
@@ -466,23 +477,30 @@ class AuthStore:
         if not permitted.has(key):
             return False
         if kinds not in access.trees:
-            access.trees[kinds] = self._tree_of(access, kinds)
+            is_small = self._has_few_permissions(access)
+            access.trees[kinds] = finish(SearchTree.build(self._granted(access, kinds))) if is_small else None
         tree = access.trees[kinds]
-        return tree is None or tree.finds(key, range_end)
+        if tree is None:
+            self.has_guessed = True
+            return True
+        return tree.finds(key, range_end)
 
-    def _tree_of(self, access: UserPermissions, kinds: tuple[int, int]) -> SearchTree | None:
-        ranges: list[tuple[bytes, bytes]] = []
-        size = 0
-        for name in sorted(access.roles, key=raw_bytes):
-            size += self.role_bytes(name)
-            if size > _TREE_BYTES:
-                return None
-            role = self.role(name) or Role()
+    def _has_few_permissions(self, access: UserPermissions) -> bool:
+        sizes = accumulate(map(self.role_bytes, access.roles))
+        return all(size <= _TREE_BYTES for size in sizes)
+
+    def _granted(self, access: UserPermissions, kinds: tuple[int, int]) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the ranges of a user's permissions, in the order in which etcd reads them."""
+        for role in filter(None, map(self.role, sorted(access.roles, key=raw_bytes))):
             granted = (_keys_of(each) for each in role.keyPermission if each.permType in kinds)
-            ranges += filter(None, map(bounds_of, granted))
-            if len(ranges) > _TREE_RANGES:
-                return None
-        return SearchTree(ranges)
+            yield from filter(None, map(bounds_of, granted))
+
+    def build_trees(self, name: str) -> Steps[None]:
+        """Make the checks of a user's reversed ranges exact, until the next change of users or roles."""
+        access = self._permissions_of(name)
+        for kinds in (_READ_KINDS, _WRITE_KINDS):
+            if access is not None and access.trees.get(kinds) is None:
+                access.trees[kinds] = yield from SearchTree.build(self._granted(access, kinds))
 
     def refuses_keys(self, identity: Identity, keys: KeySet, *, write: bool) -> EtcdError | None:
         """Return why a user may not read or write one of the keys of a lease; None if the user may."""

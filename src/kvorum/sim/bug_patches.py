@@ -609,7 +609,12 @@ def retry_promotion(original: Function) -> Function:
 
 def parse_with_limited_depth(_original: Function) -> Function:
     """Read a transaction with protobuf's parser alone."""
-    return lambda body: parse_txn(TxnRequest.FromString(body))
+
+    def decode(body: bytes) -> Any:
+        yield from ()
+        return parse_txn(TxnRequest.FromString(body))
+
+    return decode
 
 
 def require_utf_8(original: Function) -> Function:
