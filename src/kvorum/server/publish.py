@@ -11,10 +11,13 @@ from kvorum import failpoint
 from kvorum.apply.applier import Result
 from kvorum.callbacks import settle
 from kvorum.config import Config
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.logging import Logger, hex_id
 from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from kvorum.server import requests
 from kvorum.server.propose import Done
+
+_RETRY_SECONDS: Final = 0.5
 
 
 class PublishHost(Protocol):
@@ -73,7 +76,11 @@ class Publisher:
 
     async def _propose(self) -> Result:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._node.propose(requests.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
+        try:
+            self._node.propose(requests.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
+        except ERR_REQUEST_TOO_MANY_REQUESTS:  # the member has to apply thousands of entries first
+            refused = Result(0, b"", ERR_REQUEST_TOO_MANY_REQUESTS())
+            applied.get_loop().call_later(_RETRY_SECONDS, settle, applied, refused)
         await asyncio.wait((applied, self._failed), return_when=asyncio.FIRST_COMPLETED)
         if self._failed.done():
             raise self._failed.result()
