@@ -11,6 +11,7 @@ from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import (
+    ENTRY_NORMAL,
     MSG_SNAP,
     ConfState,
     Entry,
@@ -48,7 +49,12 @@ class Files:
 
 
 def snapshots_of(
-    raft: RawNode, store: Store, files: Files, markers: list[Callable[[], None]] | None = None
+    raft: RawNode,
+    store: Store,
+    files: Files,
+    markers: list[Callable[[], None]] | None = None,
+    *,
+    in_flight: bool = False,
 ) -> Snapshots:
     """Return snapshots that work at once, and append to ``markers`` what each waits for."""
 
@@ -66,6 +72,7 @@ def snapshots_of(
         write_marker=lambda marker, done: waiting.append(done),
         options=SnapshotOptions(count=10, catchup_entries=2),
         log=Logger(()),
+        in_flight=lambda: in_flight,
     )
 
 
@@ -129,3 +136,23 @@ def test_large_entries_cause_a_snapshot_and_leave_memory(
         wait_until(lambda: inside.call(log_bytes) < 1_000_000)
         assert inside.call(log_bytes) > 900_000
         assert list((tmp_path / "member" / "snap").glob("*.snap"))
+
+
+@pytest.mark.parametrize(("entries", "first_kept"), [(10, 1), (20, 9)])
+def test_the_log_is_kept_during_a_transfer_unless_it_is_too_large(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries: int, first_kept: int
+) -> None:
+    monkeypatch.setattr("kvorum.server.snapshots._LOG_BYTES", 300_000)
+    log = [Entry(1, index, ENTRY_NORMAL, bytes(100_000)) for index in range(1, entries + 1)]
+    state = HardState(1, 2, entries)
+    raft = RawNode(
+        RaftConfig(1, lambda n: 0), hard_state=state, entries=log, applied=entries, conf_state=VOTERS
+    )
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    store.conf_state = encode_conf_state(VOTERS)
+    store.consistent_index, store.term = entries, 1
+    markers: list[Callable[[], None]] = []
+    snapshots_of(raft, store, Files(), markers, in_flight=True).after_apply(entries)
+    markers.pop()()
+    assert raft.first_index == first_kept
+    store.close()

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 _WAKE_CHECK_SECONDS: Final = 0.1
 """How often the delay of a failpoint checks whether it was ended."""
+_MAX_WAITING_BYTES: Final = 512 * 1024 * 1024
+"""Entries that wait behind slow ones. The quota does not count them yet (etcd: 5,000 entries of any size)."""
 
 
 @final
@@ -55,6 +57,7 @@ class ApplyQueue:
         self._loop: Final = loop
         self._times: Final = times
         self._waiting: Final[deque[Entry]] = deque()
+        self._waiting_bytes = 0
         self._long: tuple[Entry, LongRequest, int] | None = None
         """The long entry, its request, and the term of the entry before."""
         self._long_since = 0.0
@@ -74,13 +77,21 @@ class ApplyQueue:
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""
         self._waiting.extend(entries)
-        self._snapshots.new_bytes += sum([len(entry.data) for entry in entries])
+        size = sum([len(entry.data) for entry in entries])
+        self._snapshots.new_bytes += size
+        self._waiting_bytes += size
         if self._long is None and not self._is_deferred:
             self._apply_waiting()
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so much waits that new requests must be refused."""
+        return self._waiting_bytes > _MAX_WAITING_BYTES
 
     def stop(self) -> None:
         """Stop applying. A paused store stays paused and is closed without a commit."""
         self._waiting.clear()
+        self._waiting_bytes = 0
         self._long = None
         self._is_deferred = False
 
@@ -107,6 +118,7 @@ class ApplyQueue:
             if failpoint.enabled and self._is_delayed(waiting[0]):
                 break
             entry = waiting.popleft()
+            self._waiting_bytes -= len(entry.data)
             assert entry.index == node.applied_index + 1, "entries are applied without gaps or repeats"
             last_term = store.term
             store.consistent_index, store.term = entry.index, entry.term

@@ -23,6 +23,7 @@ from kvorum.cluster.reconfigure import PeerConnections, Reconfigure
 from kvorum.duration import SECOND, Duration
 from kvorum.errors import (
     ERR_LEADER_CHANGED,
+    ERR_REQUEST_TOO_MANY_REQUESTS,
     ERR_STOPPED,
     ERR_TIMEOUT,
     ERR_TIMEOUT_DUE_TO_CONNECTION_LOST,
@@ -271,6 +272,8 @@ class Node:
         """
         if self._stopped:
             raise ERR_STOPPED
+        if self._apply_queue.is_full:
+            raise ERR_REQUEST_TOO_MANY_REQUESTS
         self.proposals.propose(number, body, done, self._raft.commit - self.applied_index, parsed, identity)
 
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:

@@ -10,7 +10,7 @@ that is alone keeps almost none. While a snapshot is being sent to another membe
 entries are dropped. Otherwise the receiver would miss the entries after its snapshot, and would need one
 snapshot after another.
 
-Both numbers also have a limit in bytes, which etcd lacks. Entries that change nothing do not count towards
+All these rules also have a limit in bytes, unlike etcd's. Entries that change nothing do not count towards
 the quota, so large ones could fill the memory and the disk.
 
 Source: etcd ``server/etcdserver/server.go`` (triggerSnapshot, snapshot).
@@ -217,22 +217,24 @@ class Snapshots:
         if index > self._index:  # false if a snapshot from the leader was installed meanwhile
             self._index = index
             self._files.release_to(index)
-        keep_from = self._last_to_drop(index)
+        keep_from = self._last_to_drop(index, index - self._options.catchup_entries, _LOG_BYTES)
         if keep_from > self._truncated_to and not self.is_alone():
-            if self._in_flight():
-                self._log.info("skip compaction since there is an inflight snapshot")
-            else:
+            if self._in_flight():  # beyond this size, another snapshot is cheaper than the log
+                max_bytes = max(4 * _LOG_BYTES, self._store.backend.size)
+                keep_from = self._last_to_drop(index, self._truncated_to, max_bytes)
+            if keep_from > self._truncated_to:
                 self._truncate_log(keep_from)
                 self._log.info("compacted Raft logs", compact_index=keep_from)
+            else:
+                self._log.info("skip compaction since there is an inflight snapshot")
         self._in_background(lambda: self._files.purge(marker), self._purged)
 
-    def _last_to_drop(self, index: int) -> int:
-        """Return the entry before those that are kept for other members, after a snapshot at ``index``."""
-        by_count = index - self._options.catchup_entries
+    def _last_to_drop(self, index: int, by_count: int, max_bytes: int) -> int:
+        """Return ``by_count``, or a later entry up to ``index`` if more than ``max_bytes`` would be kept."""
         size = 0
         for entry in reversed(self._raft.committed_after(by_count)):
             size += len(entry.data)
-            if size > _LOG_BYTES:
+            if size > max_bytes:
                 return min(entry.index, index)
         return by_count
 

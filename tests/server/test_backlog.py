@@ -1,0 +1,57 @@
+"""A member with many committed entries that it has not applied yet."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kvorum import failpoint, limits
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.proto.rpc_pb2 import PutRequest
+from kvorum.server import requests
+from tests.support.client import Client, refused_with
+from tests.support.inside import Inside, running_inside
+from tests.support.waiting import wait_until
+
+APPLY = "beforeApplyOneEntryNormal"
+
+
+@pytest.fixture(autouse=True)
+def no_failpoints() -> Iterator[None]:
+    yield
+    failpoint.clear_terms(APPLY)
+
+
+def commit_without_applying(inside: Inside, count: int, value: bytes) -> None:
+    failpoint.set_terms(APPLY, 'sleep("1m")')
+    node, body = inside.node, PutRequest(key=b"k", value=value).SerializeToString()
+
+    def propose() -> None:
+        for _ in range(count):
+            node.propose(requests.PUT, body, lambda _: None)
+
+    inside.call(propose)
+    wait_until(lambda: node.committed_index >= node.applied_index + count)
+
+
+def test_a_member_that_is_far_behind_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It refuses proposals until it has caught up, also that of its own attributes."""
+    with running_inside(tmp_path) as inside:
+        commit_without_applying(inside, 50, b"v")
+    monkeypatch.setattr(limits, "MAX_GAP_BETWEEN_APPLY_AND_COMMIT", 10)
+    failpoint.set_terms(APPLY, 'sleep("10ms")')
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        assert client.range(b"k").kvs[0].version == 50
+
+
+def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.server.apply_queue._MAX_WAITING_BYTES", 1_000_000)
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+        commit_without_applying(inside, 4, bytes(300_000))
+        with refused_with(ERR_REQUEST_TOO_MANY_REQUESTS()):
+            client.put(b"k", b"refused")
+        woken = failpoint.woken(APPLY)
+        failpoint.clear_terms(APPLY)
+        woken.set()
+        client.range(b"k")
+        client.put(b"k", b"accepted")
