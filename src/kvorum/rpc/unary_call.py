@@ -133,8 +133,7 @@ class UnaryCall(Stream):
         self._count_failure(code)
         self._send_status(code, message)
 
-    def fail_with(self, refusal: EtcdError) -> None:
-        """Answer with an error that was raised and caught."""
+    def _fail_with(self, refusal: EtcdError) -> None:
         self.fail(refusal.code, refusal.message)
         drop_frames(refusal)
 
@@ -208,7 +207,7 @@ class UnaryCall(Stream):
         try:
             plan.unary_handler(self, message)
         except EtcdError as refusal:
-            self.fail_with(refusal)
+            self._fail_with(refusal)
         except Exception as error:
             connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")
@@ -231,7 +230,7 @@ class UnaryCall(Stream):
         try:
             work()
         except EtcdError as refusal:
-            self.fail_with(refusal)
+            self._fail_with(refusal)
         except Exception as error:
             self.connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")

@@ -100,7 +100,8 @@ class KvService(V3Service):
             answered = ranges.execute_if_small(self.node.view(), request)
         except EtcdError as refused:
             self._times.observe(0.0, call.started, success="false")
-            call.fail_with(refused)
+            call.fail(refused.code, refused.message)
+            errors.drop_frames(refused)
             return
         if answered is not None:
             self._times.answered += 1
