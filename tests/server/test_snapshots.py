@@ -152,7 +152,9 @@ def test_the_log_is_kept_during_a_transfer_unless_it_is_too_large(
     store.conf_state = encode_conf_state(VOTERS)
     store.consistent_index, store.term = entries, 1
     markers: list[Callable[[], None]] = []
-    snapshots_of(raft, store, Files(), markers, in_flight=True).after_apply(entries)
+    snapshots = snapshots_of(raft, store, Files(), markers, in_flight=True)
+    snapshots.new_bytes = entries * 100_000
+    snapshots.after_apply(entries)
     markers.pop()()
     assert raft.first_index == first_kept
     store.close()

@@ -114,6 +114,8 @@ class Snapshots:
         self._dropped_to = 0
         """The newest entry that other members must not get (``drop_log``)."""
         self._saving = False
+        self._bytes_since_truncation = 0
+        """Roughly how much the log in memory has grown since it last had its usual size."""
         self.new_bytes = 0
         """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False
@@ -190,9 +192,12 @@ class Snapshots:
         self._raft.create_snapshot(index, self._conf_state())
         self._raft.compact(index)
         self._truncated_to = index
+        if not self._in_flight():
+            self._bytes_since_truncation = 0
 
     def _take(self, index: int) -> None:
         self._saving = True
+        self._bytes_since_truncation += self.new_bytes
         self.new_bytes = 0
         self._log.info(
             "triggering snapshot",
@@ -219,9 +224,8 @@ class Snapshots:
             self._files.release_to(index)
         keep_from = self._last_to_drop(index, index - self._options.catchup_entries, _LOG_BYTES)
         if keep_from > self._truncated_to and not self.is_alone():
-            if self._in_flight():  # beyond this size, another snapshot is cheaper than the log
-                max_bytes = max(4 * _LOG_BYTES, self._store.backend.size)
-                keep_from = self._last_to_drop(index, self._truncated_to, max_bytes)
+            if self._in_flight():
+                keep_from = self._last_to_drop_in_flight(index)
             if keep_from > self._truncated_to:
                 self._truncate_log(keep_from)
                 self._log.info("compacted Raft logs", compact_index=keep_from)
@@ -237,6 +241,13 @@ class Snapshots:
             if size > max_bytes:
                 return min(entry.index, index)
         return by_count
+
+    def _last_to_drop_in_flight(self, index: int) -> int:
+        """Keep the whole log for the receiver of a snapshot, unless another snapshot would be cheaper."""
+        max_bytes = max(4 * _LOG_BYTES, self._store.backend.size)
+        if self._bytes_since_truncation <= max_bytes:
+            return self._truncated_to
+        return self._last_to_drop(index, self._truncated_to, max_bytes)
 
     def _purged(self) -> None:
         self._saving = False
