@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable
 from functools import partial
+from itertools import pairwise
 
 import pytest
 
@@ -331,3 +332,19 @@ def test_chosen_ttls_do_not_slow_an_election_down() -> None:
     for ttl in ttls:
         spread.choose(ttl)
     assert cost_of_collisions(spread.choose, missing) < 20
+
+
+def test_no_removal_rebuilds_all_deadlines() -> None:
+    deadlines, count = Deadlines[int](), 200_000
+    for name in range(count):
+        deadlines.set(name, name * 7919 % count)
+    sizes = [deadlines.entries]
+    for name in range(count // 2 + 100):  # the rebuild begins after half of them, and is not complete
+        deadlines.remove(name)
+        sizes.append(deadlines.entries)
+    assert 0 < max(before - after for before, after in pairwise(sizes)) <= 256
+    deadlines.check_invariants()
+    taken = []
+    while deadlines:
+        taken += deadlines.take(count, 1000)
+    assert taken == sorted((name * 7919 % count, name) for name in range(count // 2 + 100, count))

@@ -5,10 +5,11 @@ the heap keeps the earlier time. When that time comes, the ID is put back with i
 heap changes once per TTL, however often the lease was renewed.
 
 Invariants (``check_invariants``): each ID has exactly one valid heap entry, at its ``_queued`` time, which is
-never later than its deadline; stale entries are at most as many as valid ones plus ``_FEW``.
+never later than its deadline; stale entries are at most as many as valid ones plus ``_FEW``. Then the heap
+becomes the old one, and each change moves some of its valid entries into a new heap.
 """
 
-from heapq import heapify, heappop, heappush, heapreplace
+from heapq import heappop, heappush, heapreplace
 from typing import Final, Generic, TypeVar, final
 
 from kvorum.keyset import name_of
@@ -18,18 +19,21 @@ Name = TypeVar("Name", int, bytes)
 
 _FEW: Final = 64
 """This many stale entries are always tolerated."""
+_MOVED_AT_ONCE: Final = 256
+"""Entries of the old heap that one change examines, in 0.2 ms."""
 
 
 @final
 class Deadlines(Generic[Name]):
     """IDs, each with the time when it is due, in seconds of any clock."""
 
-    __slots__ = ("_at", "_heap", "_queued")
+    __slots__ = ("_at", "_heap", "_old", "_queued")
 
     def __init__(self) -> None:
         self._at: dict[Name, float] = {}
         self._queued: dict[Name, float] = {}
         self._heap: list[tuple[float, Name]] = []
+        self._old: list[tuple[float, Name]] = []
 
     def __len__(self) -> int:
         return len(self._at)
@@ -37,7 +41,7 @@ class Deadlines(Generic[Name]):
     @property
     def entries(self) -> int:
         """Number of heap entries, including stale ones."""
-        return len(self._heap)
+        return len(self._heap) + len(self._old)
 
     def get(self, name: Name) -> float | None:
         """Return when an ID is due, None if it has no deadline."""
@@ -63,12 +67,17 @@ class Deadlines(Generic[Name]):
         for times in (self._at, self._queued):
             for _ in range(min(count, len(times))):
                 times.popitem()
-        del self._heap[-count:]
-        return bool(self._heap)
+        del self._heap[-count:], self._old[-count:]
+        return bool(self._at or self._heap or self._old)
 
     def next_at(self) -> float | None:
         """Return a lower bound of the next deadline; None if there are no entries."""
-        return self._heap[0][0] if self._heap else None
+        heap = self._earlier_heap()
+        return heap[0][0] if heap else None
+
+    def _earlier_heap(self) -> list[tuple[float, Name]]:
+        heap, old = self._heap, self._old
+        return old if old and (not heap or old[0] < heap[0]) else heap
 
     def take(self, now: float, limit: int) -> list[tuple[float, Name]]:
         """Remove and return up to ``limit`` past deadlines as (deadline, ID), the earliest first.
@@ -77,9 +86,8 @@ class Deadlines(Generic[Name]):
         postponed, the next call continues.
         """
         taken: list[tuple[float, Name]] = []
-        heap = self._heap
         looks = limit + MAX_RENEWED_LEASES_PER_SEARCH
-        while heap and heap[0][0] <= now and len(taken) < limit and looks:
+        while (heap := self._earlier_heap()) and heap[0][0] <= now and len(taken) < limit and looks:
             looks -= 1
             queued, name = heap[0]
             if self._queued.get(name) != queued:
@@ -96,19 +104,20 @@ class Deadlines(Generic[Name]):
         return taken
 
     def _clean(self) -> None:
-        """Rebuild the heap once most of its entries are stale."""
-        if len(self._heap) > 2 * len(self._at) + _FEW:
-            self._queue_all()
-
-    def _queue_all(self) -> None:
-        self._queued = dict(self._at)
-        self._heap = list(zip(self._at.values(), self._at, strict=True))
-        heapify(self._heap)
+        """Begin or continue to rebuild the heap, once most of its entries are stale."""
+        if not self._old:
+            if len(self._heap) <= 2 * len(self._at) + _FEW:
+                return
+            self._old, self._heap = self._heap, []
+        for queued, name in self._old[-_MOVED_AT_ONCE:]:
+            if self._queued.get(name) == queued:
+                heappush(self._heap, (queued, name))
+        del self._old[-_MOVED_AT_ONCE:]  # the rest is still a heap
 
     def check_invariants(self) -> None:
         """Assert the invariants of the module docstring; O(n)."""
         assert self._at.keys() == self._queued.keys(), "an id without an entry, or the other way round"
-        entries = set(self._heap)
+        entries = {*self._heap, *self._old}
         for name, queued in self._queued.items():
             assert (queued, name) in entries, "an id is not in the heap"
             assert queued <= self._at[name], "an entry that comes too late"
