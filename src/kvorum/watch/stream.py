@@ -43,6 +43,8 @@ _FILTERS: Final[dict[int, int]] = {
     int(WatchCreateRequest.FilterType.NOPUT): NO_PUT,
     int(WatchCreateRequest.FilterType.NODELETE): NO_DELETE,
 }
+_SEARCHED_AT_ONCE: Final = 1000
+"""Watches that one request examines, in a millisecond. A stream may have a million."""
 
 
 @final
@@ -51,7 +53,9 @@ class WatchStream:
 
     __slots__ = (
         "_event_counts",
+        "_highest_id",
         "_hub",
+        "_latest_start",
         "_next_id",
         "blocked",
         "closed",
@@ -102,6 +106,10 @@ class WatchStream:
         """Whether the stream is listed for ``WatchHub.take_ready``."""
         self.closed = False
         self._next_id = 0
+        self._highest_id = 0
+        """The highest ID that the client has chosen."""
+        self._latest_start = 0
+        """The highest start revision that the client has asked for."""
 
     # --- requests -----------------------------------------------------------------------------------------
 
@@ -120,8 +128,13 @@ class WatchStream:
         hub = self._hub
         if not self._may_add(key, end):
             return self.refuse(errors.ERR_REQUEST_TOO_MANY_REQUESTS.message)
-        if not watch_id:
-            watch_id = self._free_id()
+        if watch_id:
+            self._highest_id = max(self._highest_id, watch_id)
+        elif self._find_free_id():
+            watch_id = self._next_id
+            self._next_id += 1
+        else:
+            return self.refuse(errors.ERR_REQUEST_TOO_MANY_REQUESTS.message)
         variant = PREV_KV if request.prev_kv else 0
         for kind in request.filters:
             variant |= _FILTERS.get(kind, 0)
@@ -142,6 +155,7 @@ class WatchStream:
         self.watchers[watcher.id_field] = watcher
         if start_revision > hub.revision + 1:
             self.later[watcher.id_field] = watcher
+            self._latest_start = max(self._latest_start, start_revision)
         if request.progress_notify:
             self.reporting[watcher.id_field] = watcher
             hub.progress.add(self, now)
@@ -158,11 +172,16 @@ class WatchStream:
             and (not self.watchers or hub.watcher_bytes + _memory_of(key, end) <= TOTAL_WATCHER_BYTES)
         )
 
-    def _free_id(self) -> int:
-        while encode_id(self._next_id) in self.watchers:
+    def _find_free_id(self) -> bool:
+        """Advance ``_next_id`` to an ID that no watch has. Returns False if that would take too long."""
+        for _ in range(_SEARCHED_AT_ONCE):
+            if encode_id(self._next_id) not in self.watchers:
+                return True
             self._next_id += 1
-        self._next_id += 1
-        return self._next_id - 1
+        if self._highest_id >= 1 << 62:  # the IDs after it could overflow
+            return False
+        self._next_id = max(self._next_id, self._highest_id + 1)
+        return True
 
     def refuse(self, reason: str) -> int:
         """Reject a create request. Return the ID in the response, which no watch has.
@@ -211,13 +230,15 @@ class WatchStream:
                 self.push(response.progress(self._hub.header(self._hub.revision), INVALID_WATCH_ID))
 
     def _begins_later(self) -> bool:
-        """Return whether a watch of the stream begins after the next revision."""
-        while self.later:
+        """Return whether a watch of the stream begins after the next revision, or True if that is unknown."""
+        if self._latest_start <= self._hub.revision + 1:
+            return False
+        for _ in range(min(len(self.later), _SEARCHED_AT_ONCE)):
             name, watcher = self.later.popitem()
             if watcher.start_revision > self._hub.revision + 1:
                 self.later[name] = watcher
                 return True
-        return False
+        return bool(self.later)
 
     def end_some(self, count: int) -> bool:
         """End up to ``count`` watches without a response. Returns whether there are more."""

@@ -1,0 +1,25 @@
+"""No request of a stream examines all of its watches."""
+
+from tests.watch.test_hub import HubWithStore, responses_of, watch
+
+
+def test_an_id_is_not_searched_among_all_that_the_client_has_chosen() -> None:
+    stream = HubWithStore(queue_bytes=1 << 30).hub.open_stream(0.0)
+    for watch_id in (*range(1, 2000), 5000):
+        watch(stream, b"k", watch_id=watch_id)
+    assert [watch(stream, b"k") for _ in range(3)] == [0, 5001, 5002]
+    for watch_id in (*range(5003, 6500), (1 << 63) - 1):
+        watch(stream, b"k", watch_id=watch_id)
+    assert [watch(stream, b"k") for _ in range(2)] == [-1, 6500]
+
+
+def test_progress_is_answered_without_a_search_once_all_watches_have_begun() -> None:
+    setup = HubWithStore(queue_bytes=1 << 30)
+    stream = setup.hub.open_stream(0.0)
+    for _ in range(3000):
+        watch(stream, b"k", start_revision=setup.hub.revision + 2)
+    setup.put(b"other")
+    responses_of(stream)
+    stream.request_progress()
+    assert [one.watch_id for one in responses_of(stream)] == [-1]
+    assert len(stream.later) == 3000
