@@ -54,6 +54,8 @@ LOGGED_ELEMENTS: Final = 32
 """Operations of a transaction, and elements of other lists, that such a line shows (etcd: no bound)."""
 
 # --- server -------------------------------------------------------------------------------------------------
+MAX_UNAPPLIED_BYTES: Final = 512 * 1024 * 1024
+"""Committed entries that wait behind slow ones. The quota does not count them yet (etcd: no bound)."""
 MAX_QUEUED_REQUEST_BYTES: Final = 256 * 1024 * 1024
 """Proposals and reads that may wait for a leader, or a turn. More fail with "too many requests"."""
 SHORT_REQUEST_BYTES: Final = 4096

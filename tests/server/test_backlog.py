@@ -45,7 +45,7 @@ def test_a_member_that_is_far_behind_starts(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.server.apply_queue._MAX_WAITING_BYTES", 1_000_000)
+    monkeypatch.setattr(limits, "MAX_UNAPPLIED_BYTES", 1_000_000)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
         commit_without_applying(inside, 4, bytes(300_000))
         with refused_with(ERR_REQUEST_TOO_MANY_REQUESTS()):

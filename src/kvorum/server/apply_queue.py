@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 _WAKE_CHECK_SECONDS: Final = 0.1
 """How often the delay of a failpoint checks whether it was ended."""
-_MAX_WAITING_BYTES: Final = 512 * 1024 * 1024
-"""Entries that wait behind slow ones. The quota does not count them yet (etcd: 5,000 entries of any size)."""
 
 
 @final
@@ -86,7 +84,7 @@ class ApplyQueue:
     @property
     def is_full(self) -> bool:
         """Whether so much waits that new requests must be refused."""
-        return self._waiting_bytes > _MAX_WAITING_BYTES
+        return self._waiting_bytes > limits.MAX_UNAPPLIED_BYTES
 
     def stop(self) -> None:
         """Stop applying. A paused store stays paused and is closed without a commit."""
