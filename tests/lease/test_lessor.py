@@ -342,7 +342,7 @@ def test_no_removal_rebuilds_all_deadlines() -> None:
     for name in range(count // 2 + 100):  # the rebuild begins after half of them, and is not complete
         deadlines.remove(name)
         sizes.append(deadlines.entries)
-    assert 0 < max(before - after for before, after in pairwise(sizes)) <= 256
+    assert 0 < max(before - after for before, after in pairwise(sizes)) <= 16
     deadlines.check_invariants()
     taken = []
     while deadlines:

@@ -4,7 +4,7 @@ Each keepalive postpones a deadline, which would be expensive in a heap. Here it
 the heap keeps the earlier time. When that time comes, the ID is put back with its current deadline. So the
 heap changes once per TTL, however often the lease was renewed.
 
-Invariants (``check_invariants``): each ID has exactly one valid heap entry, at its ``_queued`` time, which is
+Invariants (``check_invariants``): each ID has exactly one valid heap entry, the one in ``_queued``, which is
 never later than its deadline; stale entries are at most as many as valid ones plus ``_FEW``. Then the heap
 becomes the old one, and each change moves some of its valid entries into a new heap.
 """
@@ -19,8 +19,8 @@ Name = TypeVar("Name", int, bytes)
 
 _FEW: Final = 64
 """This many stale entries are always tolerated."""
-_MOVED_AT_ONCE: Final = 256
-"""Entries of the old heap that one change examines, in 0.2 ms."""
+_MOVED_AT_ONCE: Final = 16
+"""Entries of the old heap that one change examines. A tick may make a thousand changes."""
 
 
 @final
@@ -31,7 +31,7 @@ class Deadlines(Generic[Name]):
 
     def __init__(self) -> None:
         self._at: dict[Name, float] = {}
-        self._queued: dict[Name, float] = {}
+        self._queued: dict[Name, tuple[float, Name]] = {}
         self._heap: list[tuple[float, Name]] = []
         self._old: list[tuple[float, Name]] = []
 
@@ -51,9 +51,9 @@ class Deadlines(Generic[Name]):
         """Set or replace the deadline of an ID."""
         queued = self._queued.get(name)
         self._at[name] = at
-        if queued is None or at < queued:
-            self._queued[name] = at
-            heappush(self._heap, (at, name))
+        if queued is None or at < queued[0]:
+            entry = self._queued[name] = at, name
+            heappush(self._heap, entry)
             self._clean()
 
     def remove(self, name: Name) -> None:
@@ -90,13 +90,13 @@ class Deadlines(Generic[Name]):
         while (heap := self._earlier_heap()) and heap[0][0] <= now and len(taken) < limit and looks:
             looks -= 1
             queued, name = heap[0]
-            if self._queued.get(name) != queued:
+            if self._queued.get(name) is not heap[0]:
                 heappop(heap)
                 continue
             at = self._at[name]
             if at > queued:
-                self._queued[name] = at
-                heapreplace(heap, (at, name))
+                entry = self._queued[name] = at, name
+                heapreplace(heap, entry)
                 continue
             heappop(heap)
             del self._at[name], self._queued[name]
@@ -109,9 +109,9 @@ class Deadlines(Generic[Name]):
             if len(self._heap) <= 2 * len(self._at) + _FEW:
                 return
             self._old, self._heap = self._heap, []
-        for queued, name in self._old[-_MOVED_AT_ONCE:]:
-            if self._queued.get(name) == queued:
-                heappush(self._heap, (queued, name))
+        for entry in self._old[-_MOVED_AT_ONCE:]:
+            if self._queued.get(entry[1]) is entry:
+                heappush(self._heap, entry)
         del self._old[-_MOVED_AT_ONCE:]  # the rest is still a heap
 
     def check_invariants(self) -> None:
@@ -119,8 +119,8 @@ class Deadlines(Generic[Name]):
         assert self._at.keys() == self._queued.keys(), "an id without an entry, or the other way round"
         entries = {*self._heap, *self._old}
         for name, queued in self._queued.items():
-            assert (queued, name) in entries, "an id is not in the heap"
-            assert queued <= self._at[name], "an entry that comes too late"
+            assert queued in entries, "an id is not in the heap"
+            assert queued[0] <= self._at[name], "an entry that comes too late"
         assert len(self._heap) <= 2 * len(self._at) + _FEW, "too many stale entries"
 
 
