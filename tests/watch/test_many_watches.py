@@ -23,3 +23,17 @@ def test_progress_is_answered_without_a_search_once_all_watches_have_begun() -> 
     stream.request_progress()
     assert [one.watch_id for one in responses_of(stream)] == [-1]
     assert len(stream.later) == 3000
+
+
+def test_a_tick_notifies_some_streams_and_stays_due() -> None:
+    hub = HubWithStore(queue_bytes=1 << 30).hub
+    streams = [hub.open_stream(0.0) for _ in range(4)]
+    for stream in streams:
+        for _ in range(4000):
+            watch(stream, b"k", progress_notify=True)
+        responses_of(stream)
+    hub.progress.tick(1e6)
+    assert 0 < sum(len(stream.queue) for stream in streams) < 4 * 4000
+    while (due := hub.progress.next_tick_at) is not None and due < 1e6 + 10:
+        hub.progress.tick(max(due, 1e6))
+    assert [len(responses_of(stream)) for stream in streams] == [4000] * 4

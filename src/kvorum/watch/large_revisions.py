@@ -161,13 +161,15 @@ class LargeRevision:
                 return
             last = subscribers[-1]
             yield from batch.build(last.variant, self._at_once)
+            responses = 1
             if last.fragment:
                 max_bytes = self._delivery.max_response_bytes
                 for _ in batch.build_fragments(last.variant, last.id_field, max_bytes):
                     yield self._at_once
-            watchers, form = subscribers[-self._at_once :], _form_of(last)
+                responses = batch.fragment_count(last.variant, max_bytes)
+            watchers, form = subscribers[-max(self._at_once // responses, 1) :], _form_of(last)
             self._delivery.serve([one for one in watchers if _form_of(one) == form], batch, self.revision)
-            yield len(watchers)
+            yield min(len(watchers) * responses, self._at_once)
 
     def _pass_over(self, watchers: list[Watcher]) -> Steps:
         """Let watchers read on that get no event."""

@@ -75,14 +75,16 @@ class ProgressTimer:
         return self._due[0][0] if self._due else None
 
     def tick(self, now: float) -> None:
-        """Queue the notifications that are due; ``now`` is the clock's time in seconds."""
-        while self._due and self._due[0][0] <= now:
+        """Queue some of the notifications that are due; ``now`` is the clock's time in seconds."""
+        left = _NOTIFIED_AT_ONCE
+        while self._due and self._due[0][0] <= now and left > 0:
             _, _, stream = heappop(self._due)
             if stream.closed:
                 self._closed -= 1
                 continue
             if not stream.unreported:
                 stream.unreported = [*reversed(stream.reporting.values())]
+            left -= len(stream.unreported)
             self._notify(stream)
             self._schedule(stream, now + (_PAUSE_SECONDS if stream.unreported else stream.progress_interval))
 

@@ -38,10 +38,10 @@ class LongResponse:
 
     __slots__ = ("_size", "events", "head")
 
-    def __init__(self, head: bytes, events: list[bytes]) -> None:
+    def __init__(self, head: bytes, events: list[bytes], events_bytes: int) -> None:
         self.head: Final = head
         self.events: Final = events
-        self._size: Final = len(head) + sum(map(len, events))
+        self._size: Final = len(head) + events_bytes
 
     def __len__(self) -> int:
         return self._size
@@ -53,11 +53,11 @@ class LongResponse:
 Response = bytes | LongResponse
 
 
-def _response(head: bytes, events: list[bytes]) -> Response:
+def _response(head: bytes, events: list[bytes], events_bytes: int) -> Response:
     """Return the response with the given events, in pieces if it is long."""
-    if len(events) == 1 and len(events[0]) <= _COPIED_BYTES:
+    if len(events) == 1 and events_bytes <= _COPIED_BYTES:
         return head + events[0]
-    return LongResponse(head, events)
+    return LongResponse(head, events, events_bytes)
 
 
 def _in_pieces(fields: list[bytes]) -> list[bytes]:
@@ -141,7 +141,17 @@ class EventBatch:
         past: returns previous KeyValues.
     """
 
-    __slots__ = ("_bodies", "_fields", "_fragments", "_messages", "_past", "copied_bytes", "events", "header")
+    __slots__ = (
+        "_bodies",
+        "_fields",
+        "_fragments",
+        "_messages",
+        "_past",
+        "_sizes",
+        "copied_bytes",
+        "events",
+        "header",
+    )
 
     def __init__(self, header: bytes, events: list[Event], past: PreviousValues) -> None:
         self.header: Final = header
@@ -152,7 +162,9 @@ class EventBatch:
         self._fields: list[list[bytes] | None] = [None] * VARIANTS
         self._bodies: list[list[bytes] | None] = [None] * VARIANTS
         self._messages: list[dict[bytes, Response] | None] = [None] * VARIANTS
-        self._fragments: dict[tuple[int, int], list[tuple[list[bytes], int]]] = {}
+        self._fragments: dict[tuple[int, int], list[tuple[list[bytes], int, int]]] = {}
+        """By variant and room: the pieces of each fragment, their size, and the number of its events."""
+        self._sizes = [0] * VARIANTS
 
     def fields(self, variant: int) -> list[bytes]:
         """Return the events that pass a variant's filters, as fields of a response."""
@@ -201,8 +213,18 @@ class EventBatch:
         if message is None:
             body = self._body(variant)
             assert body, "a response without events is a progress notification"
-            message = messages[id_field] = _response(self.header + id_field, body)
+            message = messages[id_field] = _response(self.header + id_field, body, self._size(variant))
         return message
+
+    def _size(self, variant: int) -> int:
+        """Return the size of a variant's events. Thousands of watchers may need it."""
+        if not self._sizes[variant]:
+            self._sizes[variant] = sum(map(len, self._body(variant)))
+        return self._sizes[variant]
+
+    def fragment_count(self, variant: int, max_bytes: int) -> int:
+        """Return roughly how many fragments a response has."""
+        return self._size(variant) // max_bytes + 1
 
     def _body(self, variant: int) -> list[bytes]:
         body = self._bodies[variant]
@@ -218,10 +240,10 @@ class EventBatch:
         room = max_bytes - len(self.header) - len(id_field)
         if (variant, room) in self._fragments:
             return
-        parts: list[tuple[list[bytes], int]] = []
-        if sum(map(len, self._body(variant))) >= room:
+        parts: list[tuple[list[bytes], int, int]] = []
+        if self._size(variant) >= room:
             for part in _split(self.fields(variant), room - len(_FRAGMENT)):
-                parts.append((_in_pieces(part), len(part)))
+                parts.append((_in_pieces(part), sum(map(len, part)), len(part)))
                 yield
         self._fragments[variant, room] = parts
 
@@ -237,9 +259,9 @@ class EventBatch:
         parts = self._fragments[variant, max_bytes - len(head)]
         if len(parts) <= 1:
             return [(self.message(variant, id_field), len(self.fields(variant)))]
-        fragments = [(_response(head + _FRAGMENT, body), count) for body, count in parts[:-1]]
-        body, count = parts[-1]
-        return [*fragments, (_response(head, body), count)]
+        fragments = [(_response(head + _FRAGMENT, body, size), count) for body, size, count in parts[:-1]]
+        body, size, count = parts[-1]
+        return [*fragments, (_response(head, body, size), count)]
 
 
 def _options_of(variant: int) -> tuple[tuple[bool, bool], bool]:
