@@ -1,5 +1,12 @@
 """No request of a stream examines all of its watches."""
 
+import asyncio
+from contextlib import closing
+
+import pytest
+
+from kvorum.server.watch_driver import WatchDriver
+from kvorum.sim.loop import SimulatedLoop
 from tests.watch.test_hub import HubWithStore, responses_of, watch
 
 
@@ -36,4 +43,18 @@ def test_a_tick_notifies_some_streams_and_stays_due() -> None:
     assert 0 < sum(len(stream.queue) for stream in streams) < 4 * 4000
     while (due := hub.progress.next_tick_at) is not None and due < 1e6 + 10:
         hub.progress.tick(max(due, 1e6))
+    assert [len(responses_of(stream)) for stream in streams] == [4000] * 4
+
+
+def test_one_tick_of_the_member_reaches_all_streams() -> None:
+    hub = HubWithStore(queue_bytes=1 << 30).hub
+    streams = [hub.open_stream(0.0) for _ in range(4)]
+    for stream in streams:
+        for _ in range(4000):
+            watch(stream, b"k", progress_notify=True)
+        responses_of(stream)
+    with closing(SimulatedLoop(lambda error: pytest.fail(repr(error)))) as loop:
+        loop.now = 1e6
+        WatchDriver(hub, loop, lambda work: work()).tick(loop.time())
+        loop.run_until_complete(asyncio.sleep(0.01))
     assert [len(responses_of(stream)) for stream in streams] == [4000] * 4

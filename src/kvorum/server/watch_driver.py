@@ -24,13 +24,24 @@ class WatchDriver:
         self._hub: Final = hub
         self._timers: Final = timers
         self._run_or_stop_member: Final = run_or_stop_member
-        self._catching_up = False
+        self._catching_up = self._is_notifying = False
         self._stopped = False
         hub.on_unsynced = self._begin
 
     def tick(self, now: float) -> None:
         """Queue the progress notifications that are due; each may be late by up to one tick."""
-        self._hub.progress.tick(now)
+        progress = self._hub.progress
+        progress.tick(now)
+        due = progress.next_tick_at
+        if due is not None and due <= now and not self._is_notifying:
+            self._is_notifying = True
+            self._timers.call_later(0, lambda: self._run_or_stop_member(self._notify_more))
+
+    def _notify_more(self) -> None:
+        """Continue with the notifications for which the last turn had no time."""
+        self._is_notifying = False
+        if not self._stopped:
+            self.tick(self._timers.time())
 
     def stop(self) -> None:
         """Stop all slices, because the store is about to be closed."""

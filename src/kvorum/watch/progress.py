@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kvorum.watch.stream import WatchStream
 
 _NOTIFIED_AT_ONCE: Final = 5000
-"""The most watches of a stream that are notified at once. A hundred thousand would not fit into its queue."""
+"""Watches that are notified in one turn. A hundred thousand would not fit into a stream's queue."""
 _PAUSE_SECONDS: Final = 0.1
 """Time until the next ones of the same stream."""
 _CLOSED_STREAMS_KEPT: Final = 100
@@ -79,6 +79,7 @@ class ProgressTimer:
         left = _NOTIFIED_AT_ONCE
         while self._due and self._due[0][0] <= now and left > 0:
             _, _, stream = heappop(self._due)
+            left -= 1
             if stream.closed:
                 self._closed -= 1
                 continue
