@@ -4,7 +4,7 @@ Each keepalive postpones a deadline, which would be expensive in a heap. Here it
 the heap keeps the earlier time. When that time comes, the ID is put back with its current deadline. So the
 heap changes once per TTL, however often the lease was renewed.
 
-Invariants (``check_invariants``): each ID has exactly one valid heap entry, the one in ``_queued``, which is
+Invariants (``check_invariants``): each ID has a valid heap entry, equal to that in ``_queued``, which is
 never later than its deadline; stale entries are at most as many as valid ones plus ``_FEW``. Then the heap
 becomes the old one, and each change moves some of its valid entries into a new heap.
 """
@@ -90,7 +90,7 @@ class Deadlines(Generic[Name]):
         while (heap := self._earlier_heap()) and heap[0][0] <= now and len(taken) < limit and looks:
             looks -= 1
             queued, name = heap[0]
-            if self._queued.get(name) is not heap[0]:
+            if self._queued.get(name) != heap[0]:
                 heappop(heap)
                 continue
             at = self._at[name]
@@ -110,7 +110,7 @@ class Deadlines(Generic[Name]):
                 return
             self._old, self._heap = self._heap, []
         for entry in self._old[-_MOVED_AT_ONCE:]:
-            if self._queued.get(entry[1]) is entry:
+            if self._queued.get(entry[1]) == entry:
                 heappush(self._heap, entry)
         del self._old[-_MOVED_AT_ONCE:]  # the rest is still a heap
 
