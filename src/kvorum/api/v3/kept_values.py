@@ -23,7 +23,8 @@ class ValueKeepingPuts:
 
     def __init__(self, node: Node, max_request_bytes: int) -> None:
         self._node: Final = node
-        self._max_puts: Final = max(max(node.quota_bytes, _ALLOWED_BYTES) // max_request_bytes, _ALLOWED_PUTS)
+        largest_values = max(node.quota_bytes, _ALLOWED_BYTES) // max(max_request_bytes, 1)
+        self._max_puts: Final = max(largest_values, _ALLOWED_PUTS)
         self._puts = 0
 
     def propose(self, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
