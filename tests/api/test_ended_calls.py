@@ -16,7 +16,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Final
+from typing import Final, cast
 
 import pytest
 from google.protobuf import json_format
@@ -61,7 +61,7 @@ V2: Final = (
     "GET /v2/keys/k?wait=true", "GET /v2/keys/k?wait=true&stream=true", "GET /v2/keys/k?quorum=true",
     "PUT /v2/keys/k?prevValue=a&value=b",
 )  # fmt: skip
-WORK: Final = (asyncio.Future, BaseException, CoroutineType, GeneratorType, AsyncGeneratorType, partial)
+WORK: Final = (asyncio.Task, BaseException, CoroutineType, GeneratorType, AsyncGeneratorType, partial)
 """What may refer to a call, besides the objects of Kvorum's own classes."""
 KEPT: Final = (Entry, CallPlan, Request, Histogram)
 """The log, a connection's cache of headers, and the metrics of each method."""
@@ -101,7 +101,10 @@ def connect(inside: Inside) -> socket.socket:
     return socket.create_connection((host, int(port)), 30)
 
 
-def is_counted(kind: type) -> bool:
+def is_counted(found: object) -> bool:
+    kind = type(found)
+    if kind is asyncio.Future:  # asyncio leaves finished ones in a cycle for each child process
+        return cast("asyncio.Future[object]", found).cancelled()
     return issubclass(kind, WORK) or (kind.__module__.startswith("kvorum.") and kind not in KEPT)
 
 
@@ -110,8 +113,8 @@ def nothing_stays(inside: Inside) -> Iterator[None]:
     """Check that the objects of a block are freed without the garbage collector, after all timeouts."""
 
     def left() -> dict[str, int]:
-        found = Counter(map(type, gc.get_objects()))
-        return {kind.__name__: found[kind] for kind in found if found[kind] >= REPEATS and is_counted(kind)}
+        found = Counter(type(one).__name__ for one in gc.get_objects() if is_counted(one))
+        return {name: number for name, number in found.items() if number >= REPEATS}
 
     def is_freed() -> bool:
         inside.skip(15)
@@ -177,7 +180,9 @@ def reset(stream_id: int) -> bytes:
     return frames.rst_stream_frame(stream_id, frames.CANCEL)
 
 
-@pytest.mark.parametrize("end", ["reset at once", "reset later", "deadline", "closed connection"])
+@pytest.mark.parametrize(
+    "end", ["reset at once", "reset later", "reset after timeouts", "deadline", "closed connection"]
+)
 def test_nothing_stays_of_grpc_calls(target: Target, end: str) -> None:
     with closing(Calls(target)) as calls, nothing_stays(target.inside):
         made = calls.all(("grpc-timeout", "1S")) if end == "deadline" else calls.all()
@@ -185,7 +190,9 @@ def test_nothing_stays_of_grpc_calls(target: Target, end: str) -> None:
             calls.send(*(call + reset(stream_id) for stream_id, call in made.items()))
         else:
             calls.send(*made.values())
-        if end == "reset later":
+        for _ in range(2 * (end == "reset after timeouts")):  # a read may wait for the one before it
+            target.inside.skip(15)
+        if end in ("reset later", "reset after timeouts"):
             calls.send(*map(reset, made))
         elif end == "closed connection":
             calls.close()

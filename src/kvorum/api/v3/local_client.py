@@ -7,6 +7,7 @@ applied.
 
 import asyncio
 from collections.abc import Callable
+from copy import copy
 from functools import partial
 from typing import Final, TypeVar, final
 
@@ -171,7 +172,7 @@ class LocalClient:
         """Wait like ``Node.linearizable_read``. Thousands of calls may wait for the same answer."""
         error = await self._answer(call, partial(self.node.reads.wait, request_bytes=request_bytes))
         if error is not None:
-            raise error
+            raise copy(error)
 
     def check_read(self, call: UnaryCall, prefix: bytes) -> None:
         """Check that the client may read all keys with a prefix.
