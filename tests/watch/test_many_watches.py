@@ -7,6 +7,8 @@ import pytest
 
 from kvorum.server.watch_driver import WatchDriver
 from kvorum.sim.loop import SimulatedLoop
+from kvorum.watch.hub import WatchHub
+from kvorum.watch.stream import WatchStream
 from tests.watch.test_hub import HubWithStore, responses_of, watch
 
 
@@ -32,13 +34,19 @@ def test_progress_is_answered_without_a_search_once_all_watches_have_begun() -> 
     assert len(stream.later) == 3000
 
 
-def test_a_tick_notifies_some_streams_and_stays_due() -> None:
+def reporting_streams() -> tuple[WatchHub, list[WatchStream]]:
+    """Return a hub with four streams, each with 4,000 watches that ask for progress notifications."""
     hub = HubWithStore(queue_bytes=1 << 30).hub
     streams = [hub.open_stream(0.0) for _ in range(4)]
     for stream in streams:
         for _ in range(4000):
             watch(stream, b"k", progress_notify=True)
         responses_of(stream)
+    return hub, streams
+
+
+def test_a_tick_notifies_some_streams_and_stays_due() -> None:
+    hub, streams = reporting_streams()
     hub.progress.tick(1e6)
     assert 0 < sum(len(stream.queue) for stream in streams) < 4 * 4000
     while (due := hub.progress.next_tick_at) is not None and due < 1e6 + 10:
@@ -47,12 +55,7 @@ def test_a_tick_notifies_some_streams_and_stays_due() -> None:
 
 
 def test_one_tick_of_the_member_reaches_all_streams() -> None:
-    hub = HubWithStore(queue_bytes=1 << 30).hub
-    streams = [hub.open_stream(0.0) for _ in range(4)]
-    for stream in streams:
-        for _ in range(4000):
-            watch(stream, b"k", progress_notify=True)
-        responses_of(stream)
+    hub, streams = reporting_streams()
     with closing(SimulatedLoop(lambda error: pytest.fail(repr(error)))) as loop:
         loop.now = 1e6
         WatchDriver(hub, loop, lambda work: work()).tick(loop.time())
