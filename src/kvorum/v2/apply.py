@@ -6,6 +6,7 @@ and the cluster's version in this way. Those two paths are passed to the members
 ``etcdserver/apply_v2.go``.
 """
 
+import re
 from collections.abc import Generator
 from typing import Final, Protocol, TypeAlias, final
 
@@ -20,6 +21,17 @@ V2Outcome: TypeAlias = V2Event | V2Error | None
 
 _OF_ETCD_3_5: Final = "3.5.0"
 """The cluster version while the oldest members run etcd 3.5. They do not change when directories expire."""
+_ATTRIBUTES: Final = re.compile("/0/members/[0-9a-fA-F]{1,16}/attributes")
+
+
+def is_taken_for_attributes(request: V2Request) -> bool:
+    """Return whether etcd takes a request for one with which a member publishes its name and client URLs.
+
+    etcd looks for their path anywhere in the key. It panics unless the value and the member are valid.
+    """
+    if request.method != "PUT" or request.prev_exist is not None or request.prev_index or request.prev_value:
+        return False
+    return _ATTRIBUTES.search(request.path) is not None
 
 
 class MembershipRequests(Protocol):
@@ -113,5 +125,8 @@ class V2Applier:
             only_files = self._membership.version == _OF_ETCD_3_5
             return store.update(path, value, expires, refresh, only_files=only_files)
         if path.startswith("/0/") and self._membership.apply_v2_put(path, value):
+            return None
+        if is_taken_for_attributes(request):  # from a member of etcd; the next to last part is the ID
+            self._membership.apply_v2_put(f"/0/members/{path.split('/')[-2]}/attributes", value)
             return None
         return store.set(path, request.dir, value, expires, refresh)

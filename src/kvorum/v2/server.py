@@ -26,9 +26,9 @@ from kvorum.server import requests
 from kvorum.server.long_reads import LongReads
 from kvorum.steps import Steps
 from kvorum.tables import BackendTables
-from kvorum.v2.apply import V2Applier
+from kvorum.v2.apply import V2Applier, is_taken_for_attributes
 from kvorum.v2.membership import V2Members, is_rebuilt
-from kvorum.v2.store.errors import RAFT_INTERNAL, V2Error
+from kvorum.v2.store.errors import INVALID_FIELD, RAFT_INTERNAL, V2Error
 from kvorum.v2.store.event import V2Event
 from kvorum.v2.store.hub import V2Watcher
 from kvorum.v2.store.listing import is_long, list_in_steps
@@ -45,6 +45,7 @@ LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tre
 """The cause of the error while this member's tree is not complete."""
 FULL: Final = "the v2 store is full: a snapshot could not carry more; delete v2 keys"
 """The cause of the error for a write beyond V2_TREE_JSON_BYTES."""
+_LIKE_ATTRIBUTES: Final = "etcd takes this key for a member's attributes; write it with prevExist"
 _UNIQUE_NAME: Final = "/" + "0" * 20
 """As long as what a POST appends to its path."""
 
@@ -175,28 +176,9 @@ class V2Server:
             )
             done(outcome)
 
-        if not self.is_complete:
-            done(V2Error(RAFT_INTERNAL, LACKS_WRITES))
-            return
-        if self._ticked_at < self._held_until:
-            done(EtcdError(UNAVAILABLE, "another member copies the v2 tree; try again"))
-            return
-        lacking = self.peer_without_v2()
-        if lacking is not None:
-            done(
-                EtcdError(
-                    UNAVAILABLE, f"member {hex_id(lacking)} may run etcd 3.6 or later, without the v2 API"
-                )
-            )
-            return
-        room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
-        if request.path.startswith("/2"):
-            room += limits.V2_USERS_RESERVE_BYTES
-        if growth and self._proposed_bytes > room:
-            done(V2Error(RAFT_INTERNAL, FULL))
-            return
-        if growth and self._proposed_bytes * len(self._cluster.members) > room:  # all may propose as much
-            done(ERR_REQUEST_TOO_MANY_REQUESTS())
+        refusal = self._refusal(request, growth)
+        if refusal is not None:
+            done(refusal)
             return
         self._proposed_bytes += growth
         try:
@@ -204,6 +186,27 @@ class V2Server:
         except EtcdError as error:
             self._proposed_bytes -= growth
             done(error)
+
+    def _refusal(self, request: V2Request, growth: int) -> V2Error | EtcdError | None:
+        """Return why a request that adds ``growth`` bytes to the tree must not enter the log, or None."""
+        if not self.is_complete:
+            return V2Error(RAFT_INTERNAL, LACKS_WRITES)
+        if self._ticked_at < self._held_until:
+            return EtcdError(UNAVAILABLE, "another member copies the v2 tree; try again")
+        lacking = self.peer_without_v2()
+        if lacking is not None:
+            reason = f"member {hex_id(lacking)} may run etcd 3.6 or later, without the v2 API"
+            return EtcdError(UNAVAILABLE, reason)
+        if is_taken_for_attributes(request):  # in any cluster: a member of etcd may join and get the log
+            return V2Error(INVALID_FIELD, _LIKE_ATTRIBUTES)
+        room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
+        if request.path.startswith("/2"):
+            room += limits.V2_USERS_RESERVE_BYTES
+        if growth and self._proposed_bytes > room:
+            return V2Error(RAFT_INTERNAL, FULL)
+        if growth and self._proposed_bytes * len(self._cluster.members) > room:  # all may propose as much
+            return ERR_REQUEST_TOO_MANY_REQUESTS()
+        return None
 
     async def do(self, request: V2Request) -> V2Event:
         """Propose a request and wait for its event.

@@ -3,7 +3,7 @@
 import http.client
 import random
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, final
 from urllib.parse import urlencode
@@ -115,6 +115,23 @@ def test_members_beside_etcd_3_5_keep_the_expiry_of_directories(tmp_path: Path) 
             assert (status, b"Not a file" in body) == (500, True)
         same_everywhere(clients)
         assert len({client.ask("GET", "/")[1] for client in clients}) == 1
+
+
+def test_a_key_that_looks_like_the_attributes_of_a_member(tmp_path: Path) -> None:
+    """etcd takes it for those attributes, and panics at every start if the value is not JSON."""
+    with forming(tmp_path, [kvorum(), etcd()], FLAGS) as cluster, keys_of(cluster.members) as clients:
+        ours, theirs = clients
+        key = "/app/0/members/1/attributes"
+        status, _, body = ours.ask("PUT", key, value="x")
+        assert (status, b"prevExist" in body) == (400, True)
+        assert ours.ask("PUT", key, value="x", prevExist="false")[0] == 201
+        assert ours.ask("PUT", key, value="y", prevExist="true")[0] == 200
+        member_id = cluster.id_of(cluster.members[1])
+        with suppress(http.client.RemoteDisconnected):  # etcd has no response to that request
+            theirs.ask("PUT", f"/app/0/members/{member_id:x}/attributes", value='{"name":"other"}')
+        theirs.close()
+        write(clients, 0, rounds=5)
+        same_everywhere(clients)
 
 
 def join_by_snapshot(cluster: Cluster, program: Program, flags: Sequence[str] = ()) -> Member:
