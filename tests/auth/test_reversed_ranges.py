@@ -66,7 +66,8 @@ def test_reversed_ranges_are_permitted_as_in_etcd(start_member: StartMember, see
 
 def test_checks_among_many_permissions_are_short() -> None:
     """A transaction may contain a thousand such ranges. The range with the key is the last in the tree."""
-    tree = finish(SearchTree.build([(b"a", b"z"), *((b"b%04d" % at, b"b%04d\0" % at) for at in range(999))]))
+    ranges = [(b"a", b"z"), *((b"b%04d" % at, b"b%04d\0" % at) for at in range(999))]
+    tree = finish(SearchTree.build(ranges, sorts_ends=True))
     started = time.thread_time()
     assert all(tree.finds(b"y", b"x") for _ in range(1000))
     assert time.thread_time() - started < fixed_work()

@@ -15,6 +15,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited, varint
 from tests.auth.users import Users
 from tests.cluster.conftest import Form, programs
+from tests.cluster.test_releases import wait_version
 from tests.support import process
 from tests.support.client import op_delete, op_put, refused_with
 from tests.support.cluster import Cluster
@@ -200,3 +201,22 @@ def test_a_reversed_range_among_many_permissions_is_checked_as_in_etcd(form: For
             assert user.range(key).count == written
             outcomes.add(written)
         assert outcomes == {0, 1}
+
+
+@pytest.mark.parametrize(("release", "is_permitted"), [(process.etcd36, False), (process.etcd37, True)])
+def test_a_reversed_range_is_checked_as_in_the_oldest_release(
+    form: Form, release: Callable[[], Program], is_permitted: bool
+) -> None:
+    """etcd 3.7 has changed the order of permissions with the same first key."""
+    cluster = form([release(), process.kvorum()], ["--bcrypt-cost=4"])
+    wait_version(cluster, "3.7.0" if is_permitted else "3.6.0")
+    with closing(Users(cluster.members[1].endpoint)) as users:
+        users.role("some", ("READWRITE", b"a", b"e"), ("READWRITE", b"a", b"b"), ("READWRITE", b"c", b"e"))
+        users.add("user", "some")
+        users.add("root", "root")
+        users.enable()
+        user = users.log_in("user")
+        with suppress(grpc.RpcError):
+            user.txn(op_put(b"b", b"v"), op_delete(b"b", b"a"))
+        with closing(users.at(cluster.members[0].endpoint)) as there:
+            assert user.range(b"b").count == there.log_in("user").range(b"b").count == is_permitted

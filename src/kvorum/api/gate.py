@@ -23,7 +23,7 @@ from kvorum.api.http.access_control import TransportInfo
 from kvorum.apply.auth import refuses_txn
 from kvorum.apply.txn import ParsedTxn
 from kvorum.auth.identity import ANONYMOUS, Identity, decode
-from kvorum.auth.store import AuthStore
+from kvorum.auth.store import LENIENT_VERSIONS, AuthStore
 from kvorum.errors import EtcdError
 from kvorum.logging import Logger
 from kvorum.rpc.grpc import StreamCall, UnaryCall
@@ -31,14 +31,6 @@ from kvorum.server.auth import Auth
 from kvorum.server.node import Node
 from kvorum.server.requests import LEASE_REVOKE
 
-LENIENT_VERSIONS: Final = frozenset((None, "3.0.0", "3.4.0", "3.5.0", "3.6.0"))
-"""Cluster versions with members of etcd that check less than Kvorum when they apply an entry.
-
-The first two are those of a new cluster until all members have answered.
-
-Up to 3.6 they skip the ranges of a transaction that another member has proposed. Up to 3.5 they check no
-permission while an alarm is active. So they would execute what the others refuse, and have other data.
-"""
 COMMON_NAME: Final = "common_name"
 """The connection's field with the name in the client's certificate (``tls/identity.py``)."""
 OPEN: Final = "open"

@@ -4,8 +4,8 @@ If the end of a requested range is not after its key, etcd's answer depends on t
 of Kvorum and etcd in one cluster must agree about each request in the log. So this tree has the same shape: a
 red-black tree (Cormen et al., "Introduction to Algorithms", chapter 13).
 
-Ranges with the same first key are sorted by their ends, as in etcd since 3.7. Earlier releases do not sort
-them, so members of etcd with different releases may disagree, too.
+etcd 3.7 sorts ranges with the same first key by their ends, and earlier releases do not. The cluster version
+selects the order. Members of etcd with different releases may disagree with each other.
 """
 
 from collections.abc import Iterable
@@ -44,15 +44,16 @@ class _Node:
 class SearchTree:
     """Ranges in the order in which etcd inserts them."""
 
-    __slots__ = ("_root",)
+    __slots__ = ("_root", "_sorts_ends")
 
-    def __init__(self) -> None:
+    def __init__(self, sorts_ends: bool) -> None:
+        self._sorts_ends: Final = sorts_ends
         self._root: _Node | None = None
 
     @staticmethod
-    def build(ranges: Iterable[tuple[bytes, bytes]]) -> "Steps[SearchTree]":
-        """Return the tree of these ranges, in steps."""
-        tree = SearchTree()
+    def build(ranges: Iterable[tuple[bytes, bytes]], *, sorts_ends: bool) -> "Steps[SearchTree]":
+        """Return the tree of these ranges, in steps. With ``sorts_ends`` it has the order of etcd 3.7."""
+        tree = SearchTree(sorts_ends)
         for number, (begin, end) in enumerate(ranges, 1):
             tree._insert(begin, end)
             if not number % _STEP_RANGES:
@@ -92,7 +93,9 @@ class SearchTree:
     def _insert(self, begin: bytes, end: bytes) -> None:
         parent, below, side = None, self._root, 0
         while below is not None:
-            is_left = (begin, not end, end) < (below.begin, not below.end, below.end)
+            is_left = begin < below.begin
+            if self._sorts_ends and begin == below.begin:
+                is_left = _reach(end) < _reach(below.end)
             parent, side = below, int(not is_left)
             below = below.children[side]
         node = _Node(begin, end, parent)

@@ -12,7 +12,7 @@ same permissions by roles; ``_ranges`` has only existing roles, with their curre
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import Final, TypeVar, final
@@ -45,6 +45,16 @@ _OFF: Final = b"\x00"
 
 _STEP_USERS: Final = 256
 """Users that lose a role in one step, which takes a millisecond."""
+
+LENIENT_VERSIONS: Final = frozenset((None, "3.0.0", "3.4.0", "3.5.0", "3.6.0"))
+"""Cluster versions with members of etcd that check less than Kvorum when they apply an entry.
+
+The first two are those of a new cluster until all members have answered.
+
+Up to 3.6 they skip the ranges of a transaction that another member has proposed. Up to 3.5 they check no
+permission while an alarm is active. So they would execute what the others refuse, and have other data.
+These releases also have another ``SearchTree``.
+"""
 
 _TREE_BYTES: Final = 16 * 1024
 """The size of the roles whose ``SearchTree`` is built at once, in 10 ms. With larger ones, a check permits
@@ -91,8 +101,8 @@ class UserPermissions:
         self.is_root: Final = ROOT in roles
         self.readable: Final = Union(each.readable for each in ranges)
         self.writable: Final = Union(each.writable for each in ranges)
-        self.trees: Final[dict[tuple[int, int], SearchTree | None]] = {}
-        """For reversed ranges, by the kinds of permissions. None if there are too many."""
+        self.trees: Final[dict[tuple[tuple[int, int], str | None], SearchTree | None]] = {}
+        """For reversed ranges, by the kinds of permissions and the cluster version. None: too many ranges."""
 
 
 R = TypeVar("R", User, Role)
@@ -105,6 +115,7 @@ class AuthStore:
     __slots__ = (
         "_auth",
         "_by_roles",
+        "_cluster_version",
         "_permissions",
         "_ranges",
         "_roles",
@@ -114,7 +125,10 @@ class AuthStore:
         "revision",
     )
 
-    def __init__(self, tables: BackendTables) -> None:
+    def __init__(
+        self, tables: BackendTables, cluster_version: Callable[[], str | None] = lambda: None
+    ) -> None:
+        self._cluster_version: Final = cluster_version
         self._auth: Final = tables.table(b"auth")
         self._users: Final = tables.table(b"authUsers")
         self._roles: Final = tables.table(b"authRoles")
@@ -476,10 +490,11 @@ class AuthStore:
             return permitted.covers(key, range_end)
         if not permitted.has(key):
             return False
-        if kinds not in access.trees:
+        which = kinds, self._cluster_version()
+        if which not in access.trees:
             is_small = self._has_few_permissions(access)
-            access.trees[kinds] = finish(SearchTree.build(self._granted(access, kinds))) if is_small else None
-        tree = access.trees[kinds]
+            access.trees[which] = finish(self._build_tree(access, kinds)) if is_small else None
+        tree = access.trees[which]
         if tree is None:
             self.has_guessed = True
             return True
@@ -488,6 +503,10 @@ class AuthStore:
     def _has_few_permissions(self, access: UserPermissions) -> bool:
         sizes = accumulate(map(self.role_bytes, access.roles))
         return all(size <= _TREE_BYTES for size in sizes)
+
+    def _build_tree(self, access: UserPermissions, kinds: tuple[int, int]) -> Steps[SearchTree]:
+        sorts_ends = self._cluster_version() not in LENIENT_VERSIONS
+        return SearchTree.build(self._granted(access, kinds), sorts_ends=sorts_ends)
 
     def _granted(self, access: UserPermissions, kinds: tuple[int, int]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the ranges of a user's permissions, in the order in which etcd reads them."""
@@ -499,8 +518,9 @@ class AuthStore:
         """Make the checks of a user's reversed ranges exact, until the next change of users or roles."""
         access = self._permissions_of(name)
         for kinds in (_READ_KINDS, _WRITE_KINDS):
-            if access is not None and access.trees.get(kinds) is None:
-                access.trees[kinds] = yield from SearchTree.build(self._granted(access, kinds))
+            which = kinds, self._cluster_version()
+            if access is not None and access.trees.get(which) is None:
+                access.trees[which] = yield from self._build_tree(access, kinds)
 
     def refuses_keys(self, identity: Identity, keys: KeySet, *, write: bool) -> EtcdError | None:
         """Return why a user may not read or write one of the keys of a lease; None if the user may."""

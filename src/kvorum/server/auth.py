@@ -14,6 +14,7 @@ from kvorum.auth.identity import Identity
 from kvorum.auth.store import ROOT, AuthStore
 from kvorum.auth.tokens import PREFIX_LENGTH, PREFIX_LETTERS, SimpleTokens, TokenProvider
 from kvorum.callbacks import call_back
+from kvorum.cluster.membership import Cluster
 from kvorum.logging import Logger
 from kvorum.mvcc.store import Store
 from kvorum.server.options import NodeOptions
@@ -24,9 +25,13 @@ _POLL_SECONDS: Final = 0.005
 
 
 class Applying(Protocol):
-    """The index up to which the member has applied the log (``node.Node``)."""
+    """The member that applies the log (``node.Node``)."""
 
     applied_index: int
+
+    @property
+    def cluster(self) -> Cluster:
+        """The members and their version."""
 
 
 @final
@@ -45,7 +50,7 @@ class Auth:
         log: Logger,
         options: NodeOptions,
     ) -> None:
-        self.store: Final = AuthStore(store)
+        self.store: Final = AuthStore(store, lambda: member.cluster.version)
         self.has_old_peers: Callable[[], bool] = lambda: False
         """As for ``SimpleTokens``."""
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(

@@ -127,7 +127,7 @@ class Replica:
             store.table(b"lease"), minimum_ttl=NodeOptions().minimum_lease_ttl_seconds
         )
         self.lessor.reattach(*store.take_leases())
-        self.users: Final = AuthStore(store)
+        self.users: Final = AuthStore(store, lambda: self.cluster.version)
         auth = AuthApplier(
             self.users,
             SimpleTokens(_no_time, 1.0),

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final, TypeVar, final
 
 from kvorum import errors, failpoint, limits
-from kvorum.api.gate import LENIENT_VERSIONS, Gate
+from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
 from kvorum.api.v3.kept_values import ValueKeepingPuts
 from kvorum.api.v3.service import Methods, V3Service, known_fields, parse
@@ -18,6 +18,7 @@ from kvorum.apply import txn
 from kvorum.apply.alarms import cost_of_put
 from kvorum.apply.applier import Result
 from kvorum.apply.txn import ParsedTxn, parse_txn
+from kvorum.auth.store import LENIENT_VERSIONS
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import (
     CompactionRequest,
