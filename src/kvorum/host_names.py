@@ -112,11 +112,30 @@ async def _try(found: tuple[Any, ...], local: tuple[str, int] | None) -> socket.
         connecting.setblocking(False)
         if local is not None:
             connecting.bind(local)
-        await asyncio.get_running_loop().sock_connect(connecting, (numeric_host(address), address[1]))
+        await _connect(connecting, address)
     except BaseException:
         connecting.close()
         raise
     return connecting
+
+
+async def _connect(connecting: socket.socket, address: tuple[Any, ...]) -> None:
+    """Connect a socket as ``sock_connect`` does. That of uvloop starts threads, even for an IP address."""
+    loop = asyncio.get_running_loop()
+    if isinstance(loop, asyncio.BaseEventLoop):
+        await loop.sock_connect(connecting, (numeric_host(address), address[1]))
+        return
+    with suppress(BlockingIOError):
+        connecting.connect(address)
+    is_writable = asyncio.Event()
+    loop.add_writer(connecting.fileno(), is_writable.set)
+    try:
+        await is_writable.wait()
+    finally:
+        loop.remove_writer(connecting.fileno())
+    error = connecting.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    if error:
+        raise OSError(error, f"Connect call failed {address[:2]}")
 
 
 def _close(attempt: asyncio.Task[socket.socket]) -> None:

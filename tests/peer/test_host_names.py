@@ -4,6 +4,8 @@ import asyncio
 import gc
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Callable
 from typing import cast
 
@@ -55,3 +57,19 @@ def test_a_connection_that_is_reset_when_it_is_made() -> None:
 
     with socket.create_server(("127.0.0.1", 0)) as server:
         uvloop.run(connect(server))
+
+
+_COUNT_THREADS = """
+import socket, psutil, uvloop
+from kvorum import host_names
+
+with socket.create_server(("127.0.0.1", 0)) as server:
+    uvloop.run(host_names.open_socket(*server.getsockname())).close()
+print(psutil.Process().num_threads())
+"""
+
+
+def test_a_connection_to_an_address_starts_no_thread() -> None:
+    """uvloop ends the process if it cannot start its threads."""
+    done = subprocess.run([sys.executable, "-c", _COUNT_THREADS], capture_output=True, text=True, check=True)
+    assert done.stdout == "1\n"
