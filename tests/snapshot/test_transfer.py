@@ -365,6 +365,23 @@ def test_a_disk_failure_leaves_no_files(
     run(test())
 
 
+def test_a_failed_conversion_names_a_lack_of_space(
+    members: Callable[[], SnapshotMember], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """LMDB reports a full disk as an I/O error."""
+    leader, follower = members(), members()
+    leader.fill(20)
+
+    async def test() -> None:
+        message, content = await sent(leader)
+        usage = shutil.disk_usage(follower.directory)
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=1000))
+        with pytest.raises(TransferError, match=r"the disk has only 1\.0 kB left"):
+            await follower.sink.receive(message, pieces_of(content[:-5000]))
+
+    run(test())
+
+
 def test_a_database_ahead_of_its_message_is_rejected(members: Callable[[], SnapshotMember]) -> None:
     leader, follower = members(), members()
     leader.fill(20)

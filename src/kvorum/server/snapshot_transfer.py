@@ -15,6 +15,7 @@ Source: etcd ``server/etcdserver/snapshot_merge.go``, ``api/snap/db.go``, ``serv
 
 import asyncio
 import os
+import shutil
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Callable
@@ -24,6 +25,7 @@ from io import FileIO
 from typing import IO, Final, TypeVar, final
 
 from kvorum import failpoint, limits
+from kvorum.golang import human_bytes
 from kvorum.logging import Logger
 from kvorum.metrics import Metrics, histogram
 from kvorum.mvcc.backend import BackendError, lock_path
@@ -445,7 +447,7 @@ class SnapshotSink:
             if keep_v2:
                 backend.forget_dead_readers()
         if done.code:
-            raise TransferError(f"the received snapshot is invalid: {done.error}")
+            raise TransferError(f"{await self._in_thread(_why_not_converted, source)}: {done.error}")
         records, seconds = done.first_line.split()
         left_out = done.rest.decode().splitlines()
         self._sync_seconds.observe(float(seconds))
@@ -522,6 +524,14 @@ def _remove(*paths: str) -> None:
             os.unlink(path)
         except FileNotFoundError:
             pass
+
+
+def _why_not_converted(source: str) -> str:
+    """Return why a received file could not be converted. LMDB reports a full disk as an I/O error."""
+    free = shutil.disk_usage(source).free
+    if free < os.path.getsize(source):
+        return f"the disk has only {human_bytes(free)} left to convert the received snapshot"
+    return "the received snapshot is invalid"
 
 
 def _remove_directory(directory: str, *paths: str) -> None:
