@@ -225,7 +225,7 @@ class Member:
             transport=transport.notices,
             clock=loop.time,
             call_soon=loop.call_soon,
-            fatal=self._fail,
+            fatal=self.fail,
             observe_fsync=parts.disk_metrics.fsync_seconds.observe,
         )
         snapshots = Snapshots(
@@ -396,7 +396,7 @@ class Member:
 
     # --- callbacks of the node ---------------------------------------------------------------------------
 
-    def _fail(self, error: BaseException) -> None:
+    def fail(self, error: BaseException) -> None:
         """Report a failure that the member cannot recover from.
 
         A commit would now mark a failed entry as applied. Hashes, backups and ``stop`` all begin with one.
@@ -421,7 +421,7 @@ class Member:
             try:
                 work()
             except BaseException as error:
-                self._call_in_loop(loop, lambda error=error: self._fail(error))  # type: ignore[misc]
+                self._call_in_loop(loop, lambda error=error: self.fail(error))  # type: ignore[misc]
             else:
                 self._call_in_loop(loop, done)
 

@@ -9,7 +9,8 @@ import os
 import signal
 import sys
 from collections.abc import Callable
-from typing import Final, NoReturn
+from functools import partial
+from typing import Any, Final, NoReturn
 
 from kvorum import limits
 from kvorum.auth.tokens import TokenOptionsError
@@ -24,6 +25,7 @@ from kvorum.member.member import Member
 from kvorum.member.security import SecurityError
 from kvorum.mvcc.backend import BackendError
 from kvorum.optional_packages import advice
+from kvorum.out_of_memory import has_ended_callback
 from kvorum.process_end import end_process
 from kvorum.redaction import without_credentials
 from kvorum.rpc.sockets import ListenError
@@ -79,6 +81,7 @@ async def _run(
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, note_signal, number)
     member = Member(config, log)
+    loop.set_exception_handler(partial(_handle_uncaught, member))
     names = {
         "name": config.name,
         "data-dir": config.data_dir,
@@ -111,6 +114,14 @@ async def _run(
         _exit_now(log, error)
     log.info("closed etcd server", names)
     return 0, received
+
+
+def _handle_uncaught(member: Member, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Log an error that no code has caught, or stop the member because of it."""
+    if has_ended_callback(context):
+        member.fail(context["exception"])
+    else:
+        loop.default_exception_handler(context)
 
 
 def _failed_to_start(config: Config, log: Logger, error: BaseException) -> int:
@@ -146,6 +157,8 @@ def _exit_now(log: Logger, error: BaseException) -> NoReturn:
         log.fatal(
             "the disk failed; stopping without acknowledging anything that may not be on it", error=error
         )
+    elif isinstance(error, MemoryError):
+        log.fatal("out of memory; give the member more, and start it again", error=error)
     else:
         log.fatal("internal error: invariant violated; shutting down", error=error)
     sys.stderr.flush()
