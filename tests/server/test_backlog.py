@@ -1,5 +1,6 @@
 """A member with many committed entries that it has not applied yet."""
 
+import asyncio
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,8 +10,10 @@ from kvorum import failpoint, limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.server import requests
+from kvorum.sim.cluster import SimulatedCluster
 from tests.support.client import Client, refused_with
 from tests.support.inside import Inside, running_inside
+from tests.support.simulated import leader_of, propose, simulate
 from tests.support.waiting import wait_until
 
 APPLY = "beforeApplyOneEntryNormal"
@@ -55,3 +58,26 @@ def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest
         woken.set()
         client.range(b"k")
         client.put(b"k", b"accepted")
+
+
+def test_a_follower_takes_no_more_entries_than_may_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The leader keeps the others, or sends a snapshot later."""
+    monkeypatch.setattr(limits, "MAX_UNAPPLIED_BYTES", 300_000)
+    monkeypatch.setattr(limits, "APPLY_SECONDS_PER_TURN", -1.0)  # one entry in each turn
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        slow = next(member for member in cluster.members if member is not leader).require()
+        slow.process.busy_seconds = 1.0
+        request = PutRequest(key=b"k", value=bytes(50_000))
+        for _ in range(15):
+            await asyncio.gather(*(propose(leader, requests.PUT, request) for _ in range(2)))
+            await asyncio.sleep(0.02)
+        assert 6 < slow.parts.raft.last_index - slow.node.applied_index < 12
+        slow.process.busy_seconds = 0.0
+        await slow.process.result_of(slow.node.linearizable_read)
+        assert slow.node.revision == 31
+
+    simulate(scenario, tmp_path)

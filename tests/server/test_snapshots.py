@@ -1,5 +1,6 @@
 """A member's own snapshots and those from the leader at the same time."""
 
+import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 
 from kvorum.logging import Logger
 from kvorum.mvcc.store import Store
+from kvorum.proto.rpc_pb2 import DeleteRangeRequest
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
@@ -20,10 +22,13 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
+from kvorum.server import requests
 from kvorum.server.snapshots import LoadedState, SnapshotOptions, Snapshots
+from kvorum.sim.cluster import SimulatedCluster
 from kvorum.wal.record import WalSnapshot
 from tests.support.client import Client
 from tests.support.inside import running_inside
+from tests.support.simulated import leader_of, propose, simulate
 from tests.support.waiting import wait_until
 
 VOTERS = ConfState((1, 2, 3))
@@ -158,3 +163,32 @@ def test_the_log_is_kept_during_a_transfer_unless_it_is_too_large(
     markers.pop()()
     assert raft.first_index == first_kept
     store.close()
+
+
+def test_large_entries_from_before_a_restart_cause_a_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.server.snapshots._LOG_BYTES", 1_000_000)
+    for _ in range(2):
+        with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
+            assert not list((tmp_path / "member" / "snap").glob("*.snap"))
+            client.delete(bytes(600_000))
+    assert list((tmp_path / "member" / "snap").glob("*.snap"))
+
+
+def test_a_slow_follower_gets_large_entries_and_no_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a snapshot it would be as far behind as before, and so need the next one."""
+    monkeypatch.setattr("kvorum.server.snapshots._LOG_BYTES", 300_000)
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        slow = next(member for member in cluster.members if member is not leader)
+        slow.machine.sync_seconds = 0.5
+        for _ in range(10):
+            await propose(leader, requests.DELETE_RANGE, DeleteRangeRequest(key=bytes(100_000)))
+        await asyncio.sleep(0.1)
+        assert leader.require().parts.raft.first_index <= slow.require().node.applied_index + 1
+
+    simulate(scenario, tmp_path)

@@ -83,7 +83,7 @@ class ApplyQueue:
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits that new requests must be refused."""
+        """Whether so much waits that new requests and entries must be refused."""
         return self._waiting_bytes > limits.MAX_UNAPPLIED_BYTES
 
     def stop(self) -> None:

@@ -39,6 +39,7 @@ from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import (
+    MSG_APP,
     MSG_PROP,
     Entry,
     Message,
@@ -330,6 +331,8 @@ class Node:
             return
         if message.type == MSG_PROP:
             self._forwarded.receive(message, self.timers.time())
+        elif message.type == MSG_APP and message.entries and self._apply_queue.is_full:
+            return  # as if the message were lost: the leader sends the entries again
         else:
             self._raft.step(message)
         self._loop.schedule_round()

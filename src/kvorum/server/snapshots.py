@@ -11,7 +11,7 @@ entries are dropped. Otherwise the receiver would miss the entries after its sna
 snapshot after another.
 
 All these rules also have a limit in bytes, unlike etcd's. Entries that change nothing do not count towards
-the quota, so large ones could fill the memory and the disk.
+the quota, so large ones could fill the memory and the disk. The limit is higher while a follower catches up.
 
 Source: etcd ``server/etcdserver/server.go`` (triggerSnapshot, snapshot).
 """
@@ -25,6 +25,7 @@ from kvorum.lease.lessor import Lessor
 from kvorum.logging import Logger
 from kvorum.mvcc.store import Store
 from kvorum.raft.codec import decode_conf_state
+from kvorum.raft.progress import REPLICATE, STATE_NAMES
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ConfState, Snapshot, SnapshotMetadata
 from kvorum.v2.store.store import LoadedTree
@@ -116,7 +117,10 @@ class Snapshots:
         self._saving = False
         self._bytes_since_truncation = 0
         """Roughly how much the log in memory has grown since it last had its usual size."""
-        self.new_bytes = 0
+        applied = (
+            entry for entry in raft.committed_after(last_index) if entry.index <= store.consistent_index
+        )
+        self.new_bytes = sum(len(entry.data) for entry in applied)
         """The size of the entries that were committed since the last snapshot. The caller adds to it."""
         self.is_installing = False
         """Whether a snapshot from the leader has arrived and is not installed yet."""
@@ -222,7 +226,10 @@ class Snapshots:
         if index > self._index:  # false if a snapshot from the leader was installed meanwhile
             self._index = index
             self._files.release_to(index)
-        keep_from = self._last_to_drop(index, index - self._options.catchup_entries, _LOG_BYTES)
+        by_count = index - self._options.catchup_entries
+        keep_from = self._last_to_drop(index, by_count, _LOG_BYTES)
+        if keep_from > by_count and self._is_being_fetched(keep_from):
+            keep_from = self._last_to_drop(index, by_count, self._catch_up_bytes())
         if keep_from > self._truncated_to and not self.is_alone():
             if self._in_flight():
                 keep_from = self._last_to_drop_in_flight(index)
@@ -242,9 +249,21 @@ class Snapshots:
                 return min(entry.index, index)
         return by_count
 
+    def _is_being_fetched(self, index: int) -> bool:
+        """Return whether a connected follower catches up from the log, and has not reached ``index`` yet."""
+        return any(
+            self._raft.first_index <= follower.match < index
+            and (follower.recent_active or follower.state == STATE_NAMES[REPLICATE])
+            for follower in self._raft.status().progress.values()
+        )
+
+    def _catch_up_bytes(self) -> int:
+        """Return how much of the log a follower may need. With more, a snapshot is cheaper."""
+        return max(4 * _LOG_BYTES, self._store.backend.size)
+
     def _last_to_drop_in_flight(self, index: int) -> int:
         """Keep the whole log for the receiver of a snapshot, unless another snapshot would be cheaper."""
-        max_bytes = max(4 * _LOG_BYTES, self._store.backend.size)
+        max_bytes = self._catch_up_bytes()
         if self._bytes_since_truncation <= max_bytes:
             return self._truncated_to
         return self._last_to_drop(index, self._truncated_to, max_bytes)
