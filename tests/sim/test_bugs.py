@@ -9,6 +9,7 @@ from tests.support.peers import needs_interpreted_modules
 
 FIRST_SEEDS = {
     "begin-term-again": 9,
+    "commit-after-failure": 3,
     "followers-expire-leases": 2,
     "forget-tombstones": 3,
     "half-a-transaction": 5,
@@ -17,8 +18,11 @@ FIRST_SEEDS = {
     "keep-ignored-snapshots": 4,
     "late-end-of-a-lock-call": 5,
     "late-lock-call-elsewhere": 10,
+    "lose-a-callback": 3,
+    "old-leader-renews": 5,
     "old-leader-revokes": 8,
     "progress-of-the-future": 2,
+    "publish-gives-up": 4,
     "queued-member-changes": 2,
     "read-from-before-auth": 7,
     "read-without-quorum": 2,

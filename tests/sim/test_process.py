@@ -7,10 +7,17 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum.sim.loop import SimulatedLoop
+from kvorum.sim.memory import Memory
 from kvorum.sim.process import Process
 
 
 class FakeEnvironment:
+    def __init__(self) -> None:
+        self.memory = Memory(lambda _: None)
+
+    def fail(self, error: BaseException) -> None:
+        raise error
+
     async def dial(
         self, process: Process, factory: Callable[[], asyncio.Protocol], host: str
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:

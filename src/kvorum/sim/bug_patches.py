@@ -712,3 +712,13 @@ def continue_after_store_index(original: Function) -> Function:
         return watcher
 
     return watch
+
+
+def catch_nothing(_original: Any) -> Any:
+    """Replace the errors of an ``except`` clause by none."""
+    return ()
+
+
+def without_memory_error(errors: Any) -> Any:
+    """Remove MemoryError from some errors."""
+    return tuple(error for error in errors if error is not MemoryError)

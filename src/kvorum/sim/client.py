@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, final
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
+from kvorum.callbacks import ERR_CALLBACK_FAILED
 from kvorum.proto.rpc_pb2 import AuthenticateRequest, AuthenticateResponse
 from kvorum.sim.history_checker import Operation
 from kvorum.sim.model_auth import OLD_REVISION, USER_EMPTY
@@ -46,6 +47,7 @@ UNDECIDED: Final = frozenset(
         errors.ERR_STOPPED,
         errors.ERR_LEADER_CHANGED,
         errors.ERR_NO_LEADER,
+        ERR_CALLBACK_FAILED,
     )
 )
 """Errors of a write that leave open whether it was, or will be, applied."""

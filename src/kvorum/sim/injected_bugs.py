@@ -16,7 +16,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
 from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.queues import Queues
-from kvorum.apply import alarms, auth, txn
+from kvorum.apply import alarms, applier, auth, txn
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.lease.lessor import Lessor
@@ -32,7 +32,7 @@ from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
 from kvorum.request_ids import RequestIdGenerator
-from kvorum.server import propose, reads
+from kvorum.server import propose, publish, reads
 from kvorum.server.background_jobs import BackgroundJobs
 from kvorum.server.leases import Leases
 from kvorum.server.node import Node
@@ -41,7 +41,7 @@ from kvorum.server.reads import LinearizableReads
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshot_transfer import SnapshotSink
 from kvorum.server.snapshots import Snapshots
-from kvorum.sim import bug_patches
+from kvorum.sim import bug_patches, process
 from kvorum.sim import profile as profiles
 from kvorum.sim.bug_patches import Function
 from kvorum.sim.run import Verdict, run
@@ -111,6 +111,8 @@ _CRASHES: Final = {
     "faults": ("kill", "power_cut", "blackout"),
 }  # fmt: skip
 _BUSY_CRASHES: Final = {**_CRASHES, "clients": 8, "readers": 0, "think_seconds": 0.02}
+_NO_MEMORY: Final = {**_BUSY_CRASHES, "faults": ("no_memory",), "fault_seconds": 0.3, "sync_seconds": 0.001}
+_WRONG_DATA: Final = ("linearizability", "serializability", "final-state", "hash-kv", "replay", "program")
 _CUT_OFF: Final = {
     "members": 3, "seconds": 20.0, "clients": 3, "keys": 2, "leases": 0, "watchers": 0,
     "faults": ("isolate",), "fault_seconds": 4.0, "think_seconds": 0.05, "compactions": False,
@@ -356,7 +358,7 @@ BUGS: Final[dict[str, Bug]] = {
     "old-leader-renews": Bug(
         "a leader renews leases without confirming its leadership",
         ((Leases, "confirm_leadership", bug_patches.skip_leadership_check),),
-        ("lease",), 15, _LEASES,
+        ("lease",), 30, {**_LEASES, "faults": ("isolate",)},
     ),
     "followers-renew-leases": Bug(
         "a follower renews a lease without the leader",
@@ -574,6 +576,26 @@ BUGS: Final[dict[str, Bug]] = {
         "a v2 stream that begins during the deletion of a large directory does not get its event",
         ((WatcherHub, "watch", bug_patches.continue_after_store_index),),
         ("v2-watch",), 15, {**_WATCHES, "watchers": 0, "v2_clients": 2, "small_steps": True},
+    ),
+    "publish-gives-up": Bug(
+        "a member that has many entries to apply cannot start",
+        ((publish, "ERR_REQUEST_TOO_MANY_REQUESTS", bug_patches.catch_nothing),),
+        ("program",), 20, {**_CALM, "faults": ("kill",), "think_seconds": 0.01, "small_limits": True},
+    ),
+    "commit-after-failure": Bug(
+        "a member that has failed commits the entry that it could not apply",
+        ((Backend, "forbid_commits", bug_patches.do_nothing),),
+        _WRONG_DATA, 20, _NO_MEMORY,
+    ),
+    "skip-without-memory": Bug(
+        "a member skips an entry for which it has no memory",
+        ((applier, "_FATAL", bug_patches.without_memory_error),),
+        _WRONG_DATA, 20, _NO_MEMORY,
+    ),
+    "lose-a-callback": Bug(
+        "a member continues without the tick or round for which it had no memory",
+        ((process, "has_ended_callback", bug_patches.always_false),),
+        ("liveness",), 40, {**_NO_MEMORY, "clients": 0, "fault_seconds": 0.1},
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

@@ -236,7 +236,7 @@ class SimulatedWriter:
         if not batch.next_head:
             try:
                 handle = self._log.write_unsynced(batch)
-            except OSError as error:
+            except Exception as error:
                 refused = error
                 self._process.call_soon(lambda: self._finish(refused, 0.0))
                 return
@@ -244,7 +244,7 @@ class SimulatedWriter:
 
     def _synced(self, batch: Batch, handle: int, written: list[WrittenBatch]) -> None:
         machine = self._machine
-        failure: OSError | None = None
+        failure: Exception | None = None
         try:
             if machine.fail_next_sync:
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
@@ -252,7 +252,7 @@ class SimulatedWriter:
                 machine.disk.fdatasync(handle)
             else:
                 self._log.flush(batch)
-        except OSError as error:
+        except Exception as error:
             failure = error
             self._log.fail(error)
         else:

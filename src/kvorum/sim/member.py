@@ -9,23 +9,24 @@ import asyncio
 import os
 import shutil
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, cast, final
 
 from kvorum.config import Config
+from kvorum.errors import ERR_STOPPED
 from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.mvcc.store import Store
-from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.request_ids import RequestIdGenerator
-from kvorum.server import requests
 from kvorum.server.node import Node, NodeOptions
+from kvorum.server.publish import Publisher
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots import SnapshotOptions, Snapshots
 from kvorum.server.versions import LOCAL_VERSION
 from kvorum.sim import programs
 from kvorum.sim.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
+from kvorum.sim.memory import Memory, is_injected
 from kvorum.sim.parts import (
     DISK_ERRORS,
     BackgroundThread,
@@ -46,6 +47,10 @@ if TYPE_CHECKING:
 
 CLOSE_SECONDS: Final = 0.005
 """How long a stopping member takes to close its clients' connections."""
+EXIT_SECONDS: Final = (0.0, 0.002, 0.2)
+"""How long a process may still run after a failure. A real one needs a few turns of its loop."""
+EMBEDDED_SHARE: Final = 0.3
+"""The share of failures after which a member stops in order, and does not exit."""
 
 FRAGMENT_BYTES: Final = 200
 """Size limit of responses for watches that ask for fragments: a few events."""
@@ -69,6 +74,18 @@ class Running:
     """All databases that the member has opened."""
     background: BackgroundThread
     services: Services
+    failed: asyncio.Future[BaseException] = field(default_factory=asyncio.Future)
+    """Gets the error after which the member cannot continue."""
+    published: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set when the member has finished its start."""
+
+    def unfinished_work(self) -> str:
+        """Return what the member has yet to finish besides its log, or an empty text."""
+        if self.failed.done():
+            return "its end"
+        if not self.published.is_set():
+            return "its start"
+        return "a compaction" if self.node.store.compacting else ""
 
 
 @final
@@ -96,6 +113,7 @@ class SimulatedMember:
         self.streams: Final[dict[WatchStream, SimulatedWatcher]] = {}
         self._cluster: Final = cluster
         self._trace: Final[Trace] = cluster.trace
+        self.memory: Final = Memory(lambda where: cluster.trace.note(f"{name} runs out of memory in {where}"))
 
     def require(self) -> Running:
         """Return the current run. The member must be up."""
@@ -154,9 +172,23 @@ class SimulatedMember:
         hub.on_ready = self._streams_ready
         hub.queue_bytes = cluster.profile.watch_queue_bytes
         hub.max_response_bytes = FRAGMENT_BYTES
+        process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
         self.running.node.start()
         self.running.peers.begin()
-        self.publish()
+
+    async def _publish(self, running: Running) -> None:
+        """Publish the member's name. A real member exits if this fails."""
+        publisher = Publisher(
+            self.config, running.node, running.parts.cluster.id, running.failed, silent_log()
+        )
+        try:
+            await publisher.publish()
+        except ERR_STOPPED:
+            return
+        except Exception as error:
+            self.fail(error)
+        else:
+            running.published.set()
 
     def _limit_raft(self, raft: RaftConfig) -> RaftConfig:
         """Make messages and windows so small that a few entries fill them, if the profile says so."""
@@ -206,10 +238,10 @@ class SimulatedMember:
             transport=ObservedSender(peers.notices, lambda message: cluster.raft_checker.sent(self, message)),
             clock=process.time,
             call_soon=process.call_soon,
-            fatal=self._fatal,
+            fatal=self.fail,
             observe_fsync=_ignore_seconds,
         )
-        background = BackgroundThread(self.machine, process, self._fatal)
+        background = BackgroundThread(self.machine, process, self.fail)
         snapshots = Snapshots(
             parts.raft,
             parts.store,
@@ -308,26 +340,36 @@ class SimulatedMember:
             running.process.end()
             self._cluster.loop.call_soon(self._cluster.left, self)
 
-    def _fatal(self, error: BaseException) -> None:
-        """End the member after a fatal error.
+    def fail(self, error: BaseException) -> None:
+        """End the member soon, because of an error. Only errors that the simulator has caused are allowed.
 
-        An error of its disk is a crash; any other error is a violation.
+        Until then its calls and background jobs still run, as in a real member. A process then exits. A
+        member in another program's loop stops in the usual order instead (``embed/in_loop.py``).
         """
-        if not isinstance(error, DISK_ERRORS):
-            if isinstance(error, ViolationError):
-                raise error
+        if isinstance(error, ViolationError):
+            raise error
+        if not isinstance(error, DISK_ERRORS) and not is_injected(error):
             raise ViolationError("program", f"{self.name} has an internal error: {error!r}") from error
-        self._trace.note(f"{self.name} failed: {type(error).__name__}")
         running = self.running
-        if running is not None:
+        if running is None or running.failed.done():
+            return
+        self._trace.note(f"{self.name} failed: {type(error).__name__}")
+        self.memory.repair()
+        running.parts.store.backend.forbid_commits()
+        running.failed.set_result(error)
+        dice = self.machine.dice
+        has_power = self.machine.disk.fail_at != 0 and not self.machine.fail_next_install
+        if not has_power:
             running.process.end()
-            self._cluster.loop.call_soon(self._after_failure, running)
+            self._cluster.loop.call_soon(self._exit, running, True)
+        elif dice.random() < EMBEDDED_SHARE:
+            self.stop()
+        else:
+            self._cluster.loop.call_later(dice.choice(EXIT_SECONDS), self._exit, running, False)
 
-    def _after_failure(self, running: Running) -> None:
+    def _exit(self, running: Running, power: bool) -> None:
         if self.running is running:
-            self._cluster.crashed(
-                self, power=self.machine.disk.fail_at == 0 or self.machine.fail_next_install
-            )
+            self._cluster.crashed(self, power=power)
 
     def _in_background(self, work: Callable[[], None], done: Callable[[], None]) -> None:
         self.require().background.submit(work, done)
@@ -339,10 +381,11 @@ class SimulatedMember:
         """Describe the member's state, for the failure message."""
         if self.running is None:
             return "removed" if self.removed else "down"
-        status = self.running.parts.raft.status()
+        status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()
         return (
             f"{status.role_name} of {status.lead:x} in term {status.term}, log to {status.last_index}, commit"
             f" {status.commit}, applied {self.running.node.applied_index}"
+            + (f", has not finished {unfinished}" if unfinished else "")
         )
 
     # --- ending -------------------------------------------------------------------------------------------
@@ -351,6 +394,7 @@ class SimulatedMember:
         """Ask the member to stop, as SIGTERM does."""
         if not self.stopping:
             self.stopping = True
+            self.memory.repair()
             running = self.require()
             self._trace.note(f"{self.name} is asked to stop")
             running.process.run(lambda: running.process.create_task(self._end(running)))
@@ -359,7 +403,8 @@ class SimulatedMember:
         """Stop in the order of ``stop`` in ``member/member.py``."""
         running.services.stop()
         await asyncio.sleep(CLOSE_SECONDS)
-        await running.peers.leader_transfer.before_stop()
+        if not running.failed.done():
+            await running.peers.leader_transfer.before_stop()
         running.node.stop()
         idle = asyncio.Event()
         running.ready.stop(idle.set)
@@ -375,7 +420,9 @@ class SimulatedMember:
             running.background.shutdown()
             running.parts.close()
         except DISK_ERRORS as error:
-            self._fatal(error)
+            self._trace.note(f"{self.name} could not close its files: {type(error).__name__}")
+            running.process.end()
+            self._cluster.loop.call_soon(self._exit, running, self.machine.disk.fail_at == 0)
             return
         self._trace.note(f"{self.name} has stopped")
         running.process.end()
@@ -422,18 +469,6 @@ class SimulatedMember:
         if self.running is not None:
             self.crash(power=False)
         shutil.rmtree(self.machine.directory, ignore_errors=True)
-
-    def publish(self) -> None:
-        """Publish this member's name to the cluster, as each member does once it has started."""
-        running = self.running
-        if running is not None:
-            request = ClusterMemberAttrSetRequest(
-                member_ID=self.id,
-                member_attributes=Attributes(name=self.name, client_urls=[f"http://{self.name}:2379"]),
-            )
-            running.node.propose(
-                requests.CLUSTER_MEMBER_ATTR_SET, request.SerializeToString(), lambda _result: None
-            )
 
     @property
     def database_path(self) -> str:

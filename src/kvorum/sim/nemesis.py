@@ -16,6 +16,12 @@ from kvorum.sim.membership_faults import MembershipFaults
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
 
+_PACKAGES: Final = (
+    "api", "apply", "auth", "cluster", "lease", "member", "mvcc", "peer", "raft", "server", "snapshot", "v2",
+    "wal", "watch",
+)  # fmt: skip
+"""Where the memory can run out. A package is drawn first, because some have far more calls than others."""
+
 
 @final
 class Nemesis:
@@ -32,6 +38,7 @@ class Nemesis:
             "blackout": self._blackout,
             "pause": self._pause,
             "busy": self._busy,
+            "no_memory": self._no_memory,
             "isolate": self._isolate,
             "split": self._split,
             "one_way": self._one_way,
@@ -90,6 +97,7 @@ class Nemesis:
             machine.sync_seconds = cluster.profile.sync_seconds
             machine.fail_next_sync = machine.fail_next_install = machine.stop_at_save = False
             machine.fail_next_commit = ""
+            member.memory.repair()
             machine.disk.fail_at = -1
             machine.disk.capacity_bytes = 1 << 40
             if member.running is not None:
@@ -183,6 +191,13 @@ class Nemesis:
                 process.busy_seconds = 0.0
 
             self._after(2 * self._duration(), heal)
+
+    def _no_memory(self) -> None:
+        """Make one of a member's next function calls fail."""
+        member = self._random_member()
+        if member is not None and not member.stopping:
+            package = self._dice.choice(_PACKAGES)
+            member.memory.fail_after(self._dice.randrange(self._dice.choice((10, 100, 1000))), package)
 
     def _transfer(self) -> None:
         leader = self._cluster.leader()

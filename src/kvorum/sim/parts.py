@@ -15,6 +15,7 @@ from kvorum.server.ready import MessageSender, StateMachine
 from kvorum.server.snapshot_transfer import SnapshotSink
 from kvorum.server.snapshots import LoadedState
 from kvorum.sim.machine import SimulatedMachine
+from kvorum.sim.memory import InjectedMemoryError
 from kvorum.sim.process import Process
 from kvorum.sim.trace import ViolationError
 from kvorum.snapshot.snap_file import Snapshotter
@@ -43,7 +44,8 @@ class FaultOutput:
 
     def write(self, level: int, line: bytes) -> None:
         """Check a line and drop it. Raise a fault in the loop, because a logger continues after errors."""
-        if any(text in line for text in FAULT_LINES) and DELIBERATE_FAULT.encode() not in line:
+        is_deliberate = DELIBERATE_FAULT.encode() in line or InjectedMemoryError.__name__.encode() in line
+        if not is_deliberate and any(text in line for text in FAULT_LINES):
             asyncio.get_running_loop().call_soon(_fail, line.decode("utf-8", "replace"))
 
 
@@ -178,7 +180,7 @@ class BackgroundThread:
         work, done = self._waiting.popleft()
         try:
             work()
-        except DISK_ERRORS as error:
+        except (*DISK_ERRORS, MemoryError) as error:
             self._failed(error)
             return
         self._process.call_soon(done)

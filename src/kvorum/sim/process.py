@@ -15,7 +15,9 @@ from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
 
+from kvorum.out_of_memory import has_ended_callback
 from kvorum.sim.loop import SimulatedLoop
+from kvorum.sim.memory import Memory, is_injected
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -33,6 +35,13 @@ class Environment(Protocol):
         self, process: "Process", factory: Callable[[], asyncio.Protocol], host: str
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         """Open a connection to a host. Raises OSError."""
+
+    @property
+    def memory(self) -> Memory:
+        """The machine's memory."""
+
+    def fail(self, error: BaseException) -> None:
+        """End the member because of an error."""
 
     def work_seconds(self) -> float:
         """Return how long a thread or another process needs for the next job."""
@@ -129,7 +138,7 @@ class Process(asyncio.BaseEventLoop):
             outside = events._get_running_loop()
             events._set_running_loop(self)
             try:
-                handle._run()
+                self._environment.memory.run(handle._run)
             finally:
                 events._set_running_loop(outside)
             if self.alive:
@@ -265,9 +274,13 @@ class Process(asyncio.BaseEventLoop):
         return transport, protocol
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """End the run, because a callback or a task that is not awaited raised an error."""
-        if self.alive:
+        """Handle the error of a callback, or of a task that is not awaited. It usually ends the run."""
+        if not self.alive:
+            return
+        if not is_injected(context.get("exception")):
             self._loop.call_exception_handler(context)
+        elif has_ended_callback(context):  # as ``member/process.py``
+            self._environment.fail(context["exception"])
 
     def _timer_handle_cancelled(self, _handle: asyncio.TimerHandle) -> None:
         """Do nothing: a cancelled timer is ignored when its time comes."""

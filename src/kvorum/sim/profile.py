@@ -14,6 +14,7 @@ FAULTS: Final = (
     "kill", "stop", "power_cut", "blackout", "pause", "isolate", "split", "one_way", "bridge", "loss",
     "delay", "reorder", "breaks", "stall", "slow_disk", "sync_error", "disk_full", "commit_error",
     "cut_between_calls", "install_error", "transfer", "add", "remove", "joint", "update", "busy",
+    "no_memory",
 )  # fmt: skip
 """Every fault that ``nemesis.py`` can cause."""
 
@@ -93,6 +94,8 @@ class Profile:
     """Average time that a snapshot needs to arrive."""
     watch_queue_bytes: int = 3000
     """How many bytes a watch stream may queue. The value is small, so that watchers fall behind."""
+    small_limits: bool = False
+    """Whether a few entries reach the limits on the log, and on entries that wait to be applied."""
     old_release: bool = False
     """Whether the cluster's version is 3.5. Some requests then enter the log in another form, or later."""
 
@@ -149,6 +152,7 @@ def draw(seed: int) -> Profile:
         unusual_requests=dice.random() < 0.4,
         users_seconds=dice.choice((0.2, 2.0)),
         old_release=dice.random() < 0.3,
+        small_limits=dice.random() < 0.25,
     )
 
 

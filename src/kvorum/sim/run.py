@@ -14,6 +14,7 @@ import os
 import random
 import shutil
 import tempfile
+import warnings
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -34,7 +35,7 @@ from kvorum.sim.model import message_of
 from kvorum.sim.nemesis import Nemesis
 from kvorum.sim.profile import Profile
 from kvorum.sim.raft_invariants import raft_of
-from kvorum.sim.small_steps import small_steps
+from kvorum.sim.small_steps import small_limits, small_steps
 from kvorum.sim.trace import ViolationError
 from kvorum.sim.users import ROOT, WORKER, Administrator
 from kvorum.sim.v2 import V2Client
@@ -111,11 +112,20 @@ class Run:
 
     def verdict(self) -> Verdict:
         """Run the seed and return its verdict."""
+        with warnings.catch_warnings():
+            if "no_memory" in self._profile.faults:  # it can run out just before a coroutine gets its task
+                warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+            return self._run()
+
+    def _run(self) -> Verdict:
         state = random.getstate()
         random.seed(self._seed)  # the watch hub's jitter uses the global generator
         failure: BaseException | None = None
         try:
-            with small_steps() if self._profile.small_steps else nullcontext():
+            with (
+                small_steps() if self._profile.small_steps else nullcontext(),
+                small_limits() if self._profile.small_limits else nullcontext(),
+            ):
                 self._loop.run_until_complete(self._guarded())
         except (ViolationError, AssertionError, DeadlockError) as error:
             failure = error
@@ -318,7 +328,7 @@ class Run:
             running = member.running
             if running is None or member.stopping or running.node.applied_index != last:
                 return False
-            if running.node.store.compacting:
+            if running.unfinished_work():
                 return False
             if member.id not in running.node.cluster.members:
                 return False  # it was removed, and stops in a moment

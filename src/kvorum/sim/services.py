@@ -10,7 +10,8 @@ from typing import Final, cast, final
 from kvorum import limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.install import install_services
-from kvorum.errors import EtcdError
+from kvorum.callbacks import ERR_CALLBACK_FAILED
+from kvorum.errors import INTERNAL, EtcdError
 from kvorum.logging import Logger
 from kvorum.proto.wire import read_varint
 from kvorum.request_ids import RequestIdGenerator
@@ -20,6 +21,7 @@ from kvorum.rpc.grpc import GrpcServer, UnaryCall
 from kvorum.rpc.streams import OPEN
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
+from kvorum.sim.memory import InjectedMemoryError
 
 Answer = Callable[[str, bytes], None]
 """Called with an error's text, or with an empty text and the response."""
@@ -113,7 +115,7 @@ class Call:
     def run_deferred(self, work: Callable[[], None]) -> None:
         """Run the work that a service deferred.
 
-        An EtcdError becomes the response; other errors end the run.
+        An EtcdError or a lack of memory becomes the response; other errors end the run.
         """
         if self._answer is not None:
             self.ids.operation = self.operation
@@ -121,6 +123,8 @@ class Call:
                 work()
             except EtcdError as error:
                 self.fail(error.code, error.message)
+            except InjectedMemoryError:
+                self.fail(INTERNAL, ERR_CALLBACK_FAILED.message)
             finally:
                 self.ids.operation = 0
 

@@ -1,20 +1,21 @@
 """Make long requests run in steps of one key, because simulated stores are too small for a second step.
 
 The size of a step is a constant of the product. ``small_steps`` replaces these constants for one run, as
-``injected_bugs.py`` replaces functions.
+``injected_bugs.py`` replaces functions. ``small_limits`` does the same for the limits on the log.
 """
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Final
 
 from kvorum import limits
 from kvorum.apply import applier, kv, txn
 from kvorum.apply import range as ranges
 from kvorum.mvcc import scan, store, view, write
+from kvorum.server import snapshots
 from kvorum.v2.store import store as v2_store
 
-_MODULES: Final = (limits, applier, kv, txn, ranges, scan, store, view, write, v2_store)
+_MODULES: Final = (limits, applier, kv, txn, ranges, scan, snapshots, store, view, write, v2_store)
 _SIZES: Final[dict[str, float]] = {
     "APPLY_SECONDS_PER_TURN": -1.0,
     "STEP_KEYS": 1,
@@ -32,13 +33,23 @@ _SIZES: Final[dict[str, float]] = {
     "_STEP_EXPIRED": 1,
     "_CHANGES_WORTH_COUNTING": 3,
 }
+_LIMITS: Final = {"MAX_GAP_BETWEEN_APPLY_AND_COMMIT": 10, "MAX_UNAPPLIED_BYTES": 1000, "_LOG_BYTES": 2000}
+
+
+def small_steps() -> AbstractContextManager[None]:
+    """Limit each step to one key while the context lasts."""
+    return _replaced(_SIZES)
+
+
+def small_limits() -> AbstractContextManager[None]:
+    """Let a few entries reach the limits on the log while the context lasts."""
+    return _replaced(_LIMITS)
 
 
 @contextmanager
-def small_steps() -> Iterator[None]:
-    """Limit each step to one key while the context lasts."""
+def _replaced(constants: Mapping[str, float]) -> Iterator[None]:
     with ExitStack() as stack:
-        for name, size in _SIZES.items():
+        for name, size in constants.items():
             found = [module for module in _MODULES if name in vars(module)]
             assert found, f"no module has {name}"
             for module in found:
