@@ -35,6 +35,27 @@ def test_killed_during_bootstrap(tmp_path: Path, step: str, seed: int) -> None:
         member.close()
 
 
+@pytest.mark.parametrize("others", ["", ",other=http://127.0.0.1:1"])
+def test_a_first_start_is_repeated_on_other_ports(tmp_path: Path, others: str) -> None:
+    """The ports of an embedded member change with each start. Only a lone member can keep its ID then."""
+    first, second = (Member(process.kvorum(), tmp_path / name) for name in ("first", "second"))
+    try:
+        first.initial_cluster += others
+        first.start(failpoints="wal_before_write=kill", wait=False)
+        assert first.wait_exit() == -signal.SIGKILL
+        os.replace(first.data_dir, second.data_dir)
+        if others:
+            with pytest.raises(MemberError, match="use the flags of the first start"):
+                second.start()
+        else:
+            second.start()
+            with Client(second.endpoint) as client:
+                assert client.put(b"k", b"v").header.revision == 2
+    finally:
+        first.close()
+        second.close()
+
+
 def test_a_member_that_never_committed_its_backend_becomes_leader_again(start_member: StartMember) -> None:
     """After the restart, its own membership change must still be applied from the log."""
     member = start_member(process.kvorum(), failpoints="backend_before_commit=kill", wait=False)

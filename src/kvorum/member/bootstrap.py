@@ -11,7 +11,7 @@ import os
 import random
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, final
 
 from kvorum import failpoint, layout, request_ids
@@ -268,6 +268,10 @@ class Bootstrap:
                 " token"
             )
         cluster_id, local, members = self._initial_members()
+        if len(members) == 1 and metadata.ClusterID == request_ids.cluster_id([metadata.NodeID]):
+            # A lone member keeps its IDs, as at any restart. Its port may differ each time.
+            cluster_id, local = metadata.ClusterID, replace(local, id=metadata.NodeID)
+            members = [local]
         if (metadata.NodeID, metadata.ClusterID) != (local.id, cluster_id):
             raise BootstrapError(
                 f"the log in {self._config.wal_path} belongs to member {hex_id(metadata.NodeID)} of"
