@@ -2,12 +2,13 @@
 
 import asyncio
 import http.client
+import inspect
 import random
 import socket
 import threading
 import tracemalloc
 from collections import deque
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Coroutine, Iterator
 from contextlib import ExitStack
 from copy import copy
 from itertools import pairwise
@@ -442,6 +443,26 @@ def test_a_reset_cancels_the_handler(server: Serving, handlers: Handlers, path: 
     client.close()
     server.wait_until(lambda: handlers.cancelled == 1)
     server.wait_until(lambda: not server.http.connections)
+
+
+def test_a_handler_that_is_cancelled_before_it_begins_is_closed(handlers: Handlers) -> None:
+    """Otherwise Python warns that the coroutine was never awaited."""
+    coroutines: list[Coroutine[None, None, HttpResponse]] = []
+
+    def cancelled_at_once(request: HttpRequest) -> Coroutine[None, None, HttpResponse]:
+        (connection,) = running.http.connections
+        asyncio.get_running_loop().call_soon(connection.begin_shutdown)  # before the task's first step
+        coroutines.append(handlers.forever(request))
+        return coroutines[0]
+
+    with (
+        serving(lambda http: http.route("GET", "/poll", cancelled_at_once, long_poll=True)) as running,
+        running.connect() as client,
+    ):
+        client.sendall(b"GET /poll HTTP/1.1\r\n" + HOST + b"\r\n")
+        assert read_all(client) == b""
+    assert handlers.started == 0
+    assert inspect.getcoroutinestate(coroutines[0]) == inspect.CORO_CLOSED
 
 
 @pytest.mark.parametrize("path", [b"/poll", b"/never"])
