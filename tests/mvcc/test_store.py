@@ -65,6 +65,15 @@ def test_large_values_are_read_a_few_at_a_time_for_old_states(store: Store) -> N
     assert len(steps) >= 5
 
 
+def test_a_value_that_fills_a_step_is_read_alone(store: Store) -> None:
+    keys = [b"a", b"b", b"c"]
+    with store.write() as txn:
+        for key in keys:
+            txn.put(key, bytes(STEP_BYTES))
+    with store.read().scan(b"a", b"\0", 0) as scan:
+        assert [keys_of(scan.read()) for _ in keys] == [[b"a"], [b"b"], [b"c"]]
+
+
 def test_long_deleted_keys_are_sorted_a_few_at_a_time(store: Store) -> None:
     keys = [bytes(1_000_000) + b"%02d" % number for number in range(40)]
     put(store, *keys)
