@@ -49,6 +49,16 @@ def fixed_work() -> float:
     return time.thread_time() - started
 
 
+def least_time(work: Callable[[], object]) -> float:
+    """Return the processor time of the fastest of three runs. A garbage collection may slow down one."""
+    times = []
+    for _ in range(3):
+        started = time.thread_time()
+        work()
+        times.append(time.thread_time() - started)
+    return min(times)
+
+
 @final
 class Turns:
     """``longest`` is the highest processor time of a turn so far, in seconds. ``allowed`` is the limit."""

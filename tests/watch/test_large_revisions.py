@@ -3,13 +3,16 @@
 import gc
 import time
 import tracemalloc
-from itertools import pairwise
+from itertools import count, pairwise
 
 import pytest
 
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.watch.hub import WatchHub
+from kvorum.watch.response import Event, EventBatch
+from kvorum.watch.watcher import encode_id
+from tests.support.turns import least_time
 from tests.watch.history import MemoryHistory
 from tests.watch.invariants import check_hub
 from tests.watch.reader import header
@@ -267,3 +270,18 @@ def test_overlapping_ranges_copy_little_in_one_step(values: list[int]) -> None:
     setup.catch_up()
     counts = sorted(len(one.events) - len(values) for one in responses_of(stream))
     assert counts == list(range(1, 61))
+
+
+@pytest.mark.parametrize("fragment", [False, True])
+def test_a_large_response_is_measured_once_for_all_watchers(fragment: bool) -> None:
+    """So a response in 2,000 pieces costs each further watcher no more than one in four pieces."""
+    event = Event(2, b"k", KeyValue(key=b"k", value=bytes(20_000), mod_revision=2).SerializeToString())
+
+    def time_for(events: int) -> float:
+        batch = EventBatch(b"", [event] * events, HubWithStore().hub)
+        ids = map(encode_id, count(1000))
+        if fragment:
+            return least_time(lambda: [batch.fragments(0, next(ids), events * 15_000) for _ in range(1000)])
+        return least_time(lambda: [batch.message(0, next(ids)) for _ in range(1000)])
+
+    assert time_for(2000) < 4 * time_for(4)
