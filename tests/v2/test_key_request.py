@@ -1,5 +1,6 @@
 """Parsing requests for ``/v2/keys``, compared with etcd's errors."""
 
+import tracemalloc
 from contextlib import suppress
 from typing import Any
 
@@ -13,6 +14,7 @@ from kvorum.v2.api.form_parser import media_type
 from kvorum.v2.api.key_request import expiration_of, parse_key_request, store_path
 from kvorum.v2.store.errors import V2Error
 from kvorum.v2.store.request import V2Request
+from tests.support.turns import least_time
 
 NOW = 1_700_000_000_000_000_000
 FORM = "application/x-www-form-urlencoded"
@@ -201,6 +203,23 @@ def test_too_many_pairs_are_refused_before_they_cost_anything() -> None:
         f"more than {limits.HTTP1_FORM_PAIRS} form values",
     )
     assert parsed("PUT", body=b"a&" * (limits.HTTP1_FORM_PAIRS - 2) + b"value=x").val == "x"
+
+
+def test_a_broken_escape_is_not_searched_among_all_of_a_long_value() -> None:
+    valid = b"value=" + b"%41" * 500_000
+    broken = valid + b"%zz"
+    assert refusal("PUT", body=broken) == (210, 'invalid URL escape "%zz"')
+    assert least_time(lambda: refusal("PUT", body=broken)) < 2 * least_time(lambda: parsed("PUT", body=valid))
+
+
+def test_a_form_is_not_decoded_beyond_its_first_error() -> None:
+    body = b"dir=%zz&value=" + b"x+" * 500_000
+    tracemalloc.start()
+    try:
+        assert refusal("PUT", body=body) == (210, 'invalid URL escape "%zz"')
+        assert tracemalloc.get_traced_memory()[1] < 2 * len(body), "one copy, to split it into pairs"
+    finally:
+        tracemalloc.stop()
 
 
 @given(st.binary(max_size=40))

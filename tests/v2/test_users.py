@@ -13,6 +13,7 @@ from kvorum.v2.api.credentials import V2Passwords, basic_auth
 from kvorum.v2.api.go_json import error_text, first_value
 from kvorum.v2.api.responses import MessageError
 from kvorum.v2.api.users import GUEST_ROLE, ROOT_ROLE, Permissions, Role, User, with_roles_json
+from tests.support.turns import least_time
 
 names = st.lists(st.sampled_from(["r1", "r2", "r3", "root"]), unique=True).map(tuple)
 
@@ -35,6 +36,13 @@ def test_patterns(pattern: str, key: str, one: bool, below: bool) -> None:
     assert permissions.allow(key, write=False, recursive=False) is one
     assert permissions.allow(key, write=False, recursive=True) is below
     assert not permissions.allow(key, write=True, recursive=False)
+
+
+def test_many_patterns_are_checked_faster_than_one_by_one() -> None:
+    patterns = tuple(f"/{number}/*" for number in range(100_000))
+    permissions = Permissions(patterns, None)
+    one_by_one = least_time(lambda: any("/other".startswith(pattern[:-1]) for pattern in patterns))
+    assert least_time(lambda: permissions.allow("/other", write=False, recursive=False)) < one_by_one / 2
 
 
 def test_root_and_by_default_guests_may_do_everything() -> None:

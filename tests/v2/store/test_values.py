@@ -15,6 +15,7 @@ from kvorum.v2.store.deep_json import parse, parse_deep
 from kvorum.v2.store.errors import V2Error
 from kvorum.v2.store.paths import clean, is_hidden
 from kvorum.v2.store.times import format_time, parse_time
+from tests.support.turns import least_time
 
 FACTS = Path(__file__).parents[3] / "facts" / "v2_errors.csv"
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
@@ -92,6 +93,12 @@ def test_paths_are_cleaned_as_go_does(path: str, cleaned: str) -> None:
 )
 def test_hidden_paths(watched: str, path: str, hidden: bool) -> None:
     assert is_hidden(watched, path) is hidden
+
+
+def test_a_deep_key_is_not_cleaned_again_for_each_watcher() -> None:
+    path = "/.name" * 1000  # the dots make `clean` visit each part
+    checking = least_time(lambda: [is_hidden("/", path) for _ in range(100)])
+    assert checking < least_time(lambda: [clean(path) for _ in range(100)]) / 3
 
 
 JSON = st.recursive(
