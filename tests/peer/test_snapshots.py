@@ -1,7 +1,9 @@
 """Snapshots between two members: complete, cut off on either side, or refused."""
 
 import asyncio
+import gc
 import hashlib
+import weakref
 from collections.abc import AsyncIterator
 from typing import Final
 
@@ -145,6 +147,31 @@ def test_one_upload_at_a_time(run: Run) -> None:
             assert len(opened) == len(b.databases) == 1
 
     run(talk())
+
+
+def test_the_snapshot_for_a_member_that_is_removed_meanwhile_is_freed(run: Run) -> None:
+    """A member collects garbage rarely, so no cycle may refer to the snapshot."""
+
+    class Endless(Pieces):  # type: ignore[misc]
+        async def pieces(self) -> AsyncIterator[bytes]:
+            yield b"begin"
+            await asyncio.Event().wait()
+
+    async def talk() -> None:
+        async with pair() as (a, b):
+            a.outgoing = Endless(SNAPSHOT, [b"begin", b"end"])
+            outgoing = weakref.ref(a.outgoing, lambda _: a.changed.set())
+            a.transport.send([ASKED])
+            await b.until(lambda: bool(b.logged("receiving database snapshot")))
+            a.outgoing = None
+            a.transport.remove_peer(B)
+            await a.until(lambda: outgoing() is None)
+
+    gc.disable()
+    try:
+        run(talk())
+    finally:
+        gc.enable()
 
 
 async def begin_upload(
