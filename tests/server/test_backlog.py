@@ -60,23 +60,27 @@ def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest
         client.put(b"k", b"accepted")
 
 
-def test_a_follower_takes_no_more_entries_than_may_wait(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_a_slow_member_takes_no_more_entries_than_may_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_leader: bool
 ) -> None:
-    """The leader keeps the others, or sends a snapshot later."""
+    """A follower gets the others later from the leader. A leader makes forwarded requests wait."""
     monkeypatch.setattr(limits, "MAX_UNAPPLIED_BYTES", 300_000)
     monkeypatch.setattr(limits, "APPLY_SECONDS_PER_TURN", -1.0)  # one entry in each turn
 
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)
-        slow = next(member for member in cluster.members if member is not leader).require()
+        fast, other = (member for member in cluster.members if member is not leader)
+        slow = (leader if is_leader else other).require()
         slow.process.busy_seconds = 1.0
         request = PutRequest(key=b"k", value=bytes(50_000))
+        puts = []
         for _ in range(15):
-            await asyncio.gather(*(propose(leader, requests.PUT, request) for _ in range(2)))
+            puts += [asyncio.create_task(propose(fast, requests.PUT, request)) for _ in range(2)]
             await asyncio.sleep(0.02)
         assert 6 < slow.parts.raft.last_index - slow.node.applied_index < 12
         slow.process.busy_seconds = 0.0
+        assert not any(result.error for result in await asyncio.gather(*puts))
         await slow.process.result_of(slow.node.linearizable_read)
         assert slow.node.revision == 31
 

@@ -3,9 +3,12 @@
 A follower forwards the requests of its clients to the leader. While the leader hands over leadership, it
 accepts none. etcd drops them, and the clients wait for the whole request timeout. Here they wait, in their
 order, until they can be appended, or forwarded to the next leader. For Raft this is a slow network.
+
+They also wait while this member has too many entries to apply. The follower cannot see that.
 """
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum import limits
@@ -24,9 +27,10 @@ class ForwardedRequests:
     Invariant: ``_bytes`` is their size in memory.
     """
 
-    __slots__ = ("_bytes", "_raft", "_seconds", "_waiting")
+    __slots__ = ("_bytes", "_is_full", "_raft", "_seconds", "_waiting")
 
-    def __init__(self, raft: RawNode, seconds: float) -> None:
+    def __init__(self, raft: RawNode, seconds: float, is_full: Callable[[], bool] = lambda: False) -> None:
+        self._is_full: Final = is_full
         self._raft: Final = raft
         self._seconds: Final = seconds
         self._waiting: Final[deque[tuple[float, int, Message]]] = deque()
@@ -34,7 +38,7 @@ class ForwardedRequests:
 
     def receive(self, message: Message, now: float) -> None:
         """Pass a message with requests to Raft, now or later; ``now`` is the loop's time."""
-        if not self._waiting and self._raft.step(message):
+        if not self._waiting and self._step(message):
             return
         size = entries_size(message.entries) + _OBJECT_BYTES * (1 + len(message.entries))
         if self._bytes + size <= limits.MAX_QUEUED_REQUEST_BYTES:
@@ -45,7 +49,10 @@ class ForwardedRequests:
         """Try again; called on every tick, and when there is a new leader."""
         while self._waiting:
             deadline, size, message = self._waiting[0]
-            if now < deadline and not self._raft.step(message):
+            if now < deadline and not self._step(message):
                 return
             self._waiting.popleft()
             self._bytes -= size
+
+    def _step(self, message: Message) -> bool:
+        return not self._is_full() and self._raft.step(message)

@@ -140,7 +140,7 @@ class Node:
             clock=timers.time,
             log=log,
         )
-        self._forwarded: Final = ForwardedRequests(raft, 2 * options.election_seconds)
+        self._forwarded: Final = ForwardedRequests(raft, 2 * options.election_seconds, self._is_full)
         self.reconfigure: Final = Reconfigure(
             raft,
             cluster,
@@ -273,9 +273,13 @@ class Node:
         """
         if self._stopped:
             raise ERR_STOPPED
-        if self._apply_queue.is_full:
+        if self._is_full():
             raise ERR_REQUEST_TOO_MANY_REQUESTS
         self.proposals.propose(number, body, done, self._raft.commit - self.applied_index, parsed, identity)
+
+    def _is_full(self) -> bool:
+        """Return whether so many entries wait to be applied that this member must take no more."""
+        return self._apply_queue.is_full
 
     def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
         """Append requests to this member's log at once if it leads; else answer them with ERR_NOT_LEADER.
@@ -331,7 +335,7 @@ class Node:
             return
         if message.type == MSG_PROP:
             self._forwarded.receive(message, self.timers.time())
-        elif message.type == MSG_APP and message.entries and self._apply_queue.is_full:
+        elif message.type == MSG_APP and message.entries and self._is_full():
             return  # as if the message were lost: the leader sends the entries again
         else:
             self._raft.step(message)
