@@ -115,6 +115,41 @@ def test_a_cluster_cannot_be_downgraded_to_etcd_3_4(form: Form, release: str, ta
         client.call("etcdserverpb.Maintenance/Downgrade", request, pb.DowngradeResponse)
 
 
+def test_a_member_of_etcd_3_6_joins_after_a_downgrade(form: Form) -> None:
+    """It would panic at the old log entry that sets the version 3.7."""
+    cluster = form([process.kvorum()])
+    wait_version(cluster, "3.7.0")
+    (member,) = cluster.members
+    client = cluster.client(member)
+    request = pb.DowngradeRequest(action=ENABLE, version="3.6")
+    client.call("etcdserverpb.Maintenance/Downgrade", request, pb.DowngradeResponse)
+    wait_version(cluster, "3.6.0")
+    replace(cluster, member, process.kvorum_as("3.6.0"))
+    wait_until(lambda: not cluster.client(member).status().downgradeInfo.enabled, "the end of the downgrade")
+    cluster.join(process.etcd36())
+    cluster.check_equal()
+
+
+def test_a_refused_transaction_does_not_end_a_member_of_etcd_that_joins_later(form: Form) -> None:
+    cluster = form([process.kvorum()])
+    wait_version(cluster, "3.7.0")
+    client = cluster.client(cluster.members[0])
+    client.put(b"b", b"v")
+    with refused_with(errors.ERR_KEY_NOT_FOUND()):
+        client.txn(success=[op_delete(b"a", b"\0"), op_put(b"b", b"", ignore_value=True)])
+    assert cluster.client(cluster.join(process.etcd37())).get(b"b") == b"v"
+
+
+def test_the_removal_of_the_last_voter_does_not_end_a_learner_of_etcd(form: Form) -> None:
+    cluster = form([process.kvorum()])
+    voter, learner = cluster.members[0], cluster.join(process.etcd37(), learner=True)
+    with refused_with(errors.ERR_MEMBER_NOT_ENOUGH_STARTED()):
+        cluster.client(voter).member_remove(cluster.id_of(voter))
+    cluster.client(voter).put(b"k", b"v")
+    cluster.wait_level(5)
+    assert learner.running
+
+
 def test_members_of_etcd_3_4_get_passwords(form: Form) -> None:
     """They ignore the hash in the log entry, and would accept an empty password."""
     cluster = form([process.etcd34(), process.kvorum()], ["--bcrypt-cost=4"])

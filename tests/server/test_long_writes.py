@@ -6,6 +6,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,7 @@ from google.protobuf.message import Message
 from bench import generator
 from kvorum import limits
 from kvorum.api.v3.service import apply_request
+from kvorum.apply.applier import Result
 from kvorum.errors import ERR_KEY_NOT_FOUND, ERR_TIMEOUT, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
@@ -251,8 +253,12 @@ def test_a_transaction_that_fails_at_its_end_changes_nothing(inside: Inside) -> 
     with Client(inside.endpoint) as client:
         fill(client)
         before = client.status().header.revision
-        with watched_turns(inside) as turns, refused_with(ERR_KEY_NOT_FOUND()):
-            client.txn(success=[op_delete(b"k", b"\0"), op_put(b"k000001", b"", ignore_value=True)])
+        failing = pb.TxnRequest(success=[op_delete(b"k", b"\0"), op_put(b"k000001", b"", ignore_value=True)])
+        body = failing.SerializeToString()  # only a member of etcd proposes this
+        applied: Future[Result] = Future()
+        with watched_turns(inside) as turns:
+            inside.call(lambda: inside.node.propose(requests.TXN, body, applied.set_result))
+            assert applied.result(WAIT_SECONDS).error == ERR_KEY_NOT_FOUND()
         assert turns.longest < turns.allowed
         found = client.range(b"k", b"l", count_only=True)
         assert (found.count, found.header.revision) == (KEYS, before)

@@ -12,7 +12,6 @@ FIRST_SEEDS = {
     "commit-after-failure": 3,
     "followers-expire-leases": 2,
     "forget-tombstones": 3,
-    "half-a-transaction": 5,
     "hash-what-is-newer": 3,
     "ignore-term": 6,
     "keep-ignored-snapshots": 4,

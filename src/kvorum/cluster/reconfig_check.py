@@ -93,9 +93,10 @@ class StrictCheck:
     def before_remove(self, member_id: int) -> None:
         """Check a removal. Raises EtcdError: ERR_MEMBER_NOT_ENOUGH_STARTED, ERR_UNHEALTHY."""
         member = self._cluster.member(member_id)
-        if not self._enabled or (member is not None and member.is_learner):
-            return
         voters = self._cluster.voters()
+        is_last = [voter.id for voter in voters] == [member_id]  # learners of etcd would panic at the entry
+        if not (self._enabled or is_last) or (member is not None and member.is_learner):
+            return
         asked: dict[str, object] = {"requested-member-remove-id": hex_id(member_id)}
         if not may_remove_voter(voters, member_id):
             self._refuse(

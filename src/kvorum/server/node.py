@@ -463,6 +463,10 @@ class Node:
         """Start ticking. A member that is the only voter starts an election at once."""
         if self._raft.status().conf_state.voters == (self.member_id,):
             self._raft.campaign()
+        if self.cluster.downgrade_target is not None:
+            # Each member restarts before the downgrade ends. After that, members of the older release can
+            # join, and would panic at the entry with the newer version.
+            self.drop_log(self.applied_index)
         self.timers.call_later(self._options.heartbeat_seconds, self._tick)
         self.reconfigure.start()
         self._loop.schedule_round()

@@ -330,7 +330,7 @@ def _logged_forms(request: ProtobufMessage) -> list[ProtobufMessage]:
 
 
 def _may_lose_keys(request: ProtobufMessage) -> bool:
-    """Return whether a transaction is refused before the log, because older releases might panic at it."""
+    """Return whether a transaction is refused before the log, because members of etcd might panic at it."""
     if not isinstance(request, TxnRequest):
         return False
     try:

@@ -458,7 +458,7 @@ BUGS: Final[dict[str, Bug]] = {
     "half-a-transaction": Bug(
         "a transaction that fails midway keeps its first changes",
         ((WriteTxn, "undo", bug_patches.skip_undo),),
-        ("linearizability", "serializability"), 30, {**_CALM, "mixed_share": 1.0},
+        ("linearizability", "serializability"), 10, {**_CALM, "unusual_requests": True},
     ),
     "read-half-an-entry": Bug(
         "reads see the unfinished changes of a long entry",

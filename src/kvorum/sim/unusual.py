@@ -15,7 +15,14 @@ from typing import TYPE_CHECKING, Final
 from kvorum.cluster.conf_changes import MemberInfo, updating
 from kvorum.errors import EtcdError
 from kvorum.proto.go_strings import with_bytes
-from kvorum.proto.rpc_pb2 import AuthRoleAddRequest, AuthUserAddRequest, PutRequest, RequestOp, TxnRequest
+from kvorum.proto.rpc_pb2 import (
+    AuthRoleAddRequest,
+    AuthUserAddRequest,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
 from kvorum.proto.wire import delimited
 from kvorum.server import requests
 from kvorum.sim.client import METHODS
@@ -62,6 +69,13 @@ def _nest_deeply(at: Running) -> None:
     _propose(at, requests.TXN, body)
 
 
+def _keep_a_deleted_value(at: Running) -> None:
+    """Propose a transaction that fails after it has deleted keys."""
+    delete = RequestOp(request_delete_range=DeleteRangeRequest(key=b"k", range_end=b"\0"))
+    put = RequestOp(request_put=PutRequest(key=b"k00", ignore_value=True))
+    _propose(at, requests.TXN, TxnRequest(success=[delete, put]).SerializeToString())
+
+
 def _add_names_that_are_not_text(at: Running) -> None:
     user = with_bytes(AuthUserAddRequest)(name=NOT_UTF_8, options={"no_password": True})
     _propose(at, requests.AUTH_USER_ADD, user.SerializeToString())
@@ -86,6 +100,7 @@ def _fail_in_callbacks(at: Running) -> None:
 
 _REQUESTS: Final = (
     _nest_deeply,
+    _keep_a_deleted_value,
     _add_names_that_are_not_text,
     _put_with_wrong_wire_type,
     _fail_in_callbacks,

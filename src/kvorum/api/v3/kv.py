@@ -159,10 +159,8 @@ class KvService(V3Service):
             body = known_fields(request)
             # Thousands may wait for a leader. They are parsed again when they are applied.
             parsed = opened if self.node.leader else body
-            is_lenient = self.node.cluster.version in LENIENT_VERSIONS
-            if is_lenient or self.node.v2.peer_without_v2() is not None:  # a member may run etcd
-                txn.refuse_lost_keys(opened)
-            if is_lenient:
+            txn.refuse_lost_keys(opened)  # in any cluster: a member of etcd may join and get the log
+            if self.node.cluster.version in LENIENT_VERSIONS:
                 body = txn.for_lenient_members(body, opened)
             kept = opened.kept_values
             through = partial(self._kept_values.propose, kept) if kept else None
