@@ -246,6 +246,14 @@ def test_a_watch_begins_in_the_past(client: Client) -> None:
         assert [next(events).value, next(events).value] == [b"1", b"2"]
 
 
+def test_a_watch_reports_its_progress_on_request(client: Client) -> None:
+    with client.watch("quiet") as watch:
+        revision = client.put("other", "").revision
+        watch.request_progress()
+        assert watch.batch(wait_seconds=20) == ()
+        assert watch.revision == revision
+
+
 def test_a_closed_watch_ends_for_its_reader(client: Client) -> None:
     with client.watch("nothing") as events:
         read: list[object] = []

@@ -221,3 +221,23 @@ def test_a_reader_that_never_waits_leaves_a_silent_member() -> None:
                 pass
 
     asyncio.run(run())
+
+
+def test_progress_that_is_reported_too_early_skips_no_event() -> None:
+    """etcd before 3.5.8 answers a request for progress at once."""
+
+    def answer(served: Served, stream: int, _path: str) -> None:
+        early = pb.WatchResponse(watch_id=-1, header={"revision": 9})
+        served.reply(
+            stream, pb.WatchResponse(created=True), early, pb.WatchResponse(events=[EVENT]), status=None
+        )
+
+    async def run() -> None:
+        async with asyncio.timeout(20), serving(answer) as (endpoint, _), AsyncClient(endpoint) as client:
+            watch = client.watch("a", start_revision=5)
+            watch.request_progress()
+            assert (await watch.batch(), watch.revision) == ((), 9)
+            assert (await anext(watch)).revision == 5
+            watch.close()
+
+    asyncio.run(run())

@@ -35,6 +35,9 @@ _NOT_BEGUN: Final = "the member has not begun the watch in time"
 _TRANSIENT: Final = (UNAVAILABLE, INTERNAL, DEADLINE_EXCEEDED)
 """Codes of errors after which another member may continue the watch (etcd ``clientv3``: ``isHaltErr``). The
 last one comes from a login."""
+_ALL_WATCHES: Final = -1
+"""The watch ID in the answer to a request for progress."""
+_PROGRESS_REQUEST: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 
 
 @final
@@ -110,6 +113,9 @@ class AsyncWatch:
         """The first revision that was not read. 0 before a watch from now on has begun."""
         self._reached = 0
         """The highest revision of the store that a member has reported."""
+        self._wants_progress = False
+        self._progress = -1
+        """The answer to ``request_progress``. It may come too early, so the watch never resumes here."""
         self._written = 0
         """The client's newest write, until a watch from now on has skipped it."""
         self._work: asyncio.Task[None] | None = None
@@ -132,7 +138,7 @@ class AsyncWatch:
     @property
     def revision(self) -> int:
         """The revision up to which all events have arrived."""
-        return self._next - 1
+        return max(self._next - 1, self._progress)
 
     @property
     def closed(self) -> bool:
@@ -179,12 +185,12 @@ class AsyncWatch:
         """
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
-        start = self._next
+        start = self.revision
         if not self._created or self._written:
             await self.__aenter__()
         try:
             async with asyncio.timeout(wait_seconds) as waiting:
-                while not self._events and not self._closed and self._next == start:
+                while not self._events and not self._closed and self.revision == start:
                     if events := await self._receive():
                         return events
         except TimeoutError:
@@ -193,6 +199,16 @@ class AsyncWatch:
         found = tuple(self._events)
         self._events.clear()
         return found
+
+    def request_progress(self) -> None:
+        """Ask the member how far the watch has got. ``revision`` grows when the answer is read.
+
+        Without a request, members report that only every ten minutes. etcd may ignore the request while the
+        watch is behind. Before 3.4.25 and 3.5.8 it answers at once, and older events may still follow.
+        """
+        self._wants_progress = True
+        if self._call is not None and self._created:
+            self._call.write(_PROGRESS_REQUEST)
 
     def close(self) -> None:
         """End the watch. Events that have arrived can still be read."""
@@ -381,6 +397,11 @@ class AsyncWatch:
             self._has_new_login = False
             if not self._next:
                 self._next = response.header.revision + 1
+            if self._wants_progress:
+                self.request_progress()
+        elif response.watch_id == _ALL_WATCHES:
+            self._wants_progress = False
+            self._progress = max(self._progress, response.header.revision)
         elif events:
             self._next = events[-1].revision + 1
         elif not response.fragment and not response.events:

@@ -60,6 +60,14 @@ class Watch(Blocking[AsyncWatch]):
         """
         return self._portal.run(self._inner.batch(wait_seconds=wait_seconds), self._inner._unread_batch)
 
+    def request_progress(self) -> None:
+        """Ask the member how far the watch has got. ``revision`` grows when the answer is read.
+
+        Without a request, members report that only every ten minutes. etcd may ignore the request while the
+        watch is behind. Before 3.4.25 and 3.5.8 it answers at once, and older events may still follow.
+        """
+        self._portal.call(lambda: self._inner.request_progress())
+
     def close(self) -> None:
         """End the watch. Events that have arrived can still be read."""
         self._portal.call(lambda: self._inner.close())
