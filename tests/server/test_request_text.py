@@ -7,6 +7,7 @@ from kvorum import limits
 from kvorum.auth.identity import Identity
 from kvorum.proto import raft_internal_pb2 as raft_pb
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.etcdserver_pb2 import Request
 from kvorum.proto.wire import varint
 from kvorum.server import requests
 from kvorum.server.request_text import text_of, text_of_entry, type_of
@@ -24,6 +25,7 @@ RANGE = pb.RequestOp(request_range=pb.RangeRequest(key=b"n"))
             pb.RangeRequest(key=b"a", range_end=b"z", limit=5, sort_order=1, serializable=True),  # type: ignore[arg-type]
             'key:"a" range_end:"z" limit:5 sort_order:ASCEND serializable:true',
         ),
+        (Request(Path="/1/k", Val="new", PrevValue="secret"), 'Path:"/1/k" val_size:3 prevvalue_size:6'),
         (
             pb.TxnRequest(
                 compare=[

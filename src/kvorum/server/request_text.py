@@ -24,7 +24,12 @@ from kvorum.server import requests
 
 _FIELDS: Final = InternalRaftRequest.DESCRIPTOR.fields_by_number
 _SIZE_ONLY: Final = frozenset(
-    {"etcdserverpb.PutRequest.value", "etcdserverpb.Compare.value", "etcdserverpb.Request.Val"}
+    {
+        "etcdserverpb.PutRequest.value",
+        "etcdserverpb.Compare.value",
+        "etcdserverpb.Request.Val",
+        "etcdserverpb.Request.PrevValue",
+    }
 )
 _SECRET: Final = frozenset({"password", "hashedPassword", "simple_token"})
 _MOST_ELEMENTS: Final = 2000
