@@ -3,6 +3,7 @@
 import http.client
 from collections.abc import Iterator, Mapping
 from contextlib import closing
+from pathlib import Path
 from typing import Any, Final
 
 import grpc
@@ -99,6 +100,15 @@ def test_what_pages_may_read(inside: Inside, path: str, headers: dict[str, str],
 def test_every_other_client_is_served(inside: Inside, headers: dict[str, str]) -> None:
     assert ask(inside.endpoint, "PUT", "/v2/keys/a", {**FORM, **headers}, "value=x") in (200, 201)
     assert ask(inside.endpoint, "GET", "/v2/keys/a", headers) == 200
+
+
+def test_no_flag_opens_the_peer_port_to_pages(tmp_path: Path) -> None:
+    """A page could propose any entry there, such as one that disables authentication."""
+    with running_inside(tmp_path, ("--cors=*", "--host-whitelist=*")) as inside:
+        peers = inside.member._ports.peer_urls[0].address
+        assert ask(peers, "GET", "/members", {**PAGE, "Host": "evil.example:2380"}) == 403
+        assert ask(peers, "POST", "/raft", {"Origin": "http://localhost:3000"}) == 403
+        assert ask(peers, "GET", "/members", {}) == ask(peers, "GET", "/version", PAGE) == 200
 
 
 def test_flags_allow_origins_and_hosts() -> None:

@@ -8,7 +8,7 @@ import asyncio
 from typing import Final, final
 
 from kvorum import limits
-from kvorum.api.http.access_control import AccessController, BrowserGuard
+from kvorum.api.http.access_control import AccessController, BrowserGuard, refuse_browsers
 from kvorum.config import Config
 from kvorum.logging import Logger
 from kvorum.member.security import Security
@@ -41,7 +41,7 @@ class Ports:
         gate = AccessController(config.cors, config.host_whitelist, browsers)
         self.metrics_http: Final = HttpServer(log, gate=gate, buffered_bytes=limits.METRICS_BUFFERED_BYTES)
         """No client services on the metrics port: scrapers must not be able to read keys."""
-        self.peer_http: Final = HttpServer(log, gate=browsers.refusal)
+        self.peer_http: Final = HttpServer(log, gate=refuse_browsers)
         """For other members."""
         options = GrpcOptions(
             max_message_bytes=config.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,

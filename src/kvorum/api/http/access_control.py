@@ -151,6 +151,13 @@ class AccessController:
         return None
 
 
+def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
+    """Return an error response for a browser on the peer port, whose requests need no credentials."""
+    if any(name in _MARKS for name, _ in request.headers) and not request.path.startswith(_HARMLESS):
+        return error_response(403, "This port is for other members, not for browsers. Use the client port.")
+    return None
+
+
 def host_of(authority: str) -> str:
     """Return the host without its port. Returns the input if it has no port or is a bare IPv6 address."""
     if authority.startswith("["):
