@@ -138,7 +138,7 @@ def test_a_directory_from_before_v3(start_member: StartMember, tmp_path: Path) -
     tree = v2_tree(old)
     old.stop()
     (old.data_dir / "member" / "snap" / "db").unlink()
-    with successor(old, process.kvorum()) as new:
+    with successor(old, process.kvorum(), ["--force-new-cluster"]) as new:
         assert v2_tree(new) == tree
         assert ask(new, "/v2/keys/dir/1", b"value=x", "PUT")["action"] == "set"
 

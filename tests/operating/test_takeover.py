@@ -12,6 +12,8 @@ from typing import Any, Final
 
 import pytest
 
+from kvorum.migrate.import_etcd_member import TakeoverError
+from kvorum.utl.convert import convert_directory
 from kvorum.utl.main import main
 from tests.conftest import StartMember
 from tests.operating.support import ask, fingerprints, successor, v2_tree
@@ -201,6 +203,39 @@ def test_a_member_does_not_start_with_a_converted_log_only(start_member: StartMe
     (tmp_path / "log.tmp").rename(log)  # the next step of the conversion
     assert new.start(wait=False).wait_exit() == 1
     assert "convert or restore the directory again" in new.log_tail()
+
+
+def test_a_directory_without_its_database_is_refused(start_member: StartMember) -> None:
+    """The log lacks the keys and users from before the last snapshot."""
+    old = start_member(process.etcd(), flags=SMALL)
+    history(old)
+    old.stop()
+    (old.data_dir / "member" / "snap" / "db").unlink()
+    new = successor(old, process.kvorum())
+    try:
+        assert new.start(wait=False).wait_exit(10) == 1
+        assert "there is no database" in new.log_tail()
+    finally:
+        new.close()
+
+
+def test_the_files_of_etcd_are_outdated_after_a_takeover(
+    start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path
+) -> None:
+    """They must not be converted again. They may be removed, even without the separate log."""
+    log = tmp_path / "log"
+    old = start_member(process.etcd(), flags=(*SMALL, f"--wal-dir={log}"))
+    history(old)
+    old.stop()
+    new = then(successor(old, process.kvorum()))
+    before = look(new)
+    new.stop()
+    with pytest.raises(TakeoverError, match="copy the whole directory"):
+        convert_directory(old.data_dir, str(log), tmp_path / "out", "")
+    shutil.rmtree(old.data_dir / "member")
+    (segment,) = log.glob("*.wal")
+    segment.rename(log / f"{1:016x}-{9:016x}.wal")  # as if etcd had purged the first one
+    assert look(new.start()) == before
 
 
 def take_over(cluster: Cluster, old: Member) -> None:

@@ -9,7 +9,8 @@ between the two are applied to the tree. Then both have the same index, and the 
 there as usual.
 
 A directory without ``db`` is from a time before the v3 store, or from ``etcdctl backup``. Then all data comes
-from the ``.snap`` and the log.
+from the ``.snap`` and the log. But the file may also be lost. So if the log begins behind a snapshot, such a
+directory is converted only for ``--force-new-cluster``.
 
 The result is built in a folder with a temporary name, and renamed at the end. After a crash the next start
 deletes that folder and begins again. Locks prevent etcd from using the original meanwhile. ``origin.json``
@@ -125,7 +126,7 @@ def is_etcd_member(original: MemberFolders) -> bool:
     return original.etcd_database.exists() or not (original.member / LOCK_NAME).exists()
 
 
-def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
+def convert_if_needed(data_dir: str, wal_dir: str, log: Logger, force_new_cluster: bool) -> None:
     """Convert the etcd member in the data directory, unless that was done before. Blocks until it is done.
 
     Raises:
@@ -149,7 +150,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     wal = layout.converted_wal_dir(wal_dir) if wal_dir else str(target / "wal")
     log.info("taking over the data directory of an etcd member", path=str(original.member), into=str(target))
     started = time.monotonic()
-    done = convert(original, MemberFolders(target, Path(wal)))
+    done = convert(original, MemberFolders(target, Path(wal)), needs_database=not force_new_cluster)
     for bucket in done.left_out:
         log.warn("skipped an unknown bucket", bucket=bucket)
     log.info(
@@ -167,7 +168,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     )
 
 
-def convert(original: MemberFolders, target: MemberFolders) -> Converted:
+def convert(original: MemberFolders, target: MemberFolders, *, needs_database: bool = True) -> Converted:
     """Convert the folders of a stopped etcd member into those of a Kvorum member.
 
     After an error, nothing of the target is left. Raises the same errors as ``convert_if_needed``.
@@ -180,7 +181,7 @@ def convert(original: MemberFolders, target: MemberFolders) -> Converted:
     try:
         with ExitStack() as locks:
             locks.enter_context(_EtcdLocks(original))
-            done = _Conversion(original, temporary).run()
+            done = _Conversion(original, temporary, needs_database).run()
         _rename(temporary, target)
     except BaseException:
         for folder in (temporary.member, temporary.wal):
@@ -209,7 +210,7 @@ def _check_unchanged(original: MemberFolders, target: Path) -> None:
         return
     except (ValueError, TypeError) as error:
         raise TakeoverError(f"{target / ORIGIN_FILE} cannot be read: {error}") from None
-    if not segments.exists(str(original.wal)):
+    if not original.member.exists() or not segments.exists(str(original.wal)):
         return  # the original was deleted
     _, state, entries, snapshot = _read_log(original)
     now = _origin(state, entries, snapshot)
@@ -282,7 +283,8 @@ class _EtcdLocks:
 class _Conversion:
     """One conversion into new folders."""
 
-    def __init__(self, original: MemberFolders, target: MemberFolders) -> None:
+    def __init__(self, original: MemberFolders, target: MemberFolders, needs_database: bool) -> None:
+        self._needs_database: Final = needs_database
         self._original: Final = original
         self._target: Final = target
 
@@ -312,11 +314,11 @@ class _Conversion:
             if source is not None:
                 taken = import_database(str(source), path, None, snapshot.data)
                 return taken.records, taken.unknown_buckets
-            if not snapshot.is_empty() and not snapshot.data:
+            if not snapshot.is_empty() and (self._needs_database or not snapshot.data):
                 raise TakeoverError(
                     f"the log in {self._original.wal} begins behind the snapshot at index"
                     f" {snapshot.metadata.index}, and there is no database {self._original.etcd_database}:"
-                    " restore the member's directory as a whole"
+                    " restore the member's directory as a whole; a backup of v2 needs --force-new-cluster"
                 )
             writer = BulkWriter(path, len(snapshot.data))
             try:

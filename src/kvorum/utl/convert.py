@@ -26,6 +26,8 @@ def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str)
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
     original = etcd_folders(str(data_dir), wal_dir)
+    if layout.converted_folder(data_dir).is_dir():
+        raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
     if not is_etcd_member(original):
         raise TakeoverError(f"{data_dir} is not a data directory of etcd")
     target = MemberFolders(
