@@ -30,12 +30,12 @@ def has_more_elements(data: bytes, kind: type[Message] | None, most: int) -> boo
     """Return whether a serialized message has more than ``most`` fields, with those of its submessages.
 
     If ``kind`` is None, the fields of submessages are not counted. A packed field counts with its size.
-    Malformed data ends the count, because the parser stops there, too.
+    Malformed data ends only the count of its submessage: the parser reads the others first, or skips it.
     """
     waiting: list[tuple[int, int, Any]] = [(0, len(data), kind and kind.DESCRIPTOR)]
-    try:
-        while waiting:
-            at, end, descriptor = waiting.pop()
+    while waiting:
+        at, end, descriptor = waiting.pop()
+        try:
             while at < end:
                 most -= 1
                 if most < 0:
@@ -51,11 +51,11 @@ def has_more_elements(data: bytes, kind: type[Message] | None, most: int) -> boo
                     if field is None or field.type in _WHOLE:
                         continue
                     if field.message_type is None:
-                        most -= length
+                        most -= max(min(at, end) - start, 0)
                     else:
                         waiting.append((start, min(at, end), field.message_type))
                 else:
                     at += _FIXED_BYTES.get(wire_type, 0)
-    except IndexError:
-        pass
+        except IndexError:
+            continue
     return most < 0
