@@ -13,6 +13,9 @@ from kvorum.errors import CODE_NAMES
 UNARY: Final = "unary"
 BIDI_STREAM: Final = "bidi_stream"
 
+_LONGEST_VERSION: Final = 64
+"""Characters of a client's version with its own label. Each answer of ``/metrics`` repeats the labels."""
+
 
 @final
 class MethodCounters:
@@ -100,8 +103,9 @@ class RpcCounters:
         return self._active()
 
     def client(self, version: str) -> ClientCounters:
-        """Return the counters for a version. Clients can name any version, so the last ones share one."""
-        if version not in self.clients and len(self.clients) >= limits.CLIENT_VERSION_LABELS:
+        """Return the counters for a version. Clients can name any version, so long and late ones share."""
+        is_full = len(self.clients) >= limits.CLIENT_VERSION_LABELS
+        if version not in self.clients and (is_full or len(version) > _LONGEST_VERSION):
             version = "others"
         return self.clients.setdefault(version, ClientCounters())
 
