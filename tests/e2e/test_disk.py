@@ -472,6 +472,17 @@ def test_a_database_from_another_time(copy: Copy) -> None:
     assert "they don't belong together" in said
 
 
+def test_a_database_that_has_applied_another_entry_at_the_same_index(copy: Copy) -> None:
+    """An old copy of the log may end with entries that a later leader has replaced."""
+    member = copy().start()
+    member.stop()
+    with lmdb.open(str(database_of(member)), subdir=False, max_dbs=32) as env:
+        table = env.open_db(b"meta", create=False)
+        with env.begin(write=True) as txn:
+            txn.put(b"term", (99).to_bytes(8, "big"), db=table)
+    assert "in term 99" in refusal(member)
+
+
 @pytest.mark.parametrize("share", [0.0, 0.3, 0.5])  # more would only cut free pages
 def test_a_truncated_database(copy: Copy, share: float) -> None:
     member = copy()

@@ -377,17 +377,22 @@ class Bootstrap:
         )
 
     def _check_consistency(self, snapshot: Snapshot, recovered: Recovered, store: Store) -> None:
-        """Refuse a backend whose applied index isn't between the snapshot and the end of the log."""
+        """Refuse a backend whose last applied entry is neither the snapshot's nor in the log."""
         first, last = snapshot.metadata.index, snapshot.metadata.index
         if recovered.entries:
             last = recovered.entries[-1].index
         applied = store.consistent_index
-        if first <= applied <= last:
+        term = next((entry.term for entry in recovered.entries if entry.index == applied), store.term)
+        if not first <= applied <= last:
+            position, in_log = f"{applied}", f"covers {first} to {last}"
+        elif applied > first and term != store.term:
+            position, in_log = f"{applied} in term {store.term}", f"has that entry in term {term}"
+        else:
             return
         config = self._config
         raise BootstrapError(
-            f"the database {config.database_path} stands at log index {applied}, but the log in"
-            f" {config.wal_path} covers {first} to {last}: they don't belong together;"
+            f"the database {config.database_path} stands at log index {position}, but the log in"
+            f" {config.wal_path} {in_log}: they don't belong together;"
             " restore the member's directory as a whole, or from a snapshot"
         )
 
