@@ -172,6 +172,15 @@ def test_keys(original: Stopped, kvorumutl: Run) -> None:
     assert lines[2] == '2\t22\t3\t0\t"key0"\t"value 20"'
 
 
+def test_keys_that_are_only_in_the_log_are_reported(stopped: Stopped, kvorumutl: Run) -> None:
+    """A member that was killed has not committed its last writes to the database."""
+    assert not kvorumutl("dump", "keys", stopped.root).stderr
+    store = Store.open(str(stopped.database), clock=time.monotonic)
+    store.consistent_index -= 1
+    store.close()
+    assert "may lack the last writes" in kvorumutl("dump", "keys", stopped.root).stderr
+
+
 def test_some_keys(original: Stopped, kvorumutl: Run) -> None:
     words = ["--prefix", "key", "--limit", "3", "--keys-only", "--rev", "31"]
     lines = kvorumutl("dump", "keys", original.root, *words).stdout.splitlines()

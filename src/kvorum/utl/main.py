@@ -24,7 +24,7 @@ from kvorum.mvcc.store import CompactedError, FutureRevisionError
 from kvorum.text_table import render
 from kvorum.utl.backup import BackupError, Restore, read_backup
 from kvorum.utl.convert import convert_directory
-from kvorum.utl.datadir import DataDir, DataDirError
+from kvorum.utl.datadir import DataDir, DataDirError, LogScan
 from kvorum.utl.dump_keys import Selection, dump_history, dump_keys
 from kvorum.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 from kvorum.utl.maintenance import check_migration, defragment, hash_file
@@ -208,6 +208,19 @@ def _dump_keys(words: Words, params: Params) -> None:
     data = _data_dir(_path(words), params)
     with data.locked(), data.store() as store:
         (dump_history if params["history"] else dump_keys)(store, chosen, _write)
+        if _has_later_entries(data, store.consistent_index):
+            advice = "start the member and stop it with SIGTERM first"
+            print(
+                f"the output may lack the last writes, which are only in the log: {advice}", file=sys.stderr
+            )
+
+
+def _has_later_entries(data: DataDir, index: int) -> bool:
+    """Return whether the log may have entries after an index. A damaged log must not prevent a dump."""
+    try:
+        return LogScan(data.wal).last_index > index
+    except (WalError, OSError):
+        return True
 
 
 def _hash_options() -> list[Option]:
