@@ -11,6 +11,8 @@ from typing import Any, Final
 
 import pytest
 
+from kvorum.raft.types import Snapshot
+from kvorum.snapshot.snap_file import Snapshotter, read_snap_file
 from tests.conftest import StartMember
 from tests.operating.support import ask, successor, v2_tree, wait_stored
 from tests.support import peers, process
@@ -138,7 +140,11 @@ def test_a_directory_from_before_v3(start_member: StartMember, tmp_path: Path) -
     tree = v2_tree(old)
     old.stop()
     (old.data_dir / "member" / "snap" / "db").unlink()
-    with successor(old, process.kvorum(), ["--force-new-cluster"]) as new:
+    for path in (old.data_dir / "member" / "snap").glob("*.snap"):
+        snapshot = read_snap_file(str(path))
+        data = snapshot.data.replace(b'"Value":"3.4.0"', b'"Value":"2.3.0"')  # the cluster version
+        Snapshotter(str(path.parent)).save(Snapshot(data, snapshot.metadata))
+    with successor(old, process.kvorum()) as new:
         assert v2_tree(new) == tree
         assert ask(new, "/v2/keys/dir/1", b"value=x", "PUT")["action"] == "set"
 

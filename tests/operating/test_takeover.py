@@ -134,7 +134,7 @@ def test_it_continues_as_the_same_member(
     again.stop()
     new.start(wait=False)
     assert new.wait_exit() == 1
-    assert "the two logs differ" in new.log_tail()
+    assert "the two differ" in new.log_tail()
 
 
 def test_an_interrupted_conversion_is_repeated(
@@ -205,18 +205,64 @@ def test_a_member_does_not_start_with_a_converted_log_only(start_member: StartMe
     assert "convert or restore the directory again" in new.log_tail()
 
 
+def refusal(member: Member) -> str:
+    """Start a member that must refuse its files, and return the end of its log."""
+    try:
+        assert member.start(wait=False).wait_exit(10) == 1
+        return member.log_tail()
+    finally:
+        member.close()
+
+
 def test_a_directory_without_its_database_is_refused(start_member: StartMember) -> None:
     """The log lacks the keys and users from before the last snapshot."""
     old = start_member(process.etcd(), flags=SMALL)
     history(old)
     old.stop()
     (old.data_dir / "member" / "snap" / "db").unlink()
-    new = successor(old, process.kvorum())
-    try:
-        assert new.start(wait=False).wait_exit(10) == 1
-        assert "there is no database" in new.log_tail()
-    finally:
-        new.close()
+    assert "there is no database" in refusal(successor(old, process.kvorum(), ["--force-new-cluster"]))
+
+
+def test_a_start_with_another_directory_keeps_the_converted_log(
+    start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path
+) -> None:
+    """The volume of the data directory may not be mounted yet."""
+    old = start_member(process.etcd(), flags=(f"--wal-dir={tmp_path / 'log'}",))
+    old.stop()
+    new = then(successor(old, process.kvorum()))
+    with Client(new.endpoint) as client:
+        client.put(b"k", b"v")
+    new.stop()
+    assert "check --data-dir" in refusal(successor(old, process.kvorum(), at=tmp_path / "empty"))
+    with Client(new.start().endpoint) as client:
+        assert client.get(b"k") == b"v"
+
+
+@pytest.mark.parametrize("tool", ["etcdctl", "kvorumutl"])
+def test_a_backup_that_is_restored_after_a_takeover_is_not_ignored(
+    start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path, tool: str
+) -> None:
+    """The logs of all restored members with the same flags are equal."""
+    source = start_member(process.etcd())
+
+    def restore(name: str, program: str) -> Path:
+        backup = str(tmp_path / f"{name}.db")
+        Etcdctl(source.endpoint).run("put", name, "v")
+        Etcdctl(source.endpoint).run("snapshot", "save", backup)
+        words = ["snapshot", "restore", backup, f"--data-dir={tmp_path / name}"]
+        if program == "etcdctl":
+            Etcdctl(source.endpoint).run(*words)
+        else:
+            assert main(words) == 0
+        return tmp_path / name
+
+    first, second = restore("first", "etcdctl"), restore("second", tool)
+    source.stop()
+    new = then(successor(source, process.kvorum(), at=first))
+    new.stop()
+    shutil.rmtree(first / "member")
+    (second / "member").rename(first / "member")
+    assert "has changed since" in refusal(new)
 
 
 def test_the_files_of_etcd_are_outdated_after_a_takeover(

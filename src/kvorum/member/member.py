@@ -123,11 +123,7 @@ class Member:
         self._ports.bind(security)
         config = self.config = advertise_bound_ports(config, self._ports.peer_urls, self._ports.client_urls)
         await asyncio.to_thread(
-            import_etcd_member.convert_if_needed,
-            config.data_dir,
-            config.wal_dir,
-            self.log,
-            config.force_new_cluster,
+            import_etcd_member.convert_if_needed, config.data_dir, config.wal_dir, self.log
         )
         self._log_startup_config()
         self._local_host = choose_local_address(config, self.log)

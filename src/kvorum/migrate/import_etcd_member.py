@@ -9,13 +9,13 @@ between the two are applied to the tree. Then both have the same index, and the 
 there as usual.
 
 A directory without ``db`` is from a time before the v3 store, or from ``etcdctl backup``. Then all data comes
-from the ``.snap`` and the log. But the file may also be lost. So if the log begins behind a snapshot, such a
-directory is converted only for ``--force-new-cluster``.
+from the ``.snap`` and the log. If the ``.snap`` is from a cluster of etcd 3, the file was lost, and the
+directory is refused.
 
 The result is built in a folder with a temporary name, and renamed at the end. After a crash the next start
 deletes that folder and begins again. Locks prevent etcd from using the original meanwhile. ``origin.json``
-records the end of the original's log. If etcd has written to the original since, the same member would exist
-with two different logs, so Kvorum refuses to start.
+describes the original. If etcd has written to it since, the same member would exist with two different logs.
+If a backup has replaced it, the operator expects that data. Kvorum refuses to start in both cases.
 
 Source: etcd ``server/etcdserver/server.go`` (NewServer), ``backend.go`` (recoverSnapshotBackend),
 ``api/snap/snapshotter.go``, ``etcdutl/backup_command.go`` for backups of the v2 store.
@@ -24,11 +24,13 @@ Source: etcd ``server/etcdserver/server.go`` (NewServer), ``backend.go`` (recove
 import fcntl
 import json
 import os
+import re
 import shutil
 import time
+import zlib
 from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final, final
 
@@ -55,6 +57,9 @@ from kvorum.wal.segments import LOCK_NAME
 from kvorum.wal.wal import Wal
 
 ORIGIN_FILE: Final = "origin.json"
+_VERSION_3: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"3\.')
+"""The cluster version in the v2 tree of a snapshot."""
+_READ_BYTES: Final = 1 << 20
 
 
 class TakeoverError(Exception):
@@ -64,12 +69,14 @@ class TakeoverError(Exception):
 @final
 @dataclass(frozen=True)
 class Origin:
-    """The end of the original's log when it was converted."""
+    """The end of the original's log when it was converted, and the checksum of its database."""
 
     term: int
     vote: int
     commit: int
     last_index: int
+    database_crc: int | None = None
+    """The log cannot tell two restored backups apart. None without a database."""
 
 
 @final
@@ -126,7 +133,7 @@ def is_etcd_member(original: MemberFolders) -> bool:
     return original.etcd_database.exists() or not (original.member / LOCK_NAME).exists()
 
 
-def convert_if_needed(data_dir: str, wal_dir: str, log: Logger, force_new_cluster: bool) -> None:
+def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     """Convert the etcd member in the data directory, unless that was done before. Blocks until it is done.
 
     Raises:
@@ -150,7 +157,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger, force_new_cluste
     wal = layout.converted_wal_dir(wal_dir) if wal_dir else str(target / "wal")
     log.info("taking over the data directory of an etcd member", path=str(original.member), into=str(target))
     started = time.monotonic()
-    done = convert(original, MemberFolders(target, Path(wal)), needs_database=not force_new_cluster)
+    done = convert(original, MemberFolders(target, Path(wal)))
     for bucket in done.left_out:
         log.warn("skipped an unknown bucket", bucket=bucket)
     log.info(
@@ -168,7 +175,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger, force_new_cluste
     )
 
 
-def convert(original: MemberFolders, target: MemberFolders, *, needs_database: bool = True) -> Converted:
+def convert(original: MemberFolders, target: MemberFolders) -> Converted:
     """Convert the folders of a stopped etcd member into those of a Kvorum member.
 
     After an error, nothing of the target is left. Raises the same errors as ``convert_if_needed``.
@@ -176,12 +183,19 @@ def convert(original: MemberFolders, target: MemberFolders, *, needs_database: b
     temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
     if target.wal.is_relative_to(target.member):
         temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
+    elif target.wal.exists():
+        if not temporary.member.exists():
+            raise TakeoverError(
+                f"{target.wal} is the log of an earlier conversion, but {target.member} is missing: check"
+                " --data-dir, or remove that log to lose all writes since that conversion"
+            )
+        shutil.rmtree(target.wal)  # left by a crash between the two renames
     for folder in (temporary.member, temporary.wal):
         shutil.rmtree(folder, ignore_errors=True)
     try:
         with ExitStack() as locks:
             locks.enter_context(_EtcdLocks(original))
-            done = _Conversion(original, temporary, needs_database).run()
+            done = _Conversion(original, temporary).run()
         _rename(temporary, target)
     except BaseException:
         for folder in (temporary.member, temporary.wal):
@@ -195,7 +209,6 @@ def _rename(temporary: MemberFolders, target: MemberFolders) -> None:
     if failpoint.enabled:
         failpoint.hit("takeover_before_rename")
     if not temporary.wal.is_relative_to(temporary.member):
-        shutil.rmtree(target.wal, ignore_errors=True)  # left by a crash between the two renames
         temporary.wal.rename(target.wal)
         sync_directory(str(target.wal.parent))
     temporary.member.rename(target.member)
@@ -213,17 +226,32 @@ def _check_unchanged(original: MemberFolders, target: Path) -> None:
     if not original.member.exists() or not segments.exists(str(original.wal)):
         return  # the original was deleted
     _, state, entries, snapshot = _read_log(original)
-    now = _origin(state, entries, snapshot)
-    if now != known:
+    now = _origin(original, state, entries, snapshot)
+    if None in (now.database_crc, known.database_crc):  # the file may have been deleted to free space
+        now = replace(now, database_crc=known.database_crc)
+    if now != known or original.database.exists():
         raise TakeoverError(
-            f"etcd has written to {original.member} since {target} was converted from it, so the two logs"
-            f" differ. Continue with etcd, or remove {target} to convert the new data"
+            f"{original.member} has changed since {target} was converted from it, so the two differ."
+            f" Continue with etcd, or remove {target} to use the new data"
         )
 
 
-def _origin(state: HardState, entries: Sequence[Entry], snapshot: Snapshot) -> Origin:
+def _origin(
+    original: MemberFolders, state: HardState, entries: Sequence[Entry], snapshot: Snapshot
+) -> Origin:
     last = entries[-1].index if entries else snapshot.metadata.index
-    return Origin(state.term, state.vote, state.commit, last)
+    return Origin(state.term, state.vote, state.commit, last, _crc_of(original.etcd_database))
+
+
+def _crc_of(path: Path) -> int | None:
+    """Return the checksum of a file, or None if it does not exist."""
+    if not path.exists():
+        return None
+    crc = 0
+    with path.open("rb") as file:
+        while piece := file.read(_READ_BYTES):
+            crc = zlib.crc32(piece, crc)
+    return crc
 
 
 def _read_log(places: MemberFolders) -> tuple[Metadata, HardState, list[Entry], Snapshot]:
@@ -283,8 +311,7 @@ class _EtcdLocks:
 class _Conversion:
     """One conversion into new folders."""
 
-    def __init__(self, original: MemberFolders, target: MemberFolders, needs_database: bool) -> None:
-        self._needs_database: Final = needs_database
+    def __init__(self, original: MemberFolders, target: MemberFolders) -> None:
         self._original: Final = original
         self._target: Final = target
 
@@ -292,7 +319,7 @@ class _Conversion:
         """Create and sync all files."""
         original, target = self._original, self._target
         metadata, state, entries, snapshot = _read_log(original)
-        origin = _origin(state, entries, snapshot)
+        origin = _origin(original, state, entries, snapshot)
         for folder in (target.snap, target.wal):
             OsDisk().make_dirs(str(folder))
         records, left_out = self._make_database(snapshot)
@@ -314,11 +341,11 @@ class _Conversion:
             if source is not None:
                 taken = import_database(str(source), path, None, snapshot.data)
                 return taken.records, taken.unknown_buckets
-            if not snapshot.is_empty() and (self._needs_database or not snapshot.data):
+            if not snapshot.is_empty() and (not snapshot.data or _VERSION_3.search(snapshot.data)):
                 raise TakeoverError(
                     f"the log in {self._original.wal} begins behind the snapshot at index"
                     f" {snapshot.metadata.index}, and there is no database {self._original.etcd_database}:"
-                    " restore the member's directory as a whole; a backup of v2 needs --force-new-cluster"
+                    " restore the member's directory as a whole"
                 )
             writer = BulkWriter(path, len(snapshot.data))
             try:
