@@ -249,9 +249,11 @@ def test_a_watch_begins_in_the_past(client: Client) -> None:
 def test_a_watch_reports_its_progress_on_request(client: Client) -> None:
     with client.watch("quiet") as watch:
         revision = client.put("other", "").revision
-        watch.request_progress()
-        assert watch.batch(wait_seconds=20) == ()
-        assert watch.revision == revision
+        for _ in range(2):  # the second answer has the same revision
+            watch.request_progress()
+            started = time.monotonic()
+            assert (watch.batch(wait_seconds=20), watch.revision) == ((), revision)
+            assert time.monotonic() - started < 20
 
 
 def test_a_closed_watch_ends_for_its_reader(client: Client) -> None:

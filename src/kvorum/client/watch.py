@@ -114,6 +114,7 @@ class AsyncWatch:
         self._reached = 0
         """The highest revision of the store that a member has reported."""
         self._wants_progress = False
+        self._progress_answers = 0
         self._progress = -1
         """The answer to ``request_progress``. It may come too early, so the watch never resumes here."""
         self._written = 0
@@ -137,7 +138,7 @@ class AsyncWatch:
 
     @property
     def revision(self) -> int:
-        """The revision up to which all events have arrived."""
+        """The revision up to which all events have arrived. See ``request_progress`` for old releases."""
         return max(self._next - 1, self._progress)
 
     @property
@@ -179,20 +180,22 @@ class AsyncWatch:
     async def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
-        An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
-        keys, or that ``wait_seconds`` have passed. None is no limit. If the watch has not begun yet, the call
-        first waits for that, up to the client's timeout.
+        An empty batch means that the watch is ``closed``, that the member has reported progress, or that
+        ``wait_seconds`` have passed. None is no limit. If the watch has not begun yet, the call first waits
+        for that, up to the client's timeout.
         """
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
-        start = self.revision
+        start, answers = self._next, self._progress_answers
         if not self._created or self._written:
             await self.__aenter__()
         try:
             async with asyncio.timeout(wait_seconds) as waiting:
-                while not self._events and not self._closed and self.revision == start:
+                while not self._events and not self._closed and self._next == start:
                     if events := await self._receive():
                         return events
+                    if self._progress_answers > answers:
+                        break
         except TimeoutError:
             if not waiting.expired():
                 raise
@@ -201,10 +204,12 @@ class AsyncWatch:
         return found
 
     def request_progress(self) -> None:
-        """Ask the member how far the watch has got. ``revision`` grows when the answer is read.
+        """Ask the member how far the watch has got. The answer is an empty batch, and sets ``revision``.
 
-        Without a request, members report that only every ten minutes. etcd may ignore the request while the
-        watch is behind. Before 3.4.25 and 3.5.8 it answers at once, and older events may still follow.
+        Without a request, members report that only every ten minutes. A gRPC proxy does not ask the member.
+        etcd may ignore the request while the watch is behind. Before 3.4.25 and 3.5.8 it answers at once, and
+        older events may still follow. So after a failure, the watch does not resume from the answer, and may
+        still raise CompactedError.
         """
         self._wants_progress = True
         if self._call is not None and self._created:
@@ -401,6 +406,7 @@ class AsyncWatch:
                 self.request_progress()
         elif response.watch_id == _ALL_WATCHES:
             self._wants_progress = False
+            self._progress_answers += 1
             self._progress = max(self._progress, response.header.revision)
         elif events:
             self._next = events[-1].revision + 1

@@ -29,7 +29,7 @@ class Watch(Blocking[AsyncWatch]):
 
     @property
     def revision(self) -> int:
-        """The revision up to which all events have arrived."""
+        """The revision up to which all events have arrived. See ``request_progress`` for old releases."""
         return self._inner.revision
 
     @property
@@ -54,17 +54,19 @@ class Watch(Blocking[AsyncWatch]):
     def batch(self, *, wait_seconds: float | None = None) -> Sequence[Event]:
         """Return the events that arrived together. It contains all changes of each revision in it.
 
-        An empty batch means that the watch is ``closed``, that ``revision`` has grown without a change of the
-        keys, or that ``wait_seconds`` have passed. None is no limit. If the watch has not begun yet, the call
-        first waits for that, up to the client's timeout.
+        An empty batch means that the watch is ``closed``, that the member has reported progress, or that
+        ``wait_seconds`` have passed. None is no limit. If the watch has not begun yet, the call first waits
+        for that, up to the client's timeout.
         """
         return self._portal.run(self._inner.batch(wait_seconds=wait_seconds), self._inner._unread_batch)
 
     def request_progress(self) -> None:
-        """Ask the member how far the watch has got. ``revision`` grows when the answer is read.
+        """Ask the member how far the watch has got. The answer is an empty batch, and sets ``revision``.
 
-        Without a request, members report that only every ten minutes. etcd may ignore the request while the
-        watch is behind. Before 3.4.25 and 3.5.8 it answers at once, and older events may still follow.
+        Without a request, members report that only every ten minutes. A gRPC proxy does not ask the member.
+        etcd may ignore the request while the watch is behind. Before 3.4.25 and 3.5.8 it answers at once, and
+        older events may still follow. So after a failure, the watch does not resume from the answer, and may
+        still raise CompactedError.
         """
         self._portal.call(lambda: self._inner.request_progress())
 
