@@ -534,7 +534,8 @@ def test_a_conversion_refuses_an_updated_learner_that_may_have_a_vote(form: Form
         with pytest.raises(TakeoverError, match=reason):
             convert_directory(member.data_dir, "", member.data_dir.with_name("converted"), "")
         member.start()
-        client.put(b"k", b"")
+        # A compaction commits the database. Just after its start, etcd does not do that at SIGTERM.
+        client.compact(client.put(b"k", b"").header.revision, physical=True)
     client.member_remove(doubtful)
     check_converted_voters(cluster, [member])
     member.flags += ("--max-learners=2",)  # for the replay of its log at the end of the test
