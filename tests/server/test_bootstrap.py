@@ -93,6 +93,22 @@ def test_a_database_older_than_the_logs_snapshot_is_refused(start_member: StartM
     assert member.wait_exit() == 1
 
 
+@pytest.mark.parametrize("flags", [(), ("--snapshot-count=2",)], ids=["the log alone", "with a snapshot"])
+def test_the_database_of_another_cluster_is_refused(
+    start_member: StartMember, flags: tuple[str, ...]
+) -> None:
+    """Young clusters have the same terms, so the database can fit the log."""
+    member, other = (start_member(process.kvorum(), flags=flags) for _ in range(2))
+    for each in (member, other):
+        each.wait_log("cluster version is updated")
+        each.stop()
+    database = Path("member", "snap", "kvorum.lmdb")
+    os.replace(other.data_dir / database, member.data_dir / database)
+    with pytest.raises(MemberError, match="another cluster"):
+        member.start()
+    shutil.rmtree(member.data_dir)  # no replay of its log can succeed
+
+
 def test_the_directory_of_the_log_may_be_a_link(start_member: StartMember, tmp_path: Path) -> None:
     (tmp_path / "disk").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "disk")

@@ -9,9 +9,10 @@ restartNode).
 
 import os
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 from typing import Final, final
 
 from kvorum import failpoint, layout, request_ids
@@ -25,10 +26,10 @@ from kvorum.metrics import histogram
 from kvorum.migrate import force_new_cluster
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.codec import decode_conf_state
+from kvorum.raft.codec import decode_conf_change, decode_conf_state
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot
+from kvorum.raft.types import EMPTY_SNAPSHOT, ENTRY_CONF_CHANGE, ConfState, Entry, Snapshot
 from kvorum.snapshot import pending_install
 from kvorum.snapshot.snap_file import SaveDurations, Snapshotter
 from kvorum.wal import segments
@@ -97,6 +98,18 @@ class MemberParts:
             others.callback(self.lock.release)
             others.callback(self.wal.close)
             self.store.close()
+
+
+def _was_member(member_id: int, snapshot: Snapshot, entries: Sequence[Entry], applied_index: int) -> bool:
+    """Return whether the log proves that a member was added up to an index.
+
+    Only the additions of term 1, which found a cluster, are never refused.
+    """
+    state = snapshot.metadata.conf_state
+    return member_id in (*state.voters, *state.learners) or any(
+        entry.type == ENTRY_CONF_CHANGE and decode_conf_change(entry.data).node_id == member_id
+        for entry in takewhile(lambda entry: entry.term == 1 and entry.index <= applied_index, entries)
+    )
 
 
 def _unchanged(config: RaftConfig) -> RaftConfig:
@@ -298,6 +311,8 @@ class Bootstrap:
                 return self._repeat_first_start(metadata, recovered.wal, store, lock)
             conf_state = decode_conf_state(store.conf_state) if store.conf_state else ConfState()
             cluster = self._cluster(metadata.ClusterID, metadata.NodeID, store)
+            if _was_member(metadata.NodeID, snapshot, recovered.entries, store.consistent_index):
+                self._check_membership(cluster)
             if self._config.force_new_cluster:
                 local = MemberInfo(metadata.NodeID, tuple(map(str, self._config.advertise_peer_urls)))
                 recovered = force_new_cluster.remove_other_members(
@@ -395,6 +410,14 @@ class Bootstrap:
             f" {config.wal_path} {in_log}: they don't belong together;"
             " restore the member's directory as a whole, or from a snapshot"
         )
+
+    def _check_membership(self, cluster: Cluster) -> None:
+        """Refuse a backend in which this member is neither listed nor removed."""
+        if cluster.local is None and not cluster.is_removed(cluster.local_id):
+            raise BootstrapError(
+                f"the database {self._config.database_path} is from another cluster than the log in"
+                f" {self._config.wal_path}: restore the member's directory as a whole, or from a snapshot"
+            )
 
     def _cluster(self, cluster_id: int, member_id: int, store: Store) -> Cluster:
         return Cluster(cluster_id, member_id, store, log=self._log, max_learners=self._config.max_learners)
