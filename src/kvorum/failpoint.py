@@ -75,6 +75,7 @@ NAMES: Final = {
     "backend_before_compact_slice": "a slice of a compaction is about to be deleted",
     "bootstrap_before_wal": "the member directory exists, the WAL does not",
     "takeover_before_rename": "an etcd member's data is converted, under a temporary name",
+    "takeover_between_renames": "the converted log has its name, and the member's folder not yet",
     "raftBeforeLeaderSend": "a leader is about to send messages",
     "raftBeforeFollowerSend": "a member that does not lead is about to send messages",
     "raftBeforeAdvance": "a Ready is finished, but Raft has not advanced yet",

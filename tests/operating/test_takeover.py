@@ -147,6 +147,9 @@ def test_an_interrupted_conversion_is_repeated(
     old.stop()
     files = fingerprints(old.data_dir), fingerprints(tmp_path / "log")
     new = successor(old, process.kvorum())
+    assert new.start(failpoints="takeover_between_renames=eio", wait=False).wait_exit() == 1
+    assert not (tmp_path / "log.kvorum").exists()
+    assert new.start(failpoints="takeover_between_renames=kill", wait=False).wait_exit() == -signal.SIGKILL
     new.start(failpoints="takeover_before_rename=kill", wait=False)
     assert new.wait_exit() == -signal.SIGKILL
     assert (old.data_dir / "member.kvorum.tmp").is_dir()
@@ -205,6 +208,19 @@ def test_a_member_does_not_start_with_a_converted_log_only(start_member: StartMe
     assert "convert or restore the directory again" in new.log_tail()
 
 
+def restore(source: Member, to: Path, tool: str) -> Path:
+    """Write a key, save a backup, and restore it with etcdctl or kvorumutl. Returns the directory."""
+    etcdctl = Etcdctl(source.endpoint)
+    etcdctl.run("put", to.name, "v")
+    etcdctl.run("snapshot", "save", f"{to}.db")
+    words = ["snapshot", "restore", f"{to}.db", f"--data-dir={to}"]
+    if tool == "etcdctl":
+        etcdctl.run(*words)
+    else:
+        assert main(words) == 0
+    return to
+
+
 def refusal(member: Member) -> str:
     """Start a member that must refuse its files, and return the end of its log."""
     try:
@@ -223,6 +239,17 @@ def test_a_directory_without_its_database_is_refused(start_member: StartMember) 
     assert "there is no database" in refusal(successor(old, process.kvorum(), ["--force-new-cluster"]))
 
 
+def test_a_restored_directory_without_its_database_is_refused(
+    start_member: StartMember, tmp_path: Path
+) -> None:
+    """Its snapshot has no cluster version."""
+    source = start_member(process.etcd())
+    restored = restore(source, tmp_path / "restored", "etcdctl")
+    source.stop()
+    (restored / "member" / "snap" / "db").unlink()
+    assert "there is no database" in refusal(successor(source, process.kvorum(), at=restored))
+
+
 def test_a_start_with_another_directory_keeps_the_converted_log(
     start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path
 ) -> None:
@@ -234,6 +261,8 @@ def test_a_start_with_another_directory_keeps_the_converted_log(
         client.put(b"k", b"v")
     new.stop()
     assert "check --data-dir" in refusal(successor(old, process.kvorum(), at=tmp_path / "empty"))
+    shutil.rmtree(tmp_path / "log")
+    assert "check --data-dir" in refusal(successor(old, process.kvorum(), at=tmp_path / "empty"))
     with Client(new.start().endpoint) as client:
         assert client.get(b"k") == b"v"
 
@@ -244,19 +273,7 @@ def test_a_backup_that_is_restored_after_a_takeover_is_not_ignored(
 ) -> None:
     """The logs of all restored members with the same flags are equal."""
     source = start_member(process.etcd())
-
-    def restore(name: str, program: str) -> Path:
-        backup = str(tmp_path / f"{name}.db")
-        Etcdctl(source.endpoint).run("put", name, "v")
-        Etcdctl(source.endpoint).run("snapshot", "save", backup)
-        words = ["snapshot", "restore", backup, f"--data-dir={tmp_path / name}"]
-        if program == "etcdctl":
-            Etcdctl(source.endpoint).run(*words)
-        else:
-            assert main(words) == 0
-        return tmp_path / name
-
-    first, second = restore("first", "etcdctl"), restore("second", tool)
+    first, second = restore(source, tmp_path / "first", "etcdctl"), restore(source, tmp_path / "second", tool)
     source.stop()
     new = then(successor(source, process.kvorum(), at=first))
     new.stop()
@@ -268,7 +285,7 @@ def test_a_backup_that_is_restored_after_a_takeover_is_not_ignored(
 def test_the_files_of_etcd_are_outdated_after_a_takeover(
     start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path
 ) -> None:
-    """They must not be converted again. They may be removed, even without the separate log."""
+    """They must not be converted again. They may be defragmented, or removed without the separate log."""
     log = tmp_path / "log"
     old = start_member(process.etcd(), flags=(*SMALL, f"--wal-dir={log}"))
     history(old)
@@ -278,6 +295,9 @@ def test_the_files_of_etcd_are_outdated_after_a_takeover(
     new.stop()
     with pytest.raises(TakeoverError, match="copy the whole directory"):
         convert_directory(old.data_dir, str(log), tmp_path / "out", "")
+    subprocess.run([process.distro_binary("etcdutl"), "defrag", f"--data-dir={old.data_dir}"], check=True)
+    assert look(new.start()) == before
+    new.stop()
     shutil.rmtree(old.data_dir / "member")
     (segment,) = log.glob("*.wal")
     segment.rename(log / f"{1:016x}-{9:016x}.wal")  # as if etcd had purged the first one

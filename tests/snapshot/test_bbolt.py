@@ -74,6 +74,7 @@ def test_written_files_are_read_back(file: Path, buckets: Buckets, page_bytes: i
         assert reader.buckets == sorted(buckets)
         for name, records in buckets.items():
             assert [key for key, _ in reader.records(name)] == sorted(records)
+            assert reader.last_key(name) == max(records, default=b"")
         assert list(reader.records(b"a bucket that is not there")) == []
 
 
@@ -84,6 +85,8 @@ def test_deep_trees(file: Path, count: int, size: int) -> None:
     records = {b"%04d" % number + bytes(300): bytes(size) for number in range(count)}
     write(file, {b"deep": records}, 1024)
     assert read(file) == {b"deep": records}
+    with BboltReader(str(file)) as reader:
+        assert reader.last_key(b"deep") == max(records)
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, 100, 203, 204, 205, 40_000])
@@ -211,6 +214,8 @@ def test_inline_buckets_are_read(file: Path) -> None:
     inline = bucket(0) + leaf(0, (0, b"a", b"1"), (0, b"b", b"2"))[:80]
     file.write_bytes(hostile(leaf(2, (1, b"key", inline))))
     assert read(file) == {b"key": {b"a": b"1", b"b": b"2"}}
+    with BboltReader(str(file)) as reader:
+        assert (reader.last_key(b"key"), reader.last_key(b"missing")) == (b"b", b"")
 
 
 def fill(seed: int) -> Iterator[tuple[bytes, bytes]]:

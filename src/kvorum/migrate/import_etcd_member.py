@@ -9,7 +9,7 @@ between the two are applied to the tree. Then both have the same index, and the 
 there as usual.
 
 A directory without ``db`` is from a time before the v3 store, or from ``etcdctl backup``. Then all data comes
-from the ``.snap`` and the log. If the ``.snap`` is from a cluster of etcd 3, the file was lost, and the
+from the ``.snap`` and the log. But unless the ``.snap`` is from etcd 2, the file was lost, and the
 directory is refused.
 
 The result is built in a folder with a temporary name, and renamed at the end. After a crash the next start
@@ -27,7 +27,6 @@ import os
 import re
 import shutil
 import time
-import zlib
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
@@ -37,7 +36,7 @@ from typing import Final, final
 from kvorum import failpoint, layout
 from kvorum.logging import Logger, hex_id
 from kvorum.migrate.v2_replay import ReplayError, replay
-from kvorum.mvcc.backend import BackendError, lock_path
+from kvorum.mvcc.backend import SCHEDULED_COMPACT, BackendError, lock_path
 from kvorum.mvcc.install import sync_directory
 from kvorum.mvcc.lmdb_files import BulkWriter
 from kvorum.mvcc.store import Store
@@ -46,7 +45,7 @@ from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot
 from kvorum.snapshot.bbolt_format import BboltError
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.import_bbolt import IMPORT_ERRORS, import_database
-from kvorum.snapshot.schema import META, SchemaError, etcds_position
+from kvorum.snapshot.schema import KEY, META, SchemaError, etcds_position
 from kvorum.snapshot.snap_file import SnapFileError, Snapshotter, read_snap_file
 from kvorum.v2.store.dump import load_v2
 from kvorum.wal import segments
@@ -57,9 +56,8 @@ from kvorum.wal.segments import LOCK_NAME
 from kvorum.wal.wal import Wal
 
 ORIGIN_FILE: Final = "origin.json"
-_VERSION_3: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"3\.')
+_VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
 """The cluster version in the v2 tree of a snapshot."""
-_READ_BYTES: Final = 1 << 20
 
 
 class TakeoverError(Exception):
@@ -69,13 +67,13 @@ class TakeoverError(Exception):
 @final
 @dataclass(frozen=True)
 class Origin:
-    """The end of the original's log when it was converted, and the checksum of its database."""
+    """The end of the original's log when it was converted, and the revision of its database."""
 
     term: int
     vote: int
     commit: int
     last_index: int
-    database_crc: int | None = None
+    revision: int | None = None
     """The log cannot tell two restored backups apart. None without a database."""
 
 
@@ -152,9 +150,14 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
         raise TakeoverError(
             f"`kvorumutl` was interrupted and left {unfinished}: convert or restore the directory again"
         )
+    wal = layout.converted_wal_dir(wal_dir) if wal_dir else str(target / "wal")
+    if os.path.exists(wal) and not layout.unfinished(target).exists():
+        raise TakeoverError(
+            f"{wal} is the log of an earlier conversion, but {target} is missing: check --data-dir, or"
+            " remove that log to lose all writes since that conversion"
+        )
     if not is_etcd_member(original):
         return
-    wal = layout.converted_wal_dir(wal_dir) if wal_dir else str(target / "wal")
     log.info("taking over the data directory of an etcd member", path=str(original.member), into=str(target))
     started = time.monotonic()
     done = convert(original, MemberFolders(target, Path(wal)))
@@ -183,25 +186,24 @@ def convert(original: MemberFolders, target: MemberFolders) -> Converted:
     temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
     if target.wal.is_relative_to(target.member):
         temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
-    elif target.wal.exists():
-        if not temporary.member.exists():
-            raise TakeoverError(
-                f"{target.wal} is the log of an earlier conversion, but {target.member} is missing: check"
-                " --data-dir, or remove that log to lose all writes since that conversion"
-            )
-        shutil.rmtree(target.wal)  # left by a crash between the two renames
-    for folder in (temporary.member, temporary.wal):
-        shutil.rmtree(folder, ignore_errors=True)
+    _remove_unfinished(temporary, target)
     try:
         with ExitStack() as locks:
             locks.enter_context(_EtcdLocks(original))
             done = _Conversion(original, temporary).run()
         _rename(temporary, target)
     except BaseException:
-        for folder in (temporary.member, temporary.wal):
-            shutil.rmtree(folder, ignore_errors=True)
+        _remove_unfinished(temporary, target)
         raise
     return done
+
+
+def _remove_unfinished(temporary: MemberFolders, target: MemberFolders) -> None:
+    """Remove what an interrupted conversion has left. It may have renamed the log already."""
+    if temporary.member.exists():
+        shutil.rmtree(target.wal, ignore_errors=True)
+    for folder in (temporary.member, temporary.wal):
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 def _rename(temporary: MemberFolders, target: MemberFolders) -> None:
@@ -211,6 +213,8 @@ def _rename(temporary: MemberFolders, target: MemberFolders) -> None:
     if not temporary.wal.is_relative_to(temporary.member):
         temporary.wal.rename(target.wal)
         sync_directory(str(target.wal.parent))
+        if failpoint.enabled:
+            failpoint.hit("takeover_between_renames")
     temporary.member.rename(target.member)
     sync_directory(str(target.member.parent))
 
@@ -227,12 +231,13 @@ def _check_unchanged(original: MemberFolders, target: Path) -> None:
         return  # the original was deleted
     _, state, entries, snapshot = _read_log(original)
     now = _origin(original, state, entries, snapshot)
-    if None in (now.database_crc, known.database_crc):  # the file may have been deleted to free space
-        now = replace(now, database_crc=known.database_crc)
+    if None in (now.revision, known.revision):  # the file may have been deleted to free space
+        now = replace(now, revision=known.revision)
     if now != known or original.database.exists():
         raise TakeoverError(
             f"{original.member} has changed since {target} was converted from it, so the two differ."
-            f" Continue with etcd, or remove {target} to use the new data"
+            " Check that --wal-dir is that of etcd. If etcd has run since, or a backup was restored, continue"
+            f" with etcd or remove {target}. Both lose the writes that only Kvorum has"
         )
 
 
@@ -240,18 +245,20 @@ def _origin(
     original: MemberFolders, state: HardState, entries: Sequence[Entry], snapshot: Snapshot
 ) -> Origin:
     last = entries[-1].index if entries else snapshot.metadata.index
-    return Origin(state.term, state.vote, state.commit, last, _crc_of(original.etcd_database))
+    return Origin(state.term, state.vote, state.commit, last, _revision_of(original.etcd_database))
 
 
-def _crc_of(path: Path) -> int | None:
-    """Return the checksum of a file, or None if it does not exist."""
-    if not path.exists():
+def _revision_of(path: Path) -> int | None:
+    """Return the revision of a bbolt file, or None if it is missing or damaged.
+
+    A checksum would not do: etcd's tools rewrite the file even when they only hash it.
+    """
+    try:
+        with BboltReader(str(path)) as reader:
+            keys = reader.last_key(KEY), dict(reader.records(META)).get(SCHEDULED_COMPACT, b"")
+    except (BboltError, FileNotFoundError):
         return None
-    crc = 0
-    with path.open("rb") as file:
-        while piece := file.read(_READ_BYTES):
-            crc = zlib.crc32(piece, crc)
-    return crc
+    return int.from_bytes(max(keys)[:8], "big")
 
 
 def _read_log(places: MemberFolders) -> tuple[Metadata, HardState, list[Entry], Snapshot]:
@@ -341,7 +348,7 @@ class _Conversion:
             if source is not None:
                 taken = import_database(str(source), path, None, snapshot.data)
                 return taken.records, taken.unknown_buckets
-            if not snapshot.is_empty() and (not snapshot.data or _VERSION_3.search(snapshot.data)):
+            if not snapshot.is_empty() and not _VERSION_2.search(snapshot.data):
                 raise TakeoverError(
                     f"the log in {self._original.wal} begins behind the snapshot at index"
                     f" {snapshot.metadata.index}, and there is no database {self._original.etcd_database}:"

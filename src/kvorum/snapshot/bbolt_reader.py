@@ -90,6 +90,20 @@ class BboltReader:
                 raise BboltError(f"{self.path}: bucket {name} has a nested bucket, which etcd never has")
             yield key, value
 
+    def last_key(self, bucket: bytes) -> bytes:
+        """Return the last key of a bucket, or b"" without one. This reads few pages. Raises BboltError."""
+        root, name = self._roots.get(bucket), bucket.decode("utf-8", "backslashreplace")
+        if root is None:
+            return b""
+        number = BUCKET.unpack_from(root)[0]
+        for _ in range(MAX_BBOLT_DEPTH if number else 0):
+            page = self._page(number, name)[0]
+            if page.flags != BRANCH_PAGE:
+                break
+            number = self._branch(page)[-1]
+        subtree = BUCKET.pack(number, 0) if number else root
+        return max((key for _, key, _ in self._elements(subtree, name)), default=b"")
+
     def close(self) -> None:
         """Unmap the file."""
         self._map.close()
