@@ -346,14 +346,15 @@ class Run:
                 member.machine.sync_seconds = min(member.machine.sync_seconds, LAST_SYNC_SECONDS)
         await self._repair()
         for member in self._current_members():
-            if member.require().node.is_learner:
+            if member.removed or member.require().node.is_learner:
                 continue
             for kind, request in (
                 ("put", PutRequest(key=b"k00", value=b"last.%s" % member.name.encode())),
                 ("read", RangeRequest(key=b"k", range_end=b"l")),
             ):
                 outcome = await client.do(kind, request, member)
-                if not outcome.decided or outcome.refused or outcome.error:
+                has_failed = not outcome.decided or outcome.refused or outcome.error
+                if has_failed and not member.removed:  # a removal from the storm may still have waited
                     raise ViolationError("liveness", f"{member.name} does not answer a {kind}: {outcome}")
         await self._settle()
 
