@@ -236,8 +236,9 @@ def _check_unchanged(original: MemberFolders, target: Path) -> None:
     if now != known or original.database.exists():
         raise TakeoverError(
             f"{original.member} has changed since {target} was converted from it, so the two differ."
-            " Check that --wal-dir is that of etcd. If etcd has run since, or a backup was restored, continue"
-            f" with etcd or remove {target}. Both lose the writes that only Kvorum has"
+            " Check that --wal-dir is that of etcd. If etcd has not run together with other members since,"
+            f" move {original.member} away to keep Kvorum's data. Otherwise, or to use a restored backup,"
+            f" remove {target} and its log: that loses the writes that only Kvorum has"
         )
 
 
