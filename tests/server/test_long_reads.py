@@ -432,7 +432,6 @@ def test_long_requests_of_waiting_reads_have_a_bound(inside: Inside) -> None:
     requests: list[tuple[str, Message]] = [
         ("Range", everything),
         ("Txn", pb.TxnRequest(success=[pb.RequestOp(request_range=everything)])),
-        ("RangeStream", pb.RangeRequest(key=b"k", range_end=everything.range_end, serializable=True)),
     ]
     reads = inside.node.background_jobs.reads
     with Client(inside.endpoint) as client:
@@ -446,3 +445,25 @@ def test_long_requests_of_waiting_reads_have_a_bound(inside: Inside) -> None:
             assert list(stub(request.SerializeToString()))
     with reads.keep(limits.MAX_QUEUED_REQUEST_BYTES):
         pass  # no request is counted any more
+
+
+def test_streams_that_are_not_read_count_only_against_their_connection(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They wait without a time limit, so they must not use up the room for the reads of others."""
+    monkeypatch.setattr(limits, "MAX_QUEUED_REQUEST_BYTES", 15_000)
+    end = b"\xff" * 10_000
+    request = pb.RangeRequest(key=b"k", range_end=end, serializable=True).SerializeToString()
+    connections = inside.member._ports.grpc.connections
+
+    def held_bytes() -> int:
+        return inside.call(lambda: sum(connection.held for connection in connections))
+
+    with Client(inside.endpoint) as client, RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        stream = raw.request("/etcdserverpb.KV/RangeStream", prefixed(request))
+        while stream not in raw.headers:
+            raw.pump()
+        assert client.txn(success=[op_range(end)]).succeeded
+        assert held_bytes() >= len(request)
+        assert raw.finish(stream)["grpc-status"] == "0"
+        assert not held_bytes()

@@ -6,7 +6,8 @@ client's window. While the client does not read, the handler's writes wait.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import final
 
@@ -233,6 +234,22 @@ class StreamCall(Stream):
                 return
             else:
                 await self.drained()
+
+    @contextmanager
+    def keeping(self, request_bytes: int) -> Iterator[None]:
+        """Count a request as a buffer of the connection, while the handler keeps it and waits for the client.
+
+        Raises:
+            EtcdError: RESOURCE_EXHAUSTED: the connection holds too much.
+        """
+        if not self.connection.hold(request_bytes):
+            raise EtcdError(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)
+        self.connection.flush_soon()  # which reports the size
+        try:
+            yield
+        finally:
+            self.connection.release(request_bytes)
+            self.connection.flush_soon()
 
     def when_writable(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once, when ``write_nowait`` may succeed or the call has ended.

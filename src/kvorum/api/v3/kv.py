@@ -230,7 +230,7 @@ class KvService(V3Service):
             raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support revision filters")
         if not request.serializable:
             await self.node.linearizable_read(request_bytes=len(body))
-        with self.node.background_jobs.reads.keep(len(body)):
+        with call.keeping(len(body)):
             del body
             await self._stream_range(call, request)
 
