@@ -1,17 +1,22 @@
 """A member with many committed entries that it has not applied yet."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from kvorum import failpoint, limits
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_TIMEOUT
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
-from tests.support.client import Client, refused_with
+from kvorum.v2.server import FULL, Outcome
+from kvorum.v2.store.errors import V2Error
+from kvorum.v2.store.request import V2Request
+from tests.support.client import Client, op_put, refused_with
 from tests.support.inside import Inside, running_inside
 from tests.support.simulated import leader_of, propose, simulate
 from tests.support.waiting import wait_until
@@ -37,6 +42,24 @@ def commit_without_applying(inside: Inside, count: int, value: bytes) -> None:
     wait_until(lambda: node.committed_index >= node.applied_index + count)
 
 
+def time_out_without_applying(inside: Inside, begin: Callable[[], Future[Any]]) -> None:
+    """Begin a call, wait until its entry is in the log, and end the call as a timeout does."""
+    node = inside.node
+    wait_until(lambda: node.cluster.version, "the member's own last entry")
+    failpoint.set_terms(APPLY, 'sleep("1m")')
+    before = node.log_end
+    call = begin()
+    wait_until(lambda: node.log_end > before, "the entry")
+    inside.call(lambda: node.proposals.fail_all(ERR_TIMEOUT()))
+    wait([call])
+
+
+def apply_again() -> None:
+    woken = failpoint.woken(APPLY)
+    failpoint.clear_terms(APPLY)
+    woken.set()
+
+
 def test_a_member_that_is_far_behind_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It refuses proposals until it has caught up, also that of its own attributes."""
     with running_inside(tmp_path) as inside:
@@ -53,11 +76,40 @@ def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest
         commit_without_applying(inside, 4, bytes(300_000))
         with refused_with(ERR_REQUEST_TOO_MANY_REQUESTS()):
             client.put(b"k", b"refused")
-        woken = failpoint.woken(APPLY)
-        failpoint.clear_terms(APPLY)
-        woken.set()
+        apply_again()
         client.range(b"k")
         client.put(b"k", b"accepted")
+
+
+def test_puts_that_keep_values_count_until_they_are_applied(tmp_path: Path) -> None:
+    """Their calls may time out long before that."""
+    flags = (f"--max-request-bytes={1 << 27}", f"--quota-backend-bytes={1 << 30}")  # 64 may wait
+    keep = [op_put(b"%d" % number, b"", ignore_value=True) for number in range(20)]
+    with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
+        client.txn(success=[op_put(b"%d" % number, b"") for number in range(20)])
+        with ThreadPoolExecutor() as pool:
+            time_out_without_applying(inside, lambda: pool.submit(client.txn, success=keep))
+        with refused_with(ERR_REQUEST_TOO_MANY_REQUESTS()):
+            client.txn(success=keep)
+        apply_again()
+        client.range(b"k")
+        assert client.txn(success=keep).succeeded
+
+
+def test_v2_writes_count_until_they_are_applied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 150_000)
+    with running_inside(tmp_path) as inside:
+
+        def put(key: str) -> Future[Outcome]:
+            outcome: Future[Outcome] = Future()
+            request = V2Request("PUT", key, "v" * 100_000)
+            inside.call(lambda: inside.node.v2.propose(request, outcome.set_result))
+            return outcome
+
+        time_out_without_applying(inside, lambda: put("/1/first"))
+        refusal = put("/1/second").result(1)
+        assert isinstance(refusal, V2Error)
+        assert refusal.cause == FULL
 
 
 @pytest.mark.parametrize("is_leader", [False, True])

@@ -24,6 +24,7 @@ from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.logging import hex_id
 from kvorum.server import requests
 from kvorum.server.long_reads import LongReads
+from kvorum.server.timed_out import LogPositions, TimedOutProposals, is_timeout
 from kvorum.steps import Steps
 from kvorum.tables import BackendTables
 from kvorum.v2.apply import V2Applier, is_taken_for_attributes
@@ -65,7 +66,7 @@ class BackgroundWork(Protocol):
         """Runs reads in steps."""
 
 
-class HostNode(Protocol):
+class HostNode(LogPositions, Protocol):
     """The node that the v2 store belongs to."""
 
     @property
@@ -121,6 +122,7 @@ class V2Server:
         self._freeze_if_grown()
         self._proposed_bytes = 0
         """How much the writes that this member waits for may add to the tree's JSON."""
+        self._timed_out: Final = TimedOutProposals(member)
         self._syncing = False
         self._expire_until = 0
         """The time of the last search for expired keys."""
@@ -163,6 +165,8 @@ class V2Server:
         def applied(result: Result) -> None:
             nonlocal growth
             self._proposed_bytes -= growth
+            if is_timeout(result.error):
+                self._timed_out.add(growth)
             growth = 0  # this is called again if ``done`` raises
             if result.error is not None:
                 done(result.error)
@@ -202,9 +206,10 @@ class V2Server:
         room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
         if request.path.startswith("/2"):
             room += limits.V2_USERS_RESERVE_BYTES
-        if growth and self._proposed_bytes > room:
+        proposed = self._proposed_bytes + self._timed_out.total
+        if growth and proposed > room:
             return V2Error(RAFT_INTERNAL, FULL)
-        if growth and self._proposed_bytes * len(self._cluster.members) > room:  # all may propose as much
+        if growth and proposed * len(self._cluster.members) > room:  # all may propose as much
             return ERR_REQUEST_TOO_MANY_REQUESTS()
         return None
 

@@ -10,6 +10,7 @@ from kvorum.apply.applier import Result
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
+from kvorum.server.timed_out import TimedOutProposals, is_timeout
 
 _ALLOWED_BYTES: Final = 1 << 30
 """What the waiting puts may add if each keeps a value of the largest size, unless the quota is larger."""
@@ -26,16 +27,20 @@ class ValueKeepingPuts:
         largest_values = max(node.quota_bytes, _ALLOWED_BYTES) // max(max_request_bytes, 1)
         self._max_puts: Final = max(largest_values, _ALLOWED_PUTS)
         self._puts = 0
+        self._timed_out: Final = TimedOutProposals(node)
 
     def propose(self, puts: int, number: int, body: bytes, done: Done, parsed: object, user: bytes) -> None:
         """Propose a request with this many such puts, as ``Node.propose`` does. One request always passes."""
         most = self._max_puts if puts == 1 else self._max_puts // 2  # a few transactions must not take all
-        if self._puts and self._puts + puts > most and self._node.quota_bytes:
+        waiting = self._puts + self._timed_out.total
+        if waiting and waiting + puts > most and self._node.quota_bytes:
             raise ERR_REQUEST_TOO_MANY_REQUESTS
 
         def applied(result: Result) -> None:
             nonlocal puts
             self._puts -= puts
+            if is_timeout(result.error):
+                self._timed_out.add(puts)
             puts = 0  # this is called again if ``done`` raises
             done(result)
 
