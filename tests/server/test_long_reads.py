@@ -467,3 +467,18 @@ def test_streams_that_are_not_read_count_only_against_their_connection(
         assert held_bytes() >= len(request)
         assert raw.finish(stream)["grpc-status"] == "0"
         assert not held_bytes()
+
+
+def test_one_connection_gets_only_a_share_of_the_room_for_long_requests(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its reads wait behind each other, so they could keep that room for minutes."""
+    monkeypatch.setattr(limits, "MAX_QUEUED_REQUEST_BYTES", 100_000)
+    slow = pb.RangeRequest(key=b"k", range_end=b"\xff" * 10_000, serializable=True, limit=1)
+    slow.sort_target, slow.sort_order = TARGET.VALUE, ORDER.ASCEND
+    with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:
+        for _ in range(2):  # the second time shows that finished reads count no longer
+            calls = [raw.add("/etcdserverpb.KV/Range", prefixed(slow.SerializeToString())) for _ in range(3)]
+            raw.flush()
+            texts = [raw.finish(call).get("grpc-message", "") for call in calls]
+            assert texts == ["", "", errors.ERR_REQUEST_TOO_MANY_REQUESTS.message]

@@ -25,6 +25,9 @@ from kvorum.timers import Timers
 
 T = TypeVar("T")
 
+_CLIENT_SHARES: Final = 4
+"""A client may use one of this many shares of the room for long requests, because its reads can wait long."""
+
 
 class LongRead(Protocol):
     """A read that runs in steps of about a millisecond."""
@@ -180,6 +183,8 @@ class LongReads:
         self._first_steps = 0
         self._long_requests = 0
         """The size of the long requests of all reads."""
+        self._of_client: Final[dict[object, int]] = {}
+        """The same for each client that has such reads."""
         self._spent = 0.0
         """Time used by steps in this loop turn."""
         self._new: Final[_Queues] = {}
@@ -195,13 +200,13 @@ class LongReads:
     def start(self, read: LongRead) -> None:
         """Start a read. Its first step runs at once, unless this loop turn has already run many steps.
 
-        A read with a long request is refused if the others have too many of them.
+        A read with a long request is refused if all reads, or those of its client, have too many of them.
         """
         if self._stopped:
             read.refuse(ERR_STOPPED())
             return
         try:
-            self._count(read.request_bytes)
+            self._count_read(read)
         except EtcdError as error:
             read.refuse(error)
             return
@@ -214,7 +219,23 @@ class LongReads:
     def cancel(self, read: LongRead) -> None:
         """Drop a read that waits for its turn. One that has a slot ends at its next step."""
         if any(_remove(queues, read) for queues in (self._new, self._short.waiting, self._long.waiting)):
+            self._forget_read(read)
+
+    def _count_read(self, read: LongRead) -> None:
+        """Count a read's request. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
+        if read.request_bytes > limits.SHORT_REQUEST_BYTES:
+            held = self._of_client.get(read.client, 0)
+            if held and held + read.request_bytes > limits.MAX_QUEUED_REQUEST_BYTES // _CLIENT_SHARES:
+                raise ERR_REQUEST_TOO_MANY_REQUESTS
+            self._count(read.request_bytes)
+            self._of_client[read.client] = held + read.request_bytes
+
+    def _forget_read(self, read: LongRead) -> None:
+        if read.request_bytes > limits.SHORT_REQUEST_BYTES:
             self._forget(read.request_bytes)
+            held = self._of_client.pop(read.client) - read.request_bytes
+            if held:
+                self._of_client[read.client] = held
 
     def _count(self, request_bytes: int) -> None:
         """Count a request that is kept. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
@@ -311,7 +332,7 @@ class LongReads:
         began = self._timers.time()
         done = read.step()
         if done:
-            self._forget(read.request_bytes)
+            self._forget_read(read)
         self._spent += self._timers.time() - began
         return done
 
