@@ -18,8 +18,8 @@ _PRODUCT: Final = os.path.dirname(kvorum.__file__) + os.sep
 _NOT_THE_MEMBER: Final = tuple(
     _PRODUCT + name
     for name in (
-        "wal/memdisk", "sim/cluster", "sim/history_checker", "sim/leasing", "sim/network",
-        "sim/raft_invariants", "sim/v2", "sim/watching",
+        "wal/memdisk", "sim/history_checker", "sim/leasing", "sim/network", "sim/raft_invariants", "sim/v2",
+        "sim/watching",
     )
 )  # fmt: skip
 """The simulated disk and network, and the checkers. They also call the product."""
