@@ -103,7 +103,7 @@ class MemberParts:
 def _was_member(member_id: int, snapshot: Snapshot, entries: Sequence[Entry], applied_index: int) -> bool:
     """Return whether the log proves that a member was added up to an index.
 
-    Only the additions of term 1, which found a cluster, are never refused.
+    The entries of term 1 add the cluster's first members. A later addition may have been refused.
     """
     state = snapshot.metadata.conf_state
     return member_id in (*state.voters, *state.learners) or any(
