@@ -348,6 +348,8 @@ class Run:
         for member in self._current_members():
             if member.removed or member.require().node.is_learner:
                 continue
+            if cluster.oracle.model.users.enabled:  # by a request that was applied after its timeout
+                await client.log_in(member)
             for kind, request in (
                 ("put", PutRequest(key=b"k00", value=b"last.%s" % member.name.encode())),
                 ("read", RangeRequest(key=b"k", range_end=b"l")),
