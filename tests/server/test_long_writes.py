@@ -66,10 +66,22 @@ def proposing(inside: Inside, number: int, request: Callable[[], Message], count
         done.set()
 
 
-def wait_for_pause(inside: Inside) -> None:
-    """Wait until an entry is between two of its steps."""
-    while not inside.call(lambda: inside.node.store.paused):
-        pass
+def next_pause(inside: Inside, action: Callable[[], object] = lambda: None) -> threading.Event:
+    """Run ``action`` between two steps of the next long entry, and return an event that is set after that.
+
+    The check runs in every turn of the loop. The test's thread could miss the whole entry on a busy machine.
+    """
+    paused = threading.Event()
+
+    def check() -> None:
+        if inside.node.store.paused:
+            action()
+            paused.set()
+        else:
+            inside.loop.call_soon(check)
+
+    inside.call(check)
+    return paused
 
 
 def test_a_deletion_is_visible_completely_or_not_at_all(inside: Inside) -> None:
@@ -340,24 +352,16 @@ def test_a_campaign_with_a_large_value(inside: Inside) -> None:
 def test_no_lease_expires_while_a_long_entry_is_applied(inside: Inside) -> None:
     """Meanwhile no lease can be renewed, except on a member that is alone."""
 
-    def skip_in_the_middle() -> bool:
-        if inside.node.store.paused:
-            inside.loop.skipped_seconds += 20.0
-            return True
-        return False
-
-    def delete() -> None:
-        with contextlib.suppress(grpc.RpcError):  # the call times out as well
-            client.delete(b"k", b"l")
+    def skip() -> None:
+        inside.loop.skipped_seconds += 20.0
 
     with Client(inside.endpoint) as client, Client(inside.endpoint) as other:
         fill(client)
         client.grant(15, LEASE)
-        deleting = threading.Thread(target=delete)
-        deleting.start()
-        while not inside.call(skip_in_the_middle):
-            pass
-        deleting.join()
+        skipped = next_pause(inside, skip)
+        with contextlib.suppress(grpc.RpcError):  # the call times out as well
+            client.delete(b"k", b"l")
+        assert skipped.is_set()
         assert other.range(b"k", b"l", count_only=True).count == 0
         assert other.time_to_live(LEASE).TTL > 0
         other.revoke(LEASE)
@@ -406,9 +410,10 @@ def test_later_entries_and_snapshots_wait_for_a_long_entry(tmp_path: Path) -> No
     ):
         fill(client)
         before = client.status().header.revision
+        paused = next_pause(inside)
         deleting = threading.Thread(target=client.delete, args=(b"k", b"l"))
         deleting.start()
-        wait_for_pause(inside)
+        assert paused.wait(WAIT_SECONDS)
         hashed = threading.Thread(target=other.hash)
         hashed.start()
         assert other.put(b"after", b"").header.revision == before + 2
@@ -427,9 +432,10 @@ def test_a_member_is_healthy_while_it_applies_a_long_entry(
         fill(client)
         with monkeypatch.context() as patch:
             patch.setattr(limits, "WRITE_STEPS_PER_TURN", 0)  # the entry makes no progress
+            paused = next_pause(inside)
             deleting = threading.Thread(target=client.delete, args=(b"k", b"l"))
             deleting.start()
-            wait_for_pause(inside)
+            assert paused.wait(WAIT_SECONDS)
             with urllib.request.urlopen(f"http://{inside.endpoint}{path}", timeout=WAIT_SECONDS) as answer:
                 assert answer.status == 200
         deleting.join()
@@ -459,16 +465,9 @@ def test_an_interrupted_entry_is_applied_again(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         fill(client)
         revision = client.status().header.revision
-
-        def delete() -> None:
-            with pytest.raises(grpc.RpcError):
-                client.delete(b"k", b"l")
-
-        deleting = threading.Thread(target=delete)
-        deleting.start()
-        wait_for_pause(inside)
-        inside.call(inside.node.stop)
-        deleting.join()
+        next_pause(inside, inside.node.stop)
+        with pytest.raises(grpc.RpcError):
+            client.delete(b"k", b"l")
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         found = client.range(b"k", b"l", count_only=True)
         assert (found.count, found.header.revision) == (0, revision + 1)
