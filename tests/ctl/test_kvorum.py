@@ -238,5 +238,7 @@ def test_export_import_history_and_diff(member: Member, kvorumctl: Run) -> None:
         client.delete(b"e/", b"e0")
         assert kvorumctl(*where, "import", stdin=exported).stdout == b"imported keys: 2\n"
         assert (client.get(b"e/1"), client.get(b"e/2")) == (b"x\xff", b"")
+        keys_only = kvorumctl(*where, "import", stdin=b'{"key":"ZS8x","version":1}\n')
+        assert (keys_only.status, client.get(b"e/1")) == (3, b"x\xff")
     broken = kvorumctl(*where, "import", stdin=b'{"key":"x"}\n')
     assert (broken.status, broken.error[0].partition(": ")[2][:28]) == (3, "line 1 is not an exported ke")

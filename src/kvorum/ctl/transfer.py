@@ -49,7 +49,9 @@ def run_export(session: Session, words: Words, params: Params) -> None:
     """Print the keys with a prefix, all at one revision."""
     for page in key_pages(session.range, _prefix(words), params["rev"]):
         for pair in page.kvs:
-            session.printer.line(json_text(to_plain(pair)))
+            fields = to_plain(pair)
+            fields.setdefault("value", "")  # so that import can tell an empty value from a missing one
+            session.printer.line(json_text(fields))
 
 
 def run_import(session: Session, words: Words, params: Params) -> None:
@@ -75,8 +77,10 @@ def _read_pairs(session: Session) -> Iterator[mvccpb.KeyValue]:
         number += 1
         try:
             fields = json.loads(line)
-            key, value = (base64.b64decode(fields.get(name, ""), validate=True) for name in ("key", "value"))
-        except (ValueError, TypeError, AttributeError) as error:
+            key, value = (base64.b64decode(fields[name], validate=True) for name in ("key", "value"))
+        except KeyError as error:
+            raise CtlError(EXIT_INVALID_INPUT, f"line {number} has no {error.args[0]}") from None
+        except (ValueError, TypeError) as error:
             raise CtlError(EXIT_INVALID_INPUT, f"line {number} is not an exported key: {error}") from None
         yield mvccpb.KeyValue(key=key, value=value)
 
