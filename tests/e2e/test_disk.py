@@ -468,8 +468,8 @@ def test_a_database_from_another_time(copy: Copy) -> None:
         assert client.range(b"new", b"new~").count == 30
     database_of(older).write_bytes(ahead)
     said = refusal(older)
-    assert "stands at log index" in said
-    assert "they don't belong together" in said
+    assert "does not belong to the log" in said
+    assert "but the log covers" in said
 
 
 def test_a_database_that_has_applied_another_entry_at_the_same_index(copy: Copy) -> None:

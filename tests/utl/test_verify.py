@@ -4,11 +4,24 @@ import json
 import os
 import shutil
 from pathlib import Path
+from typing import Final
 
 import lmdb
 
 from kvorum.mvcc.revision import revision
+from tests.support import process
+from tests.support.process import Member
 from tests.utl.conftest import Done, Run, Stopped
+
+DATABASE: Final = Path("member", "snap", "kvorum.lmdb")
+
+
+def stopped_member(root: Path) -> Path:
+    """Run a new member until it has written its first entries, and return its directory."""
+    with Member(process.kvorum(), root) as member:
+        member.wait_log("cluster version is updated")
+        member.stop()
+    return root
 
 
 def findings(done: Done) -> list[dict[str, str]]:
@@ -126,3 +139,20 @@ def test_a_database_from_another_time(stopped: Stopped, kvorumutl: Run) -> None:
     (found,) = findings(kvorumutl("verify", stopped.root, "-w", "json"))
     assert found["file"] == str(stopped.database)
     assert "its log index is 10000" in found["problem"]
+
+
+def test_a_database_that_has_applied_another_entry_at_the_same_index(tmp_path: Path, kvorumutl: Run) -> None:
+    root = stopped_member(tmp_path / "member")
+    with lmdb.open(str(root / DATABASE), subdir=False, max_dbs=32) as env:
+        table = env.open_db(b"meta", create=False)
+        with env.begin(write=True) as txn:
+            txn.put(b"term", (99).to_bytes(8, "big"), db=table)
+    (found,) = findings(kvorumutl("verify", root, "-w", "json"))
+    assert "in term 99" in found["problem"]
+
+
+def test_the_database_of_another_cluster(tmp_path: Path, kvorumutl: Run) -> None:
+    root, other = (stopped_member(tmp_path / name) for name in "ab")
+    os.replace(other / DATABASE, root / DATABASE)
+    (found,) = findings(kvorumutl("verify", root, "-w", "json"))
+    assert "another cluster" in found["problem"]

@@ -9,10 +9,9 @@ restartNode).
 
 import os
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from itertools import takewhile
 from typing import Final, final
 
 from kvorum import failpoint, layout, request_ids
@@ -26,10 +25,11 @@ from kvorum.metrics import histogram
 from kvorum.migrate import force_new_cluster
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.codec import decode_conf_change, decode_conf_state
+from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
-from kvorum.raft.types import EMPTY_SNAPSHOT, ENTRY_CONF_CHANGE, ConfState, Entry, Snapshot
+from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot
+from kvorum.server.log_check import find_mismatch
 from kvorum.snapshot import pending_install
 from kvorum.snapshot.snap_file import SaveDurations, Snapshotter
 from kvorum.wal import segments
@@ -98,18 +98,6 @@ class MemberParts:
             others.callback(self.lock.release)
             others.callback(self.wal.close)
             self.store.close()
-
-
-def _was_member(member_id: int, snapshot: Snapshot, entries: Sequence[Entry], applied_index: int) -> bool:
-    """Return whether the log proves that a member was added up to an index.
-
-    The entries of term 1 add the cluster's first members. A later addition may have been refused.
-    """
-    state = snapshot.metadata.conf_state
-    return member_id in (*state.voters, *state.learners) or any(
-        entry.type == ENTRY_CONF_CHANGE and decode_conf_change(entry.data).node_id == member_id
-        for entry in takewhile(lambda entry: entry.term == 1 and entry.index <= applied_index, entries)
-    )
 
 
 def _unchanged(config: RaftConfig) -> RaftConfig:
@@ -303,7 +291,7 @@ class Bootstrap:
             recovered.wal.close()
             raise
         try:
-            self._check_consistency(snapshot, recovered, store)
+            self._check_consistency(metadata.NodeID, snapshot, recovered, store)
             joins = self._config.initial_cluster_state == "existing"
             if recovered.state.is_empty() and snapshot is EMPTY_SNAPSHOT and not joins:
                 # The first start ended before the first entries were written. Nothing was acknowledged yet,
@@ -311,8 +299,6 @@ class Bootstrap:
                 return self._repeat_first_start(metadata, recovered.wal, store, lock)
             conf_state = decode_conf_state(store.conf_state) if store.conf_state else ConfState()
             cluster = self._cluster(metadata.ClusterID, metadata.NodeID, store)
-            if _was_member(metadata.NodeID, snapshot, recovered.entries, store.consistent_index):
-                self._check_membership(cluster)
             if self._config.force_new_cluster:
                 local = MemberInfo(metadata.NodeID, tuple(map(str, self._config.advertise_peer_urls)))
                 recovered = force_new_cluster.remove_other_members(
@@ -391,32 +377,15 @@ class Bootstrap:
             unsafe_no_fsync=self._config.unsafe_no_fsync,
         )
 
-    def _check_consistency(self, snapshot: Snapshot, recovered: Recovered, store: Store) -> None:
-        """Refuse a backend whose last applied entry is neither the snapshot's nor in the log."""
-        first, last = snapshot.metadata.index, snapshot.metadata.index
-        if recovered.entries:
-            last = recovered.entries[-1].index
-        applied = store.consistent_index
-        term = next((entry.term for entry in recovered.entries if entry.index == applied), store.term)
-        if not first <= applied <= last:
-            position, in_log = f"{applied}", f"covers {first} to {last}"
-        elif applied > first and term != store.term:
-            position, in_log = f"{applied} in term {store.term}", f"has that entry in term {term}"
-        else:
-            return
-        config = self._config
-        raise BootstrapError(
-            f"the database {config.database_path} stands at log index {position}, but the log in"
-            f" {config.wal_path} {in_log}: they don't belong together;"
-            " restore the member's directory as a whole, or from a snapshot"
-        )
-
-    def _check_membership(self, cluster: Cluster) -> None:
-        """Refuse a backend in which this member is neither listed nor removed."""
-        if cluster.local is None and not cluster.is_removed(cluster.local_id):
+    def _check_consistency(
+        self, member_id: int, snapshot: Snapshot, recovered: Recovered, store: Store
+    ) -> None:
+        """Refuse a backend that does not belong to the log."""
+        if mismatch := find_mismatch(store, member_id, snapshot.metadata, recovered.entries):
             raise BootstrapError(
-                f"the database {self._config.database_path} is from another cluster than the log in"
-                f" {self._config.wal_path}: restore the member's directory as a whole, or from a snapshot"
+                f"the database {self._config.database_path} does not belong to the log in"
+                f" {self._config.wal_path}: {mismatch}; restore the member's directory as a whole, or from"
+                " a snapshot"
             )
 
     def _cluster(self, cluster_id: int, member_id: int, store: Store) -> Cluster:

@@ -1,17 +1,19 @@
 """``verify``: check a member's files, and name each damaged file, the problem and the remedy.
 
 It reads three parts completely: the database (``mvcc/check.py``, the store's own invariants, then the other
-tables), every record of the log, and every ``.snap`` file. Then it compares them. The database's index must
-lie between the newest snapshot with a marker in the log and the end of the log.
+tables), every record of the log, and every ``.snap`` file. Then it compares them as a member does when it
+starts (``server/log_check.py``).
 """
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.check import Report, check_database
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.types import SnapshotMetadata
+from kvorum.server.log_check import find_mismatch
 from kvorum.server.table_check import check_tables
 from kvorum.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
 from kvorum.utl.datadir import DataDir, LogScan
@@ -19,6 +21,7 @@ from kvorum.v2.store.store import V2Store
 from kvorum.wal.errors import REMEDY, CorruptWalError, WalError
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.recovery import verify
+from kvorum.wal.wal import Wal
 
 DATABASE_REMEDY: Final = (
     "the database cannot be trusted: restore the member from a snapshot, or, in a cluster, remove the member,"
@@ -60,7 +63,7 @@ def verify_data_dir(data: DataDir) -> VerifyResult:
     names = data.snap_names()
     findings += _snapshots(data, names)
     if report is not None and scan is not None and not findings:
-        findings += _together(data, report, scan)
+        findings += _together(data, scan)
     return VerifyResult(
         records=report.records if report else 0,
         keys=report.keys if report else 0,
@@ -121,15 +124,22 @@ def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
             yield Finding(path, "its content is another snapshot than its name says", SNAP_REMEDY)
 
 
-def _together(data: DataDir, report: Report, scan: LogScan) -> Iterator[Finding]:
-    applied, newest = report.consistent_index, scan.snapshot_index
-    if newest and not _has_snap_file(data.snap, newest):
-        problem = f"the log has a marker of a snapshot at index {newest}, but there is no such file"
-        yield Finding(str(data.snap), problem, SNAP_REMEDY)
-    if not newest <= applied <= scan.last_index:
-        problem = f"its log index is {applied}, but the log covers {newest} to {scan.last_index}"
-        yield Finding(str(data.database), problem, TOGETHER_REMEDY)
-
-
-def _has_snap_file(folder: Path, index: int) -> bool:
-    return any(folder.glob(f"*-{index:016x}.snap"))
+def _together(data: DataDir, scan: LogScan) -> Iterator[Finding]:
+    start = SnapshotMetadata()
+    if newest := scan.snapshot_index:
+        path = max(data.snap.glob(f"*-{newest:016x}.snap"), default=None)
+        if path is None:
+            problem = f"the log has a marker of a snapshot at index {newest}, but there is no such file"
+            yield Finding(str(data.snap), problem, SNAP_REMEDY)
+            return
+        start = read_snap_file(str(path)).metadata
+    try:
+        metadata, _, entries = Wal.open_for_read(
+            str(data.wal), WalSnapshot(start.index, start.term)
+        ).read_all()
+    except WalError as error:
+        yield Finding(str(data.wal), str(error), TOGETHER_REMEDY)
+        return
+    with data.store() as store:
+        if mismatch := find_mismatch(store, Metadata.FromString(metadata).NodeID, start, entries):
+            yield Finding(str(data.database), mismatch, TOGETHER_REMEDY)
