@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @final
 @dataclass(frozen=True, slots=True)
-class Member:
+class ListedMember:
     """A member of the cluster, as the members list it."""
 
     id: int
@@ -112,7 +112,7 @@ class _Service:
 class AsyncMembers(_Service):
     """The cluster's members."""
 
-    async def list(self) -> Sequence[Member]:
+    async def list(self) -> Sequence[ListedMember]:
         """Return all members."""
         request = pb.MemberListRequest(linearizable=True)
         response = await self._session.call(
@@ -120,7 +120,7 @@ class AsyncMembers(_Service):
         )
         return _members(response.members)
 
-    async def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> Member:
+    async def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> ListedMember:
         """Add a member, which has to be started then. A learner gets the data, but has no vote yet."""
         request = pb.MemberAddRequest(peerURLs=_urls(peer_urls), isLearner=learner)
         response = await self._session.call("Cluster/MemberAdd", request, pb.MemberAddResponse, self._timeout)
@@ -146,9 +146,10 @@ def _urls(urls: str | Sequence[str]) -> Sequence[str]:
     return urls.split(",") if isinstance(urls, str) else urls
 
 
-def _members(found: Sequence[pb.Member]) -> Sequence[Member]:
+def _members(found: Sequence[pb.Member]) -> Sequence[ListedMember]:
     return [
-        Member(one.ID, one.name, tuple(one.peerURLs), tuple(one.clientURLs), one.isLearner) for one in found
+        ListedMember(one.ID, one.name, tuple(one.peerURLs), tuple(one.clientURLs), one.isLearner)
+        for one in found
     ]
 
 

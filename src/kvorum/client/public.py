@@ -8,7 +8,7 @@ from kvorum.client.admin import (
     AsyncRoles,
     AsyncUsers,
     LeaseStatus,
-    Member,
+    ListedMember,
     Permission,
     Status,
 )
@@ -77,7 +77,7 @@ __all__ = [
     "Cached", "Changes", "Client", "CompactedError", "Comparison", "ConflictError", "DeadlineExceededError",
     "Delete", "DeleteResult", "EVERYTHING", "Election", "EtcdError", "Event", "FutureRevisionError", "Get",
     "Instance", "Instances", "Job", "KeyNotFoundError", "KeyRange", "KeyValue", "KeyValues", "Keys",
-    "Leaders", "Lease", "LeaseNotFoundError", "LeaseStatus", "Leases", "Lock", "Maintenance", "Member",
+    "Leaders", "Lease", "LeaseNotFoundError", "LeaseStatus", "Leases", "ListedMember", "Lock", "Maintenance",
     "Members", "NoSpaceError", "Operation", "Permission", "PermissionDeniedError", "Put", "PutResult",
     "Queue", "Registration", "Registry", "RequestTooLargeError", "Roles", "Semaphore", "Status", "Tls",
     "Transaction", "Txn", "TxnResult", "UnavailableError", "Users", "Watch", "create_revision", "exists",

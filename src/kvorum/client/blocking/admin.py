@@ -12,7 +12,7 @@ from kvorum.client.admin import (
     AsyncRoles,
     AsyncUsers,
     LeaseStatus,
-    Member,
+    ListedMember,
     Permission,
     Status,
 )
@@ -24,11 +24,11 @@ from kvorum.client.portal import Blocking
 class Members(Blocking[AsyncMembers]):
     """The cluster's members."""
 
-    def list(self) -> Sequence[Member]:
+    def list(self) -> Sequence[ListedMember]:
         """Return all members."""
         return self._portal.run(self._inner.list())
 
-    def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> Member:
+    def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> ListedMember:
         """Add a member, which has to be started then. A learner gets the data, but has no vote yet."""
         return self._portal.run(self._inner.add(peer_urls, learner=learner))
 
