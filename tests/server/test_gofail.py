@@ -1,10 +1,13 @@
 """Failpoints can be set as in etcd's fault tests: with gofail's terms, over HTTP and in the environment."""
 
+import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any, Final
 
 import grpc
 import pytest
@@ -12,10 +15,14 @@ import pytest
 from kvorum import failpoint
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client
+from tests.support.inside import running_inside
 from tests.support.ports import free_port
 from tests.support.process import Member, kvorum
 from tests.support.streams import KeepAliveCall
 from tests.support.waiting import wait_until
+
+APPLY: Final = "beforeApplyOneEntryNormal"
+RENEW: Final = "beforeCheckpointInLeaseRenew"
 
 
 @pytest.fixture(autouse=True)
@@ -36,30 +43,50 @@ def ask(port: int, method: str, name: str = "", body: str = "") -> tuple[int, st
             return refused.code, refused.read().decode()
 
 
-def renew_after_a_delay(port: int, client: Client) -> None:
-    """Other requests continue while a renewal is delayed."""
-    place = "beforeCheckpointInLeaseRenew"
-    lease_id = client.grant(60).ID
+@contextmanager
+def delayed_once(port: int, place: str) -> Iterator[None]:
+    """Set a sleep over HTTP, and check that it delays the block."""
     assert ask(port, "PUT", place, 'sleep("500ms")') == (204, "")
-    with KeepAliveCall(client) as renewals:
-        renewals.send(pb.LeaseKeepAliveRequest(ID=lease_id))
-        wait_until(lambda: ask(port, "GET", f"{place}/count")[1] == "1", "the renewal is delayed")
-        client.revoke(lease_id)
-        assert renewals.take().TTL == 0
+    started = time.monotonic()
+    yield
+    assert time.monotonic() - started > 0.4
+    assert ask(port, "GET", f"{place}/count") == (200, "1")
     assert ask(port, "DELETE", place) == (204, "")
 
 
-def write_after_a_delay(port: int, client: Client) -> None:
-    """Only reads that must see the write wait while its entry is delayed."""
-    place = "beforeApplyOneEntryNormal"
-    assert ask(port, "PUT", place, 'sleep("500ms")') == (204, "")
-    with ThreadPoolExecutor() as pool:
-        writing = pool.submit(client.put, b"delayed", b"1")
-        wait_until(lambda: ask(port, "GET", f"{place}/count")[1] == "1", "the entry is delayed")
-        assert not client.range(b"delayed", serializable=True).kvs
-        assert client.range(b"delayed").kvs
-        writing.result()
-    assert ask(port, "DELETE", place) == (204, "")
+@contextmanager
+def held_at(place: str, begin: Callable[[], object]) -> Iterator[None]:
+    """Begin a request in this process, and keep it at a failpoint until the block ends."""
+    terms = 'sleep("1m")'
+    failpoint.set_terms(place, terms)
+    woken = failpoint.woken(place)
+    try:
+        begin()
+        wait_until(lambda: failpoint.status(place) == (terms, 1), "the request is delayed")
+        yield
+    finally:
+        failpoint.clear_terms(place)
+        woken.set()
+
+
+def test_other_requests_continue_while_a_renewal_is_delayed(tmp_path: Path) -> None:
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, KeepAliveCall(client) as call:
+        lease_id = client.grant(60).ID
+        with held_at(RENEW, lambda: call.send(pb.LeaseKeepAliveRequest(ID=lease_id))):
+            client.revoke(lease_id)
+        assert call.take().TTL == 0
+
+
+def test_only_reads_that_must_see_a_write_wait_while_its_entry_is_delayed(tmp_path: Path) -> None:
+    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ThreadPoolExecutor() as pool:
+        wait_until(lambda: inside.node.cluster.version, "the member's own last entry")
+        writes: list[Future[Any]] = []
+        with held_at(APPLY, lambda: writes.append(pool.submit(client.put, b"delayed", b"1"))):
+            reading = pool.submit(client.range, b"delayed")
+            assert not client.range(b"delayed", serializable=True).kvs
+            assert not wait([reading, *writes], 0.2).done
+        assert reading.result().kvs
+        writes[0].result()
 
 
 def test_failpoints_are_set_over_http(tmp_path: Path) -> None:
@@ -83,8 +110,12 @@ def test_failpoints_are_set_over_http(tmp_path: Path) -> None:
                 client.call(
                     "etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse
                 )
-            renew_after_a_delay(port, client)
-            write_after_a_delay(port, client)
+            lease_id = client.grant(60).ID
+            with KeepAliveCall(client) as renewals, delayed_once(port, RENEW):
+                renewals.send(pb.LeaseKeepAliveRequest(ID=lease_id))
+                assert renewals.take().TTL == 60
+            with delayed_once(port, APPLY):
+                client.put(b"delayed", b"1")
             assert ask(port, "PUT", "noSuchPlace", "panic")[0] == 400
             assert ask(port, "PUT", "raftBeforeSave", "explode")[0] == 400
             assert ask(port, "PUT", "failpoints", "raftBeforeSave=panic;walAfterSync=off") == (204, "")
