@@ -1,9 +1,9 @@
 """Defragment: the file shrinks while clients are served, and a crash at any step leaves a whole database."""
 
 import json
+import os
 import shutil
 import threading
-import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -24,6 +24,14 @@ from tests.support.process import Member
 from tests.support.workload import many
 
 KEYS: Final = 20_000
+ENDLESS_COPY: Final = """
+import os, sys
+
+if "kvorum.snapshot.compact_copy" in sys.orig_argv:
+    os.read(0, 1)  # until the member ends
+    os._exit(1)
+"""
+"""A ``sitecustomize`` module that keeps the process that copies the database from finishing."""
 
 
 def defragment(client: Client) -> None:
@@ -53,22 +61,15 @@ def test_the_file_shrinks_while_clients_write(kvorum: Member) -> None:
         assert compacted["compact-revision"] == client.status().header.revision
         assert compacted["number-of-keys-compacted"] == 2 * KEYS
         before = client.status().dbSize
-        done = threading.Event()
-        waits: list[float] = []
-
-        def write() -> None:
-            while not done.is_set():
-                began = time.monotonic()
-                other.put(b"meanwhile/%d" % len(waits), b"x")
-                waits.append(time.monotonic() - began)
-
-        writer = threading.Thread(target=write)
-        writer.start()
-        defragment(client)
-        done.set()
-        writer.join()
+        with ThreadPoolExecutor() as pool:
+            defragmenting = pool.submit(defragment, client)
+            written = 0
+            while not written or not defragmenting.done():
+                other.put(b"meanwhile/%d" % written, b"x")
+                written += 1
+            defragmenting.result()
         assert client.status().dbSize < before / 4
-        assert client.range(b"meanwhile/", b"meanwhile0", count_only=True).count == len(waits) > 0
+        assert client.range(b"meanwhile/", b"meanwhile0", count_only=True).count == written
         hashed = hash_kv(client)
         kvorum.kill()
         kvorum.start()
@@ -241,9 +242,10 @@ def test_many_changes_during_the_last_sync_do_not_block_the_loop(
     assert sum(len(content or b"") for _, _, content in written_by_loop) < 8_000_000
 
 
-def test_the_member_stops_meanwhile(start_member: StartMember) -> None:
-    member = start_member(process.kvorum())
-    with Client(member.endpoint) as client:
+def test_the_member_stops_meanwhile(tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(ENDLESS_COPY)
+    env = {"PYTHONPATH": os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))}
+    with Member(process.kvorum(), tmp_path / "data", env=env) as member, Client(member.endpoint) as client:
 
         def refused() -> None:
             with pytest.raises(grpc.RpcError):
