@@ -329,11 +329,17 @@ def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None
     with Client(inside.endpoint) as client:
         fill(client)
         node, before = inside.node, inside.node.store.ranges
-        inside.call(lambda: node.propose(requests.TXN, body, lambda result: None))
-        wait_until(lambda: node.store.ranges > before + 2, "the first ranges")
-        inside.call(lambda: node.proposals.fail_all(ERR_TIMEOUT()))
+
+        async def time_out_after_the_first_ranges() -> None:
+            node.propose(requests.TXN, body, lambda result: None)
+            # The store counts a transaction's ranges only at its end.
+            while (txn := node.store._writing) is None or txn.ranges <= 2:  # noqa: ASYNC110 - in every turn
+                await asyncio.sleep(0)
+            node.proposals.fail_all(ERR_TIMEOUT())
+
+        inside.run(time_out_after_the_first_ranges())
         assert client.range(b"x").kvs[0].value == b"last"
-        assert node.store.ranges - before < 500
+        assert 2 < node.store.ranges - before < 20
         client.delete(b"k", b"y")
 
 
