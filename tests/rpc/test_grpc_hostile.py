@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
@@ -450,18 +451,21 @@ def test_many_late_calls_end_in_steps(monkeypatch: pytest.MonkeyPatch, fields: l
     """The calls are unfinished requests, or have a deadline."""
     monkeypatch.setattr(limits, "ENDED_CALLS_PER_TURN", 4)
     options = GrpcOptions(unfinished_request_seconds=SECONDS if fields else 0.3)
+    ended = threading.Event()
     with running(options=options) as server, Bare(server) as bare:
-        bare.send(b"".join(bare.headers(stream, "/test.Svc/Never", fields) for stream in range(1, 40, 2)))
-        connection = bare.wait(lambda c: len(c.engine.streams) == 20)
-        open_calls = [20]
+        connection = bare.wait(lambda c: c.engine.seen_settings)
+        open_calls: list[int] = []
 
         def look() -> None:
             open_calls.append(len(connection.engine.streams))
-            if open_calls[-1]:
+            if open_calls[-1] or connection.engine.last_id < 39:
                 server.loop.call_soon(look)
+            else:
+                ended.set()
 
-        server.ask(look)
-        wait_until(lambda: not open_calls[-1], "the end of the calls")
+        server.ask(look)  # before the calls, which could end during a pause of this thread
+        bare.send(b"".join(bare.headers(stream, "/test.Svc/Never", fields) for stream in range(1, 40, 2)))
+        assert ended.wait(SECONDS)
     assert max(one - following for one, following in pairwise(open_calls)) == 4
 
 

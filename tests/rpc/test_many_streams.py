@@ -105,6 +105,8 @@ def test_the_deadlines_of_many_connections_pass_in_several_turns() -> None:
 
         counts["begun"] += 1
         call.on_cancel = ended
+        if counts["begun"] == 1000:
+            asyncio.get_running_loop().call_soon(time.sleep, 1.0)  # so that all are late at once
         await wait_forever(call)
 
     def look() -> None:
@@ -112,17 +114,15 @@ def test_the_deadlines_of_many_connections_pass_in_several_turns() -> None:
         if counts["ended"] < 1000:
             asyncio.get_running_loop().call_later(0.001, look)
 
-    def let_all_be_late() -> None:
-        time.sleep(1.0)
+    def begin() -> None:
+        for _ in range(10):
+            clients.enter_context(open_streams(server, 100, ("grpc-timeout", "1S")))
         look()
 
     grpc = GrpcServer()
     grpc.stream(PATH, wait)
     with serving(grpc=grpc) as server, ExitStack() as clients:
-        for _ in range(10):
-            clients.enter_context(open_streams(server, 100, ("grpc-timeout", "1S")))
-        server.wait_until(lambda: counts["begun"] == 1000)
-        server.thread.call(let_all_be_late)
+        server.thread.call(begin)  # in the server's thread, so that no call ends before the first look
         server.wait_until(lambda: sum(ended_in_turn) == 1000)
     assert max(ended_in_turn) <= 300
 
