@@ -170,14 +170,19 @@ def test_compressed_requests(client: grpc.Channel) -> None:
 
 @pytest.mark.parametrize("method", ["Never", "Hang"])
 def test_deadlines(server: Running, client: grpc.Channel, method: str) -> None:
+    """On a busy machine, a short deadline may pass before the handler starts. Then a longer one is tried."""
     service = server.service
     service.cancelled.clear()
-    with pytest.raises(grpc.RpcError) as failed:
-        client.stream_unary(f"/test.Svc/{method}")(iter([b""]), timeout=0.2)
-    error: Any = failed.value
-    assert error.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+    before = len(service.calls)
+    for seconds in (0.2, 2.0, SECONDS):
+        with pytest.raises(grpc.RpcError) as failed:
+            client.stream_unary(f"/test.Svc/{method}")(iter([b""]), timeout=seconds)
+        error: Any = failed.value
+        assert error.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+        if len(service.calls) > before:
+            break
     assert service.cancelled.wait(SECONDS)
-    seen = service.calls[-1]
+    seen = service.calls[before]
     assert server.ask(lambda: (seen.method, seen.cancelled)) == (f"/test.Svc/{method}", True)
     assert seen.deadline is not None
 

@@ -238,11 +238,12 @@ def test_bytes_one_at_a_time(server: Running) -> None:
         assert client.finish(stream_id)["grpc-status"] == "0"
 
 
-def test_goaway_when_the_server_shuts_down() -> None:
+def test_goaway_when_the_server_shuts_down(monkeypatch: pytest.MonkeyPatch) -> None:
     """The server sends GOAWAY twice, with a PING between.
 
     h2 would stop after the first one, so this client sends and reads frames itself.
     """
+    monkeypatch.setattr(limits, "GOAWAY_SECONDS", 2 * SECONDS)  # only the answer to the PING ends the wait
     with running() as server, socket.create_connection(("127.0.0.1", server.port), SECONDS) as bare:
         ping_ack = frames.frame(frames.SETTINGS, frames.ACK, 0)
         bare.sendall(frames.CLIENT_PREFACE + frames.settings_frame({}))
