@@ -86,6 +86,11 @@ def test_a_member_restarts_without_a_majority(cluster: Cluster) -> None:
     assert one.running
 
 
+def test_a_cluster_needs_a_member() -> None:
+    with pytest.raises(ValueError, match="at least one member"):
+        Cluster(0)
+
+
 def test_members_cannot_share_a_directory() -> None:
     with pytest.raises(ValueError, match="cannot share a directory"):
         Cluster(3, data_dir="shared")

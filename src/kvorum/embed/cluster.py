@@ -45,6 +45,8 @@ class Cluster(Started):
             more_flags: More flags, with ``_`` in place of ``-``: ``election_timeout=500``.
         """
         super().__init__()
+        if size < 1:
+            raise ValueError(f"a Cluster needs at least one member, not {size}")
         given = merge_flags(flags, more_flags)
         if size > 1 and not given.keys().isdisjoint(("data-dir", "wal-dir")):
             raise ValueError("the members of a Cluster cannot share a directory; their data is temporary")
