@@ -18,6 +18,13 @@ addopts = -p no:cacheprovider -W error
 asyncio_default_fixture_loop_scope = function
 """
 
+OWN_LOOP = """
+import asyncio
+
+def test_without_closing_the_client(async_etcd_client):
+    asyncio.run(async_etcd_client.put("a", "1"))
+"""
+
 SHARED = """
 import pytest
 from kvorum.client import EVERYTHING, EtcdError
@@ -237,6 +244,11 @@ def test_each_event_loop_of_pytest_asyncio(project: pytest.Pytester, default: st
     project.makeini(f"{INI}\nasyncio_default_test_loop_scope = {default}")
     project.makepyfile(LOOPS)
     project.runpytest_subprocess().assert_outcomes(passed=5)
+
+
+def test_a_test_may_run_a_loop_of_its_own(project: pytest.Pytester) -> None:
+    project.makepyfile(OWN_LOOP)
+    project.runpytest_subprocess("-W", "ignore").assert_outcomes(passed=1)
 
 
 def test_an_old_pytest_asyncio(project: pytest.Pytester) -> None:

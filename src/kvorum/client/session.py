@@ -106,6 +106,8 @@ class ClientSession:
     async def close(self) -> None:
         """Stop renewing leases, and close the connections."""
         self.closed = True
+        if self._loop is not None and self._loop.is_closed():
+            return  # the connections cannot be used any more, and the garbage collector closes them
         self.renewals.close()
         # All are closed before the first wait, because anyio cancels each wait in a cancelled scope.
         pools = [pool for pool in (self._channel, self._renewal_channel) if pool]
