@@ -48,7 +48,7 @@ def test_tests_with_pytest(tmp_path: Path) -> None:
     for name, text in tests:
         (tmp_path / name).write_text(text)
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p no:cacheprovider -p no:asyncio\n")
-    assert "6 passed" in run([sys.executable, "-m", "pytest"], tmp_path)
+    assert "7 passed" in run([sys.executable, "-m", "pytest"], tmp_path)
 
 
 def test_the_page_shows_the_examples_whole() -> None:
