@@ -37,6 +37,8 @@ _UNDONE_BY: Final = {"__anext__": "_unread", "batch": "_unread_batch"}
 """Methods that take something, and those that put it back if an interruption has come too late."""
 _GIVEN_BACK_BY: Final = {"acquire": "release", "campaign": "resign"}
 """The same for what only another call gives back."""
+_IN_CALLERS_THREAD: Final = frozenset({"copy", "items", "values"})
+"""Methods that call the program's decoder. In the loop's thread, it would delay the renewals of leases."""
 _WORDS: Final = (
     (r"\bAsync(?=[A-Z])(?!Iterator)", ""),
     (r"\bAsyncIterator\b", "Iterator"),
@@ -111,7 +113,8 @@ def method(
     elif name == "__enter__":
         body = "return self" if owner else "self._portal.enter(self._inner)\n        return self"
     elif name == "__exit__":
-        body = "self.close()" if owner else f"self._portal.finish({inner})"
+        head = "    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:\n"
+        body = "self.close()" if owner else "self._portal.leave(self._inner, error)"
     elif function.name == "__aiter__":
         body = f"{inner}\n        return self"
     elif name == "__next__":
@@ -139,7 +142,7 @@ def call(function: ast.FunctionDef | ast.AsyncFunctionDef, returns: str, inner: 
         return f"return self._portal.take({inner}, self._inner.{_GIVEN_BACK_BY[function.name]})"
     if isinstance(function, ast.AsyncFunctionDef):
         return f"{'' if returns == 'None' else 'return '}self._portal.run({inner}{undo})"
-    if wrapped(returns):
+    if wrapped(returns) or function.name in _IN_CALLERS_THREAD:
         return f"return {inner}"
     return f"{'' if returns == 'None' else 'return '}self._portal.call(lambda: {inner})"
 

@@ -6,8 +6,11 @@ import sys
 import threading
 from typing import Any, get_args, get_origin
 
+import pytest
+
 import kvorum.client
 from kvorum.client import AsyncClient, Client, Instance
+from tests.support.process import Member
 
 
 def test_the_blocking_client_is_up_to_date() -> None:
@@ -56,3 +59,20 @@ def classes(annotation: Any, names: dict[str, Any]) -> list[type]:
         return [annotation]
     parts = [get_origin(annotation), *get_args(annotation)] if get_args(annotation) else []
     return [kind for part in parts for kind in classes(part, names)]
+
+
+def test_a_lease_that_cannot_be_revoked_does_not_replace_the_exception_of_its_block(member: Member) -> None:
+    def work() -> None:
+        with Client(member.endpoint) as client, client.lease(10):
+            client.close()
+            sys.exit()
+
+    with pytest.raises(SystemExit):
+        work()
+
+
+def test_a_watch_can_begin_after_the_revision_of_another_one(client: Client) -> None:
+    revisions = [client.put("checkpoint", str(number)).revision for number in range(50)]
+    with client.watch("checkpoint", start_revision=revisions[0]) as events:
+        for revision in revisions:
+            assert next(events).revision == revision == events.revision

@@ -3,7 +3,9 @@
 import asyncio
 import json
 import random
+import sys
 import threading
+from functools import partial
 from typing import Any
 
 import pytest
@@ -110,8 +112,10 @@ async def test_a_closed_client_ends_its_cached_prefixes(client: AsyncClient) -> 
             len(cached)
 
 
-def test_threads_see_whole_transactions(client: Client) -> None:
+def test_threads_see_whole_transactions(client: Client, request: pytest.FixtureRequest) -> None:
     """Each transaction sets both keys to the same number."""
+    request.addfinalizer(partial(sys.setswitchinterval, sys.getswitchinterval()))
+    sys.setswitchinterval(1e-6)  # so that a thread can also run between the two keys
     client.txn(then=[Put("whole/a", "0"), Put("whole/b", "0")])
     with client.cached("whole/", int) as cached:
 
@@ -230,3 +234,13 @@ async def test_nested_blocks_of_one_object_leave_no_task(client: AsyncClient) ->
             async with recipe:
                 pass
         assert task.cancelling()
+
+
+def test_values_are_decoded_in_the_thread_that_reads_them(client: Client) -> None:
+    """The client's own thread has to renew leases, and cannot make calls."""
+    client.put("decoded/a", "colour")
+    client.put("colour", "green")
+    with client.cached("decoded/", client.count) as cached:
+        assert cached.copy() == {"a": 1}
+    client.close()
+    assert list(cached.items()) == [("a", 1)]

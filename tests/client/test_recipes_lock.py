@@ -66,6 +66,18 @@ async def test_a_client_that_stops_waiting_leaves_the_line(one: AsyncClient, oth
     assert await other.lock("leave").acquire(wait_seconds=0)
 
 
+def test_a_lost_lock_does_not_replace_the_exception_of_its_block(client: Client) -> None:
+    """A worker that catches LeaseNotFoundError and tries again would never end."""
+
+    def work() -> None:
+        with client.lock("exit"):
+            client.delete(prefix("exit/"))
+            sys.exit()
+
+    with pytest.raises(SystemExit):
+        work()
+
+
 @with_clients(2)
 async def test_a_lost_lock_cannot_write_and_its_owner_gets_an_error(
     one: AsyncClient, other: AsyncClient

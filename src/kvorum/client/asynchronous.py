@@ -130,7 +130,10 @@ class AsyncClient:
         return self._session.closed
 
     def with_timeout(self, seconds: float | None) -> "AsyncClient":
-        """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``."""
+        """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
+
+        The two clients share their connections. Closing one of them closes both.
+        """
         other = copy.copy(self)
         other._timeout = seconds
         return other

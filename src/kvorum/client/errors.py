@@ -4,6 +4,7 @@ All are ``EtcdError``, with gRPC's status ``code`` and etcd's text as ``message`
 handle have classes of their own.
 """
 
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final, final
 
 from kvorum import errors as known
@@ -12,7 +13,7 @@ from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, UNAUTHENTICATED,
 __all__ = [
     "AuthenticationError", "CompactedError", "ConflictError", "DeadlineExceededError", "EtcdError",
     "FutureRevisionError", "KeyNotFoundError", "LeaseNotFoundError", "NoSpaceError", "PermissionDeniedError",
-    "RequestTooLargeError", "UnavailableError", "error_of",
+    "RequestTooLargeError", "UnavailableError", "cleanup_errors", "error_of",
 ]  # fmt: skip
 
 
@@ -96,3 +97,11 @@ _BY_CODE: Final[dict[int, type[EtcdError]]] = {
 def error_of(code: int, message: str) -> EtcdError:
     """Return the exception for a status."""
     return _BY_MESSAGE.get(message, _BY_CODE.get(code, EtcdError))(code, message)
+
+
+def cleanup_errors(error: type[BaseException] | None) -> AbstractContextManager[None]:
+    """Return the context for the cleanup after a ``with`` block. It drops an EtcdError if the block failed.
+
+    Otherwise that error would replace a cancellation or SystemExit, and a loop that retries would not end.
+    """
+    return nullcontext() if error is None else suppress(EtcdError)

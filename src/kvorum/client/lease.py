@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
-from kvorum.client.errors import LeaseNotFoundError, error_of
+from kvorum.client.errors import LeaseNotFoundError, cleanup_errors, error_of
 from kvorum.client.renewals import Grant, clock
 from kvorum.errors import DEADLINE_EXCEEDED
 from kvorum.proto import rpc_pb2 as pb
@@ -66,8 +66,9 @@ class AsyncLease:
         await self.grant()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.revoke()
+    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        with cleanup_errors(error):
+            await self.revoke()
 
     async def grant(self) -> None:
         """Get the lease from the members, and renew it from now on. If it lives already, this does nothing.

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any, Final, Generic, NoReturn, Self, TypeAlias, TypeVar, final
 
 from kvorum.client import limits
-from kvorum.client.errors import EtcdError
+from kvorum.client.errors import EtcdError, cleanup_errors
 from kvorum.errors import CANCELLED
 
 T = TypeVar("T")
@@ -169,6 +169,13 @@ class Portal:
     def enter(self, context: AbstractAsyncContextManager[Any, Any]) -> None:
         """Enter a context. After an interruption that comes too late to prevent it, leave it again."""
         self.take(context.__aenter__(), lambda: context.__aexit__(KeyboardInterrupt, None, None))
+
+    def leave(
+        self, context: AbstractAsyncContextManager[Any, Any], error: type[BaseException] | None
+    ) -> None:
+        """Leave a context. ``error`` is the type of the exception that has ended its block, or None."""
+        with cleanup_errors(error):  # the client may be closed
+            self.finish(context.__aexit__(error, None, None))
 
     def take(self, coroutine: Coroutine[Any, Any, T], give_back: Callable[[], Coroutine[Any, Any, Any]]) -> T:
         """Take a lock or the like. After an interruption that comes too late to prevent it, give it back.

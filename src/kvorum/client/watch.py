@@ -138,7 +138,12 @@ class AsyncWatch:
 
     @property
     def revision(self) -> int:
-        """The revision up to which all events have arrived. See ``request_progress`` for old releases."""
+        """The revision up to which all events were read. A new watch can begin at the next one.
+
+        See ``request_progress`` for old releases of etcd.
+        """
+        with suppress(IndexError):  # no event waits
+            return self._events[0].revision - 1
         return max(self._next - 1, self._progress)
 
     @property

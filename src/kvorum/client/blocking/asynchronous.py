@@ -88,7 +88,7 @@ class Client(Blocking[AsyncClient]):
     def __enter__(self) -> "Client":
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -101,7 +101,10 @@ class Client(Blocking[AsyncClient]):
         return self._inner.closed
 
     def with_timeout(self, seconds: float | None) -> "Client":
-        """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``."""
+        """Return a client with another timeout: ``etcd.with_timeout(1).get("a")``.
+
+        The two clients share their connections. Closing one of them closes both.
+        """
         return Client.wrap(self._portal, self._inner.with_timeout(seconds))
 
     def get(self, key: Text, *, revision: int = 0, serializable: bool = False) -> KeyValue | None:

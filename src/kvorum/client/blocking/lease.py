@@ -50,8 +50,8 @@ class Lease(Blocking[AsyncLease]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def grant(self) -> None:
         """Get the lease from the members, and renew it from now on. If it lives already, this does nothing.

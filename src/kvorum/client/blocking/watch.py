@@ -29,7 +29,10 @@ class Watch(Blocking[AsyncWatch]):
 
     @property
     def revision(self) -> int:
-        """The revision up to which all events have arrived. See ``request_progress`` for old releases."""
+        """The revision up to which all events were read. A new watch can begin at the next one.
+
+        See ``request_progress`` for old releases of etcd.
+        """
         return self._inner.revision
 
     @property
@@ -41,8 +44,8 @@ class Watch(Blocking[AsyncWatch]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def __iter__(self) -> "Watch":
         self._inner.__aiter__()

@@ -66,7 +66,7 @@ class AsyncCached(Mapping[str, T]):
 
     def copy(self) -> dict[str, T]:
         """Return all names and values, as of one revision."""
-        return {name: entry.value() for name, entry in self._mirror.entries.items()}
+        return {name: entry.value() for name, entry in self._mirror.copy().items()}
 
     def items(self) -> ItemsView[str, T]:
         """Return all names and values, as of one revision."""

@@ -3,7 +3,13 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import CompactedError, DeadlineExceededError, FutureRevisionError, UnavailableError
+from kvorum.client.errors import (
+    CompactedError,
+    DeadlineExceededError,
+    FutureRevisionError,
+    UnavailableError,
+    cleanup_errors,
+)
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Put
 from kvorum.client.recipes.leases import lost
@@ -62,8 +68,9 @@ class AsyncElection:
     async def __aenter__(self) -> "AsyncElection":
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.resign()
+    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        with cleanup_errors(error):
+            await self.resign()
 
     async def campaign(self, value: Text, *, wait_seconds: float | None = None) -> bool:
         """Become the leader.

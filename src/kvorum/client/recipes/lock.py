@@ -3,6 +3,7 @@
 import asyncio
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client.errors import cleanup_errors
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.recipes.leases import lost
@@ -30,7 +31,8 @@ class AsyncLock:
 
     - ``held`` in a transaction makes sure that a write to the store fails if the lock is lost.
     - ``token`` grows from each owner to the next. Other systems can refuse a token smaller than the last one.
-    - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost.
+    - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
+      block ends with an exception, that exception is raised instead.
 
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
@@ -62,8 +64,9 @@ class AsyncLock:
         await self.acquire()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.release()
+    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        with cleanup_errors(error):
+            await self.release()
 
     async def acquire(self, *, wait_seconds: float | None = None) -> bool:
         """Get the lock.

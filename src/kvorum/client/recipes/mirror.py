@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar, final
@@ -54,6 +55,8 @@ class Mirror(Generic[T]):
         self._range: Final[KeyRange] = prefix(start)
         self._decode: Final = decode
         self._entries: dict[str, Entry[T]] = {}
+        self._changing: Final = threading.RLock()
+        """Keeps another thread from copying the entries in the middle of a revision."""
         self._news = asyncio.Event()
         """Set, and replaced, when ``revision`` has grown or the mirror has ended."""
         self._task: asyncio.Task[None] | None = None
@@ -71,6 +74,12 @@ class Mirror(Generic[T]):
         """The entries. If the members have refused to continue, this raises their error."""
         self._check_following()
         return self._entries
+
+    def copy(self) -> dict[str, Entry[T]]:
+        """Return the entries as of one revision. Any thread may call this."""
+        self._check_following()
+        with self._changing:
+            return self._entries.copy()
 
     async def start(self) -> None:
         """Read the keys, and follow them from now on."""
@@ -192,11 +201,12 @@ class Mirror(Generic[T]):
         """
         if revision <= self.revision:
             return
-        for event in events:
-            if event.deleted:
-                self._entries.pop(self._name(event.key), None)
-            else:
-                self._entries[self._name(event.key)] = Entry(event.value, self._decode)
+        with self._changing:
+            for event in events:
+                if event.deleted:
+                    self._entries.pop(self._name(event.key), None)
+                else:
+                    self._entries[self._name(event.key)] = Entry(event.value, self._decode)
         if events:
             self.changed_at = revision
         self.revision = revision

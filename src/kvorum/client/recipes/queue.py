@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError
+from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError, cleanup_errors
 from kvorum.client.keys import Text, prefix
 from kvorum.client.operations import Comparison, Delete, Put, Txn, lease_of
 from kvorum.client.recipes.items import Items
@@ -34,8 +34,9 @@ class AsyncQueue:
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
       exception. If the block ends with one, or the worker dies, another worker gets the item.
-    - ``get`` returns each item **at most once**. It deletes the item at once. If the worker dies then, or the
-      answer is lost, the item is lost, too.
+    - ``get`` returns each item **at most once**. It deletes the item at once. If the worker dies then, the
+      answer is lost, or the call is cancelled, the item is lost, too. So limit the wait with
+      ``wait_seconds``, not with ``asyncio.timeout``.
 
     Each new item wakes all waiting workers, and one of them gets it. Some hundreds of workers are no problem.
     The members need a ``--max-txn-ops`` of at least 32.
@@ -157,7 +158,8 @@ class AsyncJob:
                 await self._finish()
         finally:
             self._in_use = False
-            await revoke(self._lease)
+            with cleanup_errors(error):
+                await revoke(self._lease)
 
     async def _claim(self, items: Sequence[bytes]) -> KeyValue | None:
         """Try to get one of some items. The lease begins with the first attempt, not with the wait."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
-from kvorum.client.errors import AuthenticationError, EtcdError
+from kvorum.client.errors import AuthenticationError, EtcdError, cleanup_errors
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import revoke
@@ -94,13 +94,14 @@ class AsyncRegistration:
         self._task = asyncio.create_task(self._keep())
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
         try:
             if self._task is not None:
                 self._task.cancel()
                 await asyncio.wait([self._task])
         finally:
-            await revoke(self._lease)
+            with cleanup_errors(error):
+                await revoke(self._lease)
 
     async def _register(self) -> None:
         """Get a lease, and create the key."""

@@ -39,8 +39,8 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def __getitem__(self, name: str) -> T:
         return self._inner.__getitem__(name)
@@ -56,15 +56,15 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     def copy(self) -> dict[str, T]:
         """Return all names and values, as of one revision."""
-        return self._portal.call(lambda: self._inner.copy())
+        return self._inner.copy()
 
     def items(self) -> ItemsView[str, T]:
         """Return all names and values, as of one revision."""
-        return self._portal.call(lambda: self._inner.items())
+        return self._inner.items()
 
     def values(self) -> ValuesView[T]:
         """Return all values, as of one revision."""
-        return self._portal.call(lambda: self._inner.values())
+        return self._inner.values()
 
     def changes(self) -> "Changes":
         """Return an iterator that returns at once, and then after each change of the mapping."""

@@ -49,8 +49,8 @@ class Election(Blocking[AsyncElection]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def campaign(self, value: Text, *, wait_seconds: float | None = None) -> bool:
         """Become the leader.
@@ -113,8 +113,8 @@ class Leaders(Blocking[AsyncLeaders]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def __iter__(self) -> "Leaders":
         self._inner.__aiter__()

@@ -24,7 +24,8 @@ class Lock(Blocking[AsyncLock]):
 
     - ``held`` in a transaction makes sure that a write to the store fails if the lock is lost.
     - ``token`` grows from each owner to the next. Other systems can refuse a token smaller than the last one.
-    - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost.
+    - ``release`` and the end of the block raise ``LeaseNotFoundError`` if the lock may have been lost. If the
+      block ends with an exception, that exception is raised instead.
 
     The lock also excludes ``etcdctl lock``, the Lock service, and ``concurrency.Mutex`` of etcd's Go client.
     """
@@ -48,8 +49,8 @@ class Lock(Blocking[AsyncLock]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def acquire(self, *, wait_seconds: float | None = None) -> bool:
         """Get the lock.

@@ -26,8 +26,9 @@ class Queue(Blocking[AsyncQueue]):
 
     - ``job`` processes each item **at least once**. The item is deleted when the block has ended without an
       exception. If the block ends with one, or the worker dies, another worker gets the item.
-    - ``get`` returns each item **at most once**. It deletes the item at once. If the worker dies then, or the
-      answer is lost, the item is lost, too.
+    - ``get`` returns each item **at most once**. It deletes the item at once. If the worker dies then, the
+      answer is lost, or the call is cancelled, the item is lost, too. So limit the wait with
+      ``wait_seconds``, not with ``asyncio.timeout``.
 
     Each new item wakes all waiting workers, and one of them gets it. Some hundreds of workers are no problem.
     The members need a ``--max-txn-ops`` of at least 32.
@@ -110,4 +111,4 @@ class Job(Blocking[AsyncJob]):
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(error, *_))
+        self._portal.leave(self._inner, error)

@@ -33,8 +33,8 @@ class Semaphore(Blocking[AsyncSemaphore]):
         self._portal.enter(self._inner)
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self._portal.finish(self._inner.__aexit__(*_))
+    def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+        self._portal.leave(self._inner, error)
 
     def acquire(self, *, wait_seconds: float | None = None) -> bool:
         """Take a place.
