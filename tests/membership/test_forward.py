@@ -41,6 +41,8 @@ class Leader(UnexpectedRequests):
         self.slow: set[int] = set()
         """Leases for which a batch contains RENEW_SINGLY."""
         self.down: set[str] = set()
+        self.silent: set[str] = set()
+        """URLs that drop all packets."""
         self.posted: list[tuple[str, str, int]] = []
         """The URL, path and number of leases of each request."""
         self.held: asyncio.Event | None = None
@@ -64,7 +66,7 @@ class Leader(UnexpectedRequests):
         self.posted.append((url, path, len(asked)))
         if self.held is not None:
             await self.held.wait()
-        await asyncio.sleep(0)
+        await (asyncio.Event().wait() if url in self.silent else asyncio.sleep(0))
         if url in self.down:
             raise OSError("connection refused")
         if self.status != 200:
@@ -275,6 +277,34 @@ def test_clients_take_turns_at_a_leader_without_batches() -> None:
         await flood
 
     run(scenario)
+
+
+def test_a_request_about_one_lease_reaches_the_second_url(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first URL takes all the time of an attempt."""
+    monkeypatch.setattr(limits, "LEASE_ATTEMPT_SECONDS", 0.2)
+
+    async def scenario(follower: Follower) -> None:
+        follower.network.ttls = {7: 30}
+        follower.network.silent = {"http://10.0.0.2:1"}
+        assert [await follower.leader_leases.renew(7) for _ in range(3)] == [None, 30, 30]
+
+    run(scenario)
+
+
+def test_a_member_that_was_elected_again_meanwhile_asks_its_lessor_later() -> None:
+    class ElectedAgain(Follower):
+        async def linearizable_read(self, *, is_health_check: bool = False) -> None:
+            self.lessor.demote()
+
+    async def scenario() -> None:
+        leader = ElectedAgain()
+        leader.leader = LOCAL
+        leader.lessor.promote(0.0, leader.lease_clock.time())
+        asking = asyncio.ensure_future(leader.leases.time_to_live(7, keys=False))
+        await leader.forward(TIMEOUT_SECONDS + 1)
+        assert isinstance(asking.exception(), errors.ERR_TIMEOUT)
+
+    asyncio.run(scenario())
 
 
 def test_renewals_move_to_the_next_leader() -> None:

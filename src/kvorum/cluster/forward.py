@@ -7,6 +7,7 @@ call has a deadline. Source: etcd ``v3_server.go`` (waitLeader, LeaseRenew), ``s
 ``cluster_util.go`` (promoteMemberHTTP).
 """
 
+import asyncio
 from collections.abc import Sequence
 from typing import Final, Protocol, final
 
@@ -96,6 +97,8 @@ class LeaderClient:
         self._client: Final = client
         self._timers: Final = timers
         self.timeout_seconds: Final = timeout_seconds
+        self._first_url = 0
+        """The position among the leader's URLs at which ``post`` begins."""
 
     def leader(self) -> MemberInfo | None:
         """Return the leader, or None if there is none or this member is the leader."""
@@ -105,17 +108,28 @@ class LeaderClient:
     async def post(self, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
         """Send the leader a request that may be repeated. Returns None without another leader or a response.
 
-        ``timeout_seconds`` applies to each of the leader's URLs.
+        ``timeout_seconds`` applies to each of the leader's URLs. The call begins with the URL after the last
+        one that failed. So a caller that gives up while a URL drops packets reaches the next one next time.
         """
         leader = self.leader()
         headers = (("Content-Type", "application/protobuf"),) if body else ()
-        for url in leader.peer_urls if leader is not None else ():
+        urls = leader.peer_urls if leader is not None else ()
+        for number in range(self._first_url, self._first_url + len(urls)):
+            position = number % len(urls)
             try:
                 return await self._client.post(
-                    url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
+                    urls[position],
+                    path,
+                    body,
+                    headers=headers,
+                    timeout_seconds=timeout_seconds,
+                    repeatable=True,
                 )
             except (OSError, ValueError):
-                continue  # try the next URL
+                self._first_url = position + 1
+            except asyncio.CancelledError:
+                self._first_url = position + 1
+                raise
         return None
 
     async def wait_to_retry(self, deadline: float) -> None:

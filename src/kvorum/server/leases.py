@@ -265,7 +265,10 @@ class Leases:
 
     async def _require_confirmed_leader(self, *, applies: bool = True) -> None:
         """Check that this member is the confirmed leader and its lessor primary. Raises NotPrimaryError."""
-        if not self.lessor.primary or not await self.confirm_leadership(applies=applies):
+        # The member may lose an election and win the next one during the wait.
+        if not (
+            self.lessor.primary and await self.confirm_leadership(applies=applies) and self.lessor.primary
+        ):
             raise NotPrimaryError
 
     async def confirm_leadership(self, *, applies: bool = True) -> bool:
