@@ -221,9 +221,8 @@ class ReadyLoop:
 
     def _handle_ready(self, ready: Ready) -> None:
         """Run one round; the numbers are the steps in the module's docstring."""
-        # 1
-        if ready.soft_state is not None:
-            self._machine.leader_changed(ready.soft_state.lead)
+        # 1. Also without a soft state: while the disk stalled, the member may have reported another leader.
+        self._machine.leader_changed(self._raft.lead)
         # 2
         if ready.messages:
             if failpoint.enabled and self._raft.is_leader:

@@ -170,6 +170,18 @@ def send_before_persist(original: Function) -> Function:
     return carry_out
 
 
+def keep_leader_of_a_stall(original: Function) -> Function:
+    """Report the leader only if it differs from that of the previous Ready."""
+
+    def carry_out(loop: Any, ready: Any) -> None:
+        reported = loop._machine._node.leader
+        original(loop, ready)
+        if ready.soft_state is None:
+            loop._machine._node.leader = reported
+
+    return carry_out
+
+
 def skip_sync_after_restart(_original: Function) -> Function:
     """Do not sync the log that a restart has read."""
 

@@ -265,6 +265,15 @@ BUGS: Final[dict[str, Bug]] = {
         ((ReadyLoop, "_handle_ready", bug_patches.send_before_persist),),
         ("persist-before-send",), 3, _CRASHES,
     ),
+    "no-leader-after-a-stall": Bug(
+        "a follower that lost its leader while its disk stalled reports no leader until the next election",
+        ((ReadyLoop, "_handle_ready", bug_patches.keep_leader_of_a_stall),),
+        ("reported-leader",), 20,
+        {
+            "members": 5, "clients": 2, "leases": 0, "watchers": 0, "faults": ("outage",),
+            "fault_seconds": 2.0, "fault_lasts": 2.0, "leader_share": 0.0,
+        },
+    ),
     "unsynced-restart": Bug(
         "unsynced writes of a killed process count as durable after a restart",
         ((Wal, "_clear_tail", bug_patches.skip_sync_after_restart),),

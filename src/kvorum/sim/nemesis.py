@@ -48,6 +48,7 @@ class Nemesis:
             "reorder": self._reorder,
             "breaks": self._breaks,
             "stall": self._stall,
+            "outage": self._outage,
             "slow_disk": self._slow_disk,
             "sync_error": self._sync_error,
             "disk_full": self._disk_full,
@@ -215,7 +216,8 @@ class Nemesis:
 
     # --- links --------------------------------------------------------------------------------------------
 
-    def _cut(self, links: set[tuple[int, int]], what: str) -> None:
+    def _cut(self, links: set[tuple[int, int]], what: str, seconds: float = 0.0) -> None:
+        """Cut links, for ``seconds`` or for a random time."""
         network, trace = self._cluster.network, self._cluster.trace
         links = links - network.cuts
         network.cuts |= links
@@ -225,7 +227,7 @@ class Nemesis:
             network.cuts -= links
             trace.note(f"healed: {what}")
 
-        self._after(0.1 + 2 * self._duration(), heal)
+        self._after(seconds or 0.1 + 2 * self._duration(), heal)
 
     def _isolate(self) -> None:
         member = self._random_member()
@@ -310,6 +312,15 @@ class Nemesis:
             seconds = 2 * self._duration()
             member.machine.stalled_until = self._cluster.loop.now + seconds
             self._cluster.trace.note(f"{member.name}'s disk stalls for {seconds:.3f}")
+
+    def _outage(self) -> None:
+        """Stall a member's disk, and cut its network once a sync may wait. Both return almost together."""
+        cluster, member = self._cluster, self._random_member()
+        if member is not None:
+            begin, seconds = self._dice.uniform(0.0, 0.5), 2 * self._duration()
+            member.machine.stalled_until = cluster.loop.now + begin + seconds + self._dice.uniform(0.0, 0.1)
+            links = {(other.id, member.id) for other in cluster.members if other is not member}
+            self._after(begin, lambda: self._cut(links, f"{member.name} has no disk and no network", seconds))
 
     def _slow_disk(self) -> None:
         member = self._random_member()

@@ -12,6 +12,7 @@ on).
 | ``state-machine-safety`` | all members apply the same entry at an index, each once and in order | §5.4.3 |
 | ``recovery`` | a restart finds everything that was synced: term, vote and entries | Fig. 2 |
 | ``configuration`` | one change at a time; every member that applied one has the same configuration | §6 |
+| ``reported-leader`` | a member whose Ready loop has no work reports the leader that its Raft follows | |
 
 "Synced" means that the simulated disk has completed the sync (``machine.SimulatedWriter``), whatever the
 member believes.
@@ -52,6 +53,12 @@ SAMPLE: Final = 8
 def raft_of(running: "Running") -> Raft:
     """Return the Raft state machine of a member."""
     return running.parts.raft._raft
+
+
+def _is_idle(running: "Running") -> bool:
+    """Return whether the Ready loop of a member has done all its work."""
+    raw_node = running.parts.raft
+    return not (raw_node._ready_in_progress or raw_node.has_ready() or running.failed.done())
 
 
 @final
@@ -147,6 +154,10 @@ class RaftChecker:
         self.steps += 1
         seen = self._seen[member.id]
         raft = raft_of(running)
+        if running.node.leader != raft.lead and _is_idle(running):
+            raise ViolationError(
+                "reported-leader", f"{member.name} reports {running.node.leader:x}, and follows {raft.lead:x}"
+            )
         log = raft.log
         key = (
             raft.term, raft.role, raft.vote, log.last_index, log.last_term, log.offset, log.committed,
