@@ -86,6 +86,19 @@ def test_a_member_restarts_without_a_majority(cluster: Cluster) -> None:
     assert one.running
 
 
+def test_a_start_does_not_wait_for_a_member_that_is_cut_off(cluster: Cluster) -> None:
+    one = cluster.members[0]
+    cluster.partition(one)
+    cluster.kill(one)
+    cluster.start()
+    assert all(member.running for member in cluster.members)
+
+
+def test_a_partition_refuses_names(cluster: Cluster) -> None:
+    with pytest.raises(ValueError, match="no names"):
+        cluster.partition(["m1"])  # type: ignore[list-item]
+
+
 def test_a_cluster_needs_a_member() -> None:
     with pytest.raises(ValueError, match="at least one member"):
         Cluster(0)

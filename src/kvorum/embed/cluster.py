@@ -50,6 +50,7 @@ class Cluster(Started):
         given = merge_flags(flags, more_flags)
         if size > 1 and not given.keys().isdisjoint(("data-dir", "wal-dir")):
             raise ValueError("the members of a Cluster cannot share a directory; their data is temporary")
+        self._has_served = False
         self._group_of: Mapping[Member, int] = {}
         """The groups of the present partition."""
         self._metrics_ports: Final = [ReservedPort() for _ in range(size)]
@@ -59,7 +60,8 @@ class Cluster(Started):
             Member(_with_metrics(given, port), in_memory=in_memory, name=f"m{number}")
             for number, port in enumerate(self._metrics_ports, 1)
         ]
-        """The members. Each can be stopped, paused and started by its own methods, too."""
+        """The members. Each can be stopped, paused and started by its own methods, too. Its ``start`` and
+        ``restart`` wait until it reaches a majority. Its ``heal`` also ends its part of a partition."""
         cluster = ",".join(f"{member.name}=http://{member.peer_address}" for member in self.members)
         for member in self.members:
             member.initial_cluster = cluster
@@ -70,20 +72,34 @@ class Cluster(Started):
         return tuple(url for member in self.members for url in member.endpoints)
 
     def start(self) -> Self:
-        """Start the members that do not run, and wait until the cluster has a leader. Raises StartError."""
+        """Start the members that do not run, and wait until the cluster has a leader.
+
+        During a partition, the call does not wait for members that cannot reach a majority.
+
+        Raises:
+            StartError: A member cannot start. If this is the first start, the cluster is closed.
+        """
         try:
-            for member in self.members:
-                member.start(wait=False)
-            for member in self.members:
-                member.wait_ready()
-            self.leader()
+            self._start(self.members)
+            if any(map(self._reaches_majority, self.members)):
+                self.leader()
         except BaseException:
-            self.close()
+            if not self._has_served:
+                self.close()
             raise
+        self._has_served = True
         return self
+
+    def _start(self, members: Sequence[Member]) -> None:
+        for member in members:
+            member.start(wait=False)
+        for member in members:
+            if not member.running or self._reaches_majority(member):
+                member.wait_ready()
 
     def close(self) -> None:
         """Kill all members, close the clients, and remove the data."""
+        self._has_served = False
         self._close_clients()
         for member in self.members:
             if not member._is_inherited:
@@ -124,11 +140,7 @@ class Cluster(Started):
         chosen = members or self.members
         for member in chosen:
             member.stop()
-        for member in chosen:
-            member.start(wait=False)
-        for member in chosen:
-            if self._reaches_majority(member):
-                member.wait_ready()
+        self._start(chosen)
 
     def _reaches_majority(self, member: Member) -> bool:
         group = self._group_of.get(member)
@@ -156,11 +168,14 @@ class Cluster(Started):
             groups: One member each, or several. Members that are not listed form another group, so that
                 ``partition(etcd.leader())`` cuts off the leader. Without groups, all reach each other.
         """
-        group_of = self._group_of = {
+        group_of = {
             member: number
             for number, group in enumerate(groups)
             for member in ((group,) if isinstance(group, Member) else group)
         }
+        if not group_of.keys() <= set(self.members):
+            raise ValueError("partition takes members of this cluster, such as etcd.leader(), and no names")
+        self._group_of = group_of
         for member in self.members:
             cut = [
                 other.peer_address for other in self.members if group_of.get(other) != group_of.get(member)
