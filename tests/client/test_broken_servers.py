@@ -63,14 +63,15 @@ def test_an_answer_without_a_message_is_an_error() -> None:
     asyncio.run(run())
 
 
-def test_a_user_with_a_certificate_tries_again_after_a_change_of_users() -> None:
+@pytest.mark.parametrize("attempts", [3, 8])
+def test_a_user_with_a_certificate_tries_again_after_a_change_of_users(attempts: int) -> None:
     """Such a client has no token that it could renew. The member has not executed the call."""
 
     async def run() -> None:
         refusal = ERR_AUTH_OLD_REVISION()
 
         def answer(served: Served, stream: int, _: str) -> None:
-            if len(served.requests) < 3:
+            if len(served.requests) < attempts:
                 served.reply(stream, status=str(refusal.code), text=refusal.message)
             else:
                 served.reply(stream, pb.PutResponse(header=pb.ResponseHeader(revision=7)))

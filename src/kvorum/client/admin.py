@@ -8,6 +8,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, final
 
 from kvorum.client import limits
+from kvorum.client.deadlines import repeat_seconds
 from kvorum.client.errors import AuthenticationError, EtcdError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.operations import one_of
@@ -244,7 +245,7 @@ class AsyncMaintenance(_Service):
                     raise
             finally:
                 call.cancel()
-            await asyncio.sleep(min(limits.FIRST_REPEAT_SECONDS * 2**repeats, limits.LONGEST_REPEAT_SECONDS))
+            await asyncio.sleep(repeat_seconds(repeats))
 
     async def _alarm(self, request: pb.AlarmRequest) -> Sequence[Alarm]:
         only_reads = request.action == pb.AlarmRequest.GET

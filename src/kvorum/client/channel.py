@@ -20,7 +20,7 @@ from kvorum.client import limits
 from kvorum.client.address import Address, parse_address
 from kvorum.client.calls import ClientStream, SingleCall
 from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsRequiredError
-from kvorum.client.deadlines import Deadlines
+from kvorum.client.deadlines import Deadlines, repeat_seconds
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of
 from kvorum.client.http2 import End
 from kvorum.client.slow_read import Sent, SlowRead, patience_seconds
@@ -402,7 +402,7 @@ class MemberPool:
         """Wait before a call is repeated, once all members have had it. Raise its error at the deadline."""
         if repeats < len(self._endpoints):
             return
-        seconds = min(limits.FIRST_REPEAT_SECONDS * 2 ** min(repeats, 10), limits.LONGEST_REPEAT_SECONDS)
+        seconds = repeat_seconds(repeats)
         if deadline is not None and self._loop.time() + seconds >= deadline:
             raise _error(end)
         await asyncio.sleep(seconds)

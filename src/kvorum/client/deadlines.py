@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client import limits
+
 if TYPE_CHECKING:
     from kvorum.client.calls import SingleCall
     from kvorum.client.connection import MemberConnection
@@ -59,3 +61,8 @@ class Deadlines:
         del self._timers[number]
         for call, connection in self._slots.pop(number).items():
             self._expired(call, connection)
+
+
+def repeat_seconds(repeats: int) -> float:
+    """Return the pause before the next attempt of a call that was repeated this many times."""
+    return min(limits.FIRST_REPEAT_SECONDS * (1 << min(repeats, 10)), limits.LONGEST_REPEAT_SECONDS)

@@ -55,7 +55,7 @@ SILENT_SECONDS: Final = 0.2
 """A member that has sent nothing for this time is silent. A busy member sends some answer more often."""
 LOGINS: Final = 5
 """How often a call is sent with a new token, when members refuse the old one. Each change of a user or role
-makes all tokens old."""
+makes all tokens old. If that is the reason, the call is then repeated REPEATS times more, with pauses."""
 GRANTS: Final = 3
 """How often a lease is asked for while the answers come too late to renew it."""
 RENEWAL_SECONDS: Final = 2.0

@@ -12,6 +12,7 @@ from kvorum.client.address import Address
 from kvorum.client.calls import ClientStream
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions
+from kvorum.client.deadlines import repeat_seconds
 from kvorum.client.errors import EtcdError
 from kvorum.client.renewals import Renewals
 from kvorum.client.tracing import CallTracing
@@ -164,7 +165,7 @@ class ClientSession:
         """Make a call with the user's token and these header fields. Log in again if the token is old."""
         channel = self.channel
         started = _now()
-        for _ in range(limits.LOGINS):
+        for attempt in range(1, limits.LOGINS + limits.REPEATS + 1):
             token = self._token
             if token is None:
                 token = await self.login(channel, _remaining(timeout_seconds, started))
@@ -181,6 +182,11 @@ class ClientSession:
                 if not self.is_stale_token(error, token):
                     raise
                 refusal = error
+            if attempt >= limits.LOGINS:  # an administrator may be changing many users, one after the other
+                pause, left = repeat_seconds(attempt - limits.LOGINS), _remaining(timeout_seconds, started)
+                if refusal.message not in _OLD_REVISION or (left is not None and left <= pause):
+                    break
+                await asyncio.sleep(pause)
         raise refusal
 
     async def stream(

@@ -7,9 +7,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
-from kvorum.client import limits
 from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
+from kvorum.client.deadlines import repeat_seconds
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
@@ -382,8 +382,7 @@ class AsyncWatch:
                 self._session.channel.avoid(call.connection)
         self._failures += 1
         if self._failures > 1:
-            pause = limits.FIRST_REPEAT_SECONDS * 2 ** min(self._failures, 10)
-            await self._unless_closed(asyncio.sleep(min(pause, limits.LONGEST_REPEAT_SECONDS)))
+            await self._unless_closed(asyncio.sleep(repeat_seconds(self._failures)))
 
     def _take(self, response: pb.WatchResponse) -> Sequence[Event]:
         """Return the events of a response, and note where to continue.
