@@ -5,6 +5,7 @@ import json
 import random
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
@@ -244,3 +245,24 @@ def test_values_are_decoded_in_the_thread_that_reads_them(client: Client) -> Non
         assert cached.copy() == {"a": 1}
     client.close()
     assert list(cached.items()) == [("a", 1)]
+
+
+def test_a_thread_never_counts_half_of_a_deletion(client: Client, request: pytest.FixtureRequest) -> None:
+    request.addfinalizer(partial(sys.setswitchinterval, sys.getswitchinterval()))
+    sys.setswitchinterval(1e-6)
+    for first in range(0, 1000, 100):
+        client.txn(then=[Put(f"half/{number}", "") for number in range(first, first + 100)])
+    with client.cached("half/") as cached, ThreadPoolExecutor() as pool:
+        deleting = pool.submit(client.delete, prefix("half/"))
+        while (count := len(cached)) and not (deleting.done() and deleting.exception()):
+            assert count == 1000
+        assert not count
+
+
+def test_a_key_error_of_the_decoder_is_not_a_missing_name(client: Client) -> None:
+    client.put("fields/a", "{}")
+    with (
+        client.cached("fields/", lambda value: json.loads(value)["size"]) as cached,
+        pytest.raises(ValueError, match="KeyError"),
+    ):
+        cached.get("a")

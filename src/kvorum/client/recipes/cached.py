@@ -53,20 +53,20 @@ class AsyncCached(Mapping[str, T]):
         self.close()
 
     def __getitem__(self, name: str) -> T:
-        return self._mirror.entries[name].value()
+        return self._mirror.read(lambda entries: entries[name]).value()
 
     def __contains__(self, name: object) -> bool:
-        return name in self._mirror.entries
+        return self._mirror.read(lambda entries: name in entries)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(tuple(self._mirror.entries))
+        return iter(self._mirror.read(tuple))
 
     def __len__(self) -> int:
-        return len(self._mirror.entries)
+        return self._mirror.read(len)
 
     def copy(self) -> dict[str, T]:
         """Return all names and values, as of one revision."""
-        return {name: entry.value() for name, entry in self._mirror.copy().items()}
+        return {name: entry.value() for name, entry in self._mirror.read(dict.copy).items()}
 
     def items(self) -> ItemsView[str, T]:
         """Return all names and values, as of one revision."""

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 
 @final
@@ -38,7 +39,10 @@ class Entry(Generic[T]):
     def value(self) -> T:
         """Return the decoded value, or raise the decoder's exception."""
         if self._decoded is None:
-            self._decoded = (self._decode(self._raw),)
+            try:
+                self._decoded = (self._decode(self._raw),)
+            except KeyError as error:  # ``Mapping.get`` would take it for a missing name
+                raise ValueError(f"the decoder has raised {error!r}") from error
         return self._decoded[0]
 
 
@@ -56,7 +60,7 @@ class Mirror(Generic[T]):
         self._decode: Final = decode
         self._entries: dict[str, Entry[T]] = {}
         self._changing: Final = threading.RLock()
-        """Keeps another thread from copying the entries in the middle of a revision."""
+        """Held while the entries change. Other threads take it, so that they never read half a revision."""
         self._news = asyncio.Event()
         """Set, and replaced, when ``revision`` has grown or the mirror has ended."""
         self._task: asyncio.Task[None] | None = None
@@ -69,17 +73,15 @@ class Mirror(Generic[T]):
         """The revision of the last change of an entry."""
         self.closed = False
 
-    @property
-    def entries(self) -> dict[str, Entry[T]]:
-        """The entries. If the members have refused to continue, this raises their error."""
-        self._check_following()
-        return self._entries
+    def read(self, look: Callable[[dict[str, Entry[T]]], R]) -> R:
+        """Return what a quick function finds in the entries of one revision. Any thread may call this.
 
-    def copy(self) -> dict[str, Entry[T]]:
-        """Return the entries as of one revision. Any thread may call this."""
+        Raises:
+            EtcdError: The members have refused to continue.
+        """
         self._check_following()
         with self._changing:
-            return self._entries.copy()
+            return look(self._entries)
 
     async def start(self) -> None:
         """Read the keys, and follow them from now on."""
