@@ -74,6 +74,20 @@ def test_a_child_process_may_leave_the_block(member: Member) -> None:
         client.get("a")
 
 
+def test_a_child_process_may_exit_inside_the_block_of_a_lock(client: Client) -> None:
+    child = -1
+    try:
+        with client.lock("forked") as lock:
+            child = os.fork()
+            if not child:
+                sys.exit()
+            assert os.waitpid(child, 0)[1] == 0
+            assert client.txn(when=[lock.held], then=[])
+    finally:
+        if not child:
+            os._exit(0 if isinstance(sys.exception(), SystemExit) else 1)
+
+
 def test_a_client_cannot_be_sent_to_another_process(client: Client) -> None:
     with pytest.raises(TypeError, match="create another one in each process"):
         pickle.dumps(client.lock("a"))

@@ -66,10 +66,10 @@ async def test_a_deposed_leader_cannot_write(one: AsyncClient, other: AsyncClien
     assert await waiting
     with pytest.raises(LeaseNotFoundError):
         await old.proclaim("still me")
+    assert old.lost
     assert not await one.txn(when=[old.held], then=[Put("deposed", "old")])
     assert await one.txn(when=[new.held], then=[Put("deposed", "new")])
     await old.wait_lost()
-    assert old.lost
     await old.resign()
     leader = await old.leader()
     assert leader is not None

@@ -66,6 +66,17 @@ async def test_a_client_that_stops_waiting_leaves_the_line(one: AsyncClient, oth
     assert await other.lock("leave").acquire(wait_seconds=0)
 
 
+@with_clients(2)
+async def test_a_wait_is_cancelled_although_its_client_closes(one: AsyncClient, other: AsyncClient) -> None:
+    async with one.lock("shutdown"):
+        waiting = asyncio.create_task(other.lock("shutdown").acquire())
+        await wait_keys(one, "shutdown/", 2)
+        waiting.cancel()
+        await other.close()
+        await asyncio.wait([waiting])
+        assert waiting.cancelled()
+
+
 def test_a_lost_lock_does_not_replace_the_exception_of_its_block(client: Client) -> None:
     """A worker that catches LeaseNotFoundError and tries again would never end."""
 

@@ -174,6 +174,8 @@ class Portal:
         self, context: AbstractAsyncContextManager[Any, Any], error: type[BaseException] | None
     ) -> None:
         """Leave a context. ``error`` is the type of the exception that has ended its block, or None."""
+        if error is not None and self._process != os.getpid():
+            return  # a fork ends, and must not give back what its parent holds
         with cleanup_errors(error):  # the client may be closed
             self.finish(context.__aexit__(error, None, None))
 

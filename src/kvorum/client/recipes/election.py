@@ -3,13 +3,7 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import (
-    CompactedError,
-    DeadlineExceededError,
-    FutureRevisionError,
-    UnavailableError,
-    cleanup_errors,
-)
+from kvorum.client.errors import CompactedError, DeadlineExceededError, FutureRevisionError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Put
 from kvorum.client.recipes.leases import lost
@@ -68,9 +62,8 @@ class AsyncElection:
     async def __aenter__(self) -> "AsyncElection":
         return self
 
-    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        with cleanup_errors(error):
-            await self.resign()
+    async def __aexit__(self, *_: object) -> None:
+        await self.resign()
 
     async def campaign(self, value: Text, *, wait_seconds: float | None = None) -> bool:
         """Become the leader.
@@ -108,6 +101,7 @@ class AsyncElection:
         place = self._led()
         change = Put(place.key, encode(value), keep_lease=True)
         if not await self._client.txn(when=[place.held], then=[change]):
+            await place.leave()  # sets ``lost``
             raise lost()
 
     async def resign(self) -> None:

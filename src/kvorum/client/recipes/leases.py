@@ -3,7 +3,7 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError, UnavailableError
+from kvorum.client.errors import EtcdError, LeaseNotFoundError
 from kvorum.errors import ERR_LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
@@ -11,8 +11,11 @@ if TYPE_CHECKING:
 
 
 async def revoke(lease: "AsyncLease") -> None:
-    """Delete a lease and its keys. If no member answers, they are deleted when the lease expires."""
-    with suppress(UnavailableError, DeadlineExceededError):
+    """Delete a lease and its keys. If that fails, they are deleted when the lease expires.
+
+    The call raises no EtcdError, because that would replace the cancellation of a task that cleans up.
+    """
+    with suppress(EtcdError):
         await lease.revoke()
 
 

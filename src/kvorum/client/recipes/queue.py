@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError, cleanup_errors
+from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError
 from kvorum.client.keys import Text, prefix
 from kvorum.client.operations import Comparison, Delete, Put, Txn, lease_of
 from kvorum.client.recipes.items import Items
@@ -158,8 +158,7 @@ class AsyncJob:
                 await self._finish()
         finally:
             self._in_use = False
-            with cleanup_errors(error):
-                await revoke(self._lease)
+            await revoke(self._lease)
 
     async def _claim(self, items: Sequence[bytes]) -> KeyValue | None:
         """Try to get one of some items. The lease begins with the first attempt, not with the wait."""

@@ -3,11 +3,12 @@
 import asyncio
 import json
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
-from kvorum.client.errors import AuthenticationError, EtcdError, cleanup_errors
+from kvorum.client.errors import AuthenticationError, DeadlineExceededError, EtcdError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import revoke
@@ -42,6 +43,8 @@ class AsyncRegistry:
     An instance is registered while its program runs and reaches the members. ``ttl`` seconds after it has
     died, or was paused or cut off, it is missing from the list. So the list can contain instances that do not
     answer. An instance that is back registers itself again, but not one whose key another client has deleted.
+
+    The list of ``web`` also has the instances of ``web/admin``, because the name is a prefix of the keys.
 
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
@@ -94,14 +97,13 @@ class AsyncRegistration:
         self._task = asyncio.create_task(self._keep())
         return self
 
-    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
+    async def __aexit__(self, *_: object) -> None:
         try:
             if self._task is not None:
                 self._task.cancel()
                 await asyncio.wait([self._task])
         finally:
-            with cleanup_errors(error):
-                await revoke(self._lease)
+            await revoke(self._lease)
 
     async def _register(self) -> None:
         """Get a lease, and create the key."""
@@ -118,7 +120,8 @@ class AsyncRegistration:
         while True:
             await self._lease.wait_lost()
             try:
-                await revoke(self._lease)
+                with suppress(UnavailableError, DeadlineExceededError):  # a refused login ends this attempt
+                    await self._lease.revoke()
                 await self._register()
                 pause = limits.LONGEST_REPEAT_SECONDS
             except EtcdError as error:

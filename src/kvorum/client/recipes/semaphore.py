@@ -3,7 +3,6 @@
 from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.client.errors import cleanup_errors
 from kvorum.client.keys import Text
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.waiting import end_of
@@ -48,9 +47,8 @@ class AsyncSemaphore:
         await self.acquire()
         return self
 
-    async def __aexit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        with cleanup_errors(error):
-            await self.release()
+    async def __aexit__(self, *_: object) -> None:
+        await self.release()
 
     async def acquire(self, *, wait_seconds: float | None = None) -> bool:
         """Take a place.

@@ -23,6 +23,8 @@ class Registry(Blocking[AsyncRegistry]):
     died, or was paused or cut off, it is missing from the list. So the list can contain instances that do not
     answer. An instance that is back registers itself again, but not one whose key another client has deleted.
 
+    The list of ``web`` also has the instances of ``web/admin``, because the name is a prefix of the keys.
+
     The keys are those of ``naming/endpoints`` of etcd's Go client, so gRPC clients in Go find the instances.
     """
 
