@@ -11,6 +11,7 @@ from typing import Final
 
 import pytest
 
+from bench import first_minute
 from tests.docs.pages import ROOT
 from tests.support.client import Client
 from tests.support.process import Member, Program, clean_environment
@@ -19,6 +20,14 @@ pytestmark = pytest.mark.slow
 
 MODULE: Final = "import kvorum.raft.core; print(kvorum.raft.core.__file__)"
 """Prints a path that ends with ``.so`` if the modules are compiled."""
+BESIDE_ETCD3: Final = """
+import etcd3
+from kvorum.embed import Member
+
+with Member() as etcd, etcd.client() as client:
+    etcd3.client("127.0.0.1", int(etcd.endpoint.rpartition(":")[2])).put("colour", "green")
+    print(client.get("colour").text)
+"""
 
 
 def run(*words: str | Path, cwd: Path = ROOT, **extra: str) -> str:
@@ -79,3 +88,25 @@ def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> 
 
     assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".py\n")
     check_member(home, tmp_path / "member")
+
+
+def test_a_new_user_needs_less_than_a_minute(tmp_path: Path) -> None:
+    results = first_minute.measure(tmp_path)
+    seconds = [float(result.removesuffix(" s")) for result in results.values() if result.endswith(" s")]
+    assert 1 < sum(seconds) < 60, results
+
+
+def test_an_installation_does_not_break_the_client_etcd3(tmp_path: Path) -> None:
+    """That client cannot be imported beside a newer protobuf."""
+    run(sys.executable, "-m", "venv", tmp_path)
+    python = tmp_path / "bin" / "python"
+    run(python, "-m", "pip", "-q", "install", "etcd3==0.12.0", "protobuf==3.20.3")
+    run(python, "-m", "pip", "-q", "install", ROOT)
+    assert run(python, "-c", BESIDE_ETCD3, cwd=tmp_path) == "green\n"
+
+
+def test_the_reference_has_the_docstrings() -> None:
+    run("make", "reference")
+    pages = "".join(path.read_text() for path in (ROOT / "dist" / "reference").rglob("*.html"))
+    assert "A lock that one client at a time can have" in pages
+    assert "An etcd cluster on this machine" in pages
