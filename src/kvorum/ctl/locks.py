@@ -10,10 +10,10 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from types import FrameType
-from typing import Final, final
+from typing import Final, TypeVar, final
 
 from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.cli.flag_types import BOOL, INT64, Option, option
@@ -21,13 +21,18 @@ from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
 from kvorum.ctl.leases import renewals
 from kvorum.ctl.session import Session
+from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from kvorum.proto import v3lock_pb2 as lock
 
+R = TypeVar("R")
+
+_MEMBER_FAILED: Final = (UNAVAILABLE, DEADLINE_EXCEEDED)
+"""The second status means that no endpoint connects."""
 _SESSION_TTL: Final = 60
 _LOOK_SECONDS: Final = 0.2
-"""How often the command checks whether its session has expired."""
+"""How often the command checks whether its session has expired, and the pause before it tries again."""
 
 
 def lock_options() -> list[Option]:
@@ -121,6 +126,35 @@ class LeaseSession:
         self.expired.set()
 
 
+@contextmanager
+def _own_turn(session: Session, ttl: int, wait: Callable[[int], R]) -> Iterator[tuple[LeaseSession, R]]:
+    """Call ``wait`` with the ID of a new lease. Yield the lease and the answer.
+
+    If the member fails during the wait, the command queues again with another lease. With the same lease,
+    a member of etcd could delete the key of the second call at the end of the first one. The command fails
+    if it then gets no lease for ``ttl`` seconds.
+    """
+    give_up_at = 0.0
+    while True:
+        with ExitStack() as stack:
+            try:
+                if give_up_at:
+                    time.sleep(_LOOK_SECONDS)
+                lease = stack.enter_context(LeaseSession(session, ttl))
+                try:
+                    answer = wait(lease.id)
+                finally:
+                    give_up_at = time.monotonic() + ttl
+            except Interrupted:
+                raise CtlError(EXIT_ERROR, "context canceled") from None
+            except CallError as error:
+                if error.status not in _MEMBER_FAILED or time.monotonic() >= give_up_at:
+                    raise
+            else:
+                yield lease, answer
+                return
+
+
 def run_lock(session: Session, words: Words, params: Params) -> None:
     """Acquire a lock, and hold it until a signal arrives or while a command runs."""
     if not words:
@@ -128,12 +162,12 @@ def run_lock(session: Session, words: Words, params: Params) -> None:
             EXIT_BAD_ARGUMENTS, "lock takes a lock name argument and an optional command to execute"
         )
     name, *command = words
-    with interruptible(), LeaseSession(session, params["ttl"]) as lease:
-        request = lock.LockRequest(name=name, lease=lease.id)
-        try:
-            taken = session.client.call("v3lockpb.Lock/Lock", request, lock.LockResponse, patient=True)
-        except Interrupted:
-            raise CtlError(EXIT_ERROR, "context canceled") from None
+
+    def wait(lease_id: int) -> lock.LockResponse:
+        request = lock.LockRequest(name=name, lease=lease_id)
+        return session.client.call("v3lockpb.Lock/Lock", request, lock.LockResponse, patient=True)
+
+    with interruptible(), _own_turn(session, params["ttl"], wait) as (lease, taken):
         try:
             if command:
                 _run(command, taken)
@@ -185,14 +219,13 @@ def run_elect(session: Session, words: Words, params: Params) -> None:
         return
     if params["listen"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "proposal given but -l is set")
-    with interruptible(), LeaseSession(session, _SESSION_TTL) as lease:
-        request = election.CampaignRequest(name=words[0], lease=lease.id, value=words[1])
-        try:
-            won = session.client.call(
-                "v3electionpb.Election/Campaign", request, election.CampaignResponse, patient=True
-            )
-        except Interrupted:
-            raise CtlError(EXIT_ERROR, "context canceled") from None
+
+    def wait(lease_id: int) -> election.CampaignResponse:
+        request = election.CampaignRequest(name=words[0], lease=lease_id, value=words[1])
+        method = "v3electionpb.Election/Campaign"
+        return session.client.call(method, request, election.CampaignResponse, patient=True)
+
+    with interruptible(), _own_turn(session, _SESSION_TTL, wait) as (lease, won):
         try:
             _print_key(session, won.leader.key, "elect: session expired")
             lease.wait_expired()
@@ -203,17 +236,23 @@ def run_elect(session: Session, words: Words, params: Params) -> None:
 
 
 def _observe(session: Session, name: bytes) -> None:
+    """Print each leader once. If the member fails, continue at any endpoint."""
     request = election.LeaderRequest(name=name)
-    printer = session.printer
-    with interruptible():
-        try:
-            for leader in session.client.stream(
-                "v3electionpb.Election/Observe", request, election.LeaderResponse
-            ):
-                printer.answer(pb.RangeResponse(header=leader.header, kvs=[leader.kv]))
-                session.streams.flush()
-        except Interrupted:
-            return
-        except CallError:
-            pass
-    raise CtlError(EXIT_ERROR, "elect: observer lost")
+    printed, has_begun = 0, False
+    with interruptible(), suppress(Interrupted):
+        while True:
+            try:
+                leaders = session.client.stream(
+                    "v3electionpb.Election/Observe", request, election.LeaderResponse
+                )
+                has_begun = True
+                for leader in leaders:
+                    if leader.kv.mod_revision != printed:
+                        printed = leader.kv.mod_revision
+                        session.printer.answer(pb.RangeResponse(header=leader.header, kvs=[leader.kv]))
+                        session.streams.flush()
+            except CallError as error:
+                if has_begun and error.status in _MEMBER_FAILED:
+                    time.sleep(_LOOK_SECONDS)
+                    continue
+            raise CtlError(EXIT_ERROR, "elect: observer lost")
