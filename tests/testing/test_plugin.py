@@ -25,6 +25,20 @@ def test_without_closing_the_client(async_etcd_client):
     asyncio.run(async_etcd_client.put("a", "1"))
 """
 
+OWN_MEMBER = """
+import pytest
+from kvorum.embed import Member
+
+@pytest.fixture(scope="module")
+def etcd():
+    with Member() as member:
+        yield member
+
+def test_the_client_belongs_to_it(etcd, etcd_client):
+    etcd_client.put("a", "1")
+    assert etcd.client().get("a")
+"""
+
 SHARED = """
 import pytest
 from kvorum.client import EVERYTHING, EtcdError
@@ -249,6 +263,11 @@ def test_each_event_loop_of_pytest_asyncio(project: pytest.Pytester, default: st
 def test_a_test_may_run_a_loop_of_its_own(project: pytest.Pytester) -> None:
     project.makepyfile(OWN_LOOP)
     project.runpytest_subprocess("-W", "ignore").assert_outcomes(passed=1)
+
+
+def test_a_module_may_override_the_member(project: pytest.Pytester) -> None:
+    project.makepyfile(OWN_MEMBER)
+    project.runpytest_subprocess().assert_outcomes(passed=1)
 
 
 def test_an_old_pytest_asyncio(project: pytest.Pytester) -> None:

@@ -119,9 +119,13 @@ def etcd_cluster(kvorum_shared_cluster: Shared[Cluster], etcd_flags: Mapping[str
 
 
 @pytest.fixture
-def etcd_client(etcd: Member, kvorum_shared_member: Shared[Member]) -> Client:
-    """Return a client of ``etcd``. The tests share it as well."""
-    return kvorum_shared_member.client
+def etcd_client(etcd: Member, kvorum_shared_member: Shared[Member]) -> Iterator[Client]:
+    """Return a client of ``etcd``. The tests share it as well, unless ``etcd`` is overridden."""
+    if kvorum_shared_member.serves(etcd):
+        yield kvorum_shared_member.client
+    else:
+        with etcd.client() as client:
+            yield client
 
 
 @pytest.fixture

@@ -56,6 +56,10 @@ class Shared(Generic[S]):
             self._served.start()
         return self._served
 
+    def serves(self, served: S) -> bool:
+        """Return whether this is the shared member or cluster."""
+        return served is self._served
+
     @property
     def client(self) -> Client:
         """A client for the tests. If it was closed, or the member was stopped, the next test gets another.
