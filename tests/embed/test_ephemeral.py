@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+import pytest
 
 from kvorum.client import Client
 from tests.support import process
@@ -43,6 +44,15 @@ def test_a_killed_member_leaves_nothing(tmp_path: Path) -> None:
             assert [member.client_urls for member in client.members.list()] == [tuple(printed["endpoints"])]
         assert len(list(tmp_path.iterdir())) == 1
     wait_until(lambda: not list(tmp_path.iterdir()) or None, "the data is removed")
+
+
+@pytest.mark.parametrize("flag", ["--data-dir=", "--wal-dir=log"])
+def test_flags_that_would_leave_data_behind_are_refused(tmp_path: Path, flag: str) -> None:
+    done = subprocess.run(
+        [KVORUM, "--ephemeral", flag], cwd=tmp_path, capture_output=True, text=True, timeout=30, check=False
+    )
+    assert (done.returncode, list(tmp_path.iterdir())) == (2, [])
+    assert "temporary data" in done.stderr
 
 
 def test_the_member_ends_with_its_parent(tmp_path: Path) -> None:

@@ -776,3 +776,8 @@ def test_a_member_in_the_loop_starts_again_after_a_failed_start_or_close(tmp_pat
         asyncio.run(main())
     finally:
         failpoint.configure("")
+
+
+def test_temporary_data_cannot_have_a_kept_log() -> None:
+    with pytest.raises(ValueError, match="wal-dir needs a data directory"):
+        Member(wal_dir="log")

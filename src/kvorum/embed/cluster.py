@@ -139,7 +139,9 @@ class Cluster(Started):
         """
         chosen = members or self.members
         for member in chosen:
-            member.stop()
+            member.begin_stop()  # together, because calls at the last member cannot end without the others
+        for member in chosen:
+            member._finish_stop()
         self._start(chosen)
 
     def _reaches_majority(self, member: Member) -> bool:

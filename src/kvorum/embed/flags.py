@@ -24,6 +24,8 @@ def kept_directory(
         raise ValueError("the name of the data directory is empty; use None for temporary data")
     if in_memory and chosen is not None:
         raise ValueError("in_memory=True cannot be combined with a data directory")
+    if chosen is None and "wal-dir" in flags:
+        raise ValueError("wal-dir needs a data directory, because the log would outlive temporary data")
     return None if chosen is None else os.path.abspath(chosen)
 
 

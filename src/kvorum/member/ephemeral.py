@@ -50,9 +50,14 @@ def prepare(arguments: Sequence[str], environment: MutableMapping[str, str]) -> 
     for name in [name for name in environment if name.startswith("ETCD_")]:
         del environment[name]
     parent = os.getppid()
-    kept = parse_command_line(arguments, FLAGS).values.get("data-dir")
+    given = parse_command_line(arguments, FLAGS).values
+    kept = given.get("data-dir")
+    if kept == "":
+        raise FlagError("--data-dir is empty; leave it out for temporary data")
     if kept is not None:
         _wait_unlocked(Path(str(kept)))
+    elif given.get("wal-dir"):
+        raise FlagError("--wal-dir needs --data-dir, because the log would outlive temporary data")
     else:
         directory = tempfile.mkdtemp(prefix="kvorum-")
         remove_at_end(directory)
