@@ -52,3 +52,10 @@ def test_tls_without_files() -> None:
 def test_discovery_is_not_ignored() -> None:
     with pytest.raises(ValueError, match="ETCDCTL_DISCOVERY_SRV"):
         from_environment({"ETCDCTL_DISCOVERY_SRV": "example.com"})
+
+
+def test_wrong_settings_are_named_at_once() -> None:
+    with pytest.raises(ValueError, match="line break"):
+        Client(token="from a file\n")
+    with pytest.raises(TypeError, match="tls must be"):
+        Client(tls=True)  # type: ignore[arg-type]

@@ -88,10 +88,14 @@ class AsyncClient:
             tracer: An OpenTelemetry tracer, which gets a span for each call.
 
         Raises:
-            ValueError: An endpoint is malformed.
+            ValueError: An endpoint or the token is malformed.
             OSError: A certificate cannot be read.
         """
         addresses = parse_endpoints(endpoints)
+        if not (token.isascii() and token.isprintable()):
+            raise ValueError("the token has a line break or another invalid character")
+        if not isinstance(tls, Tls | None):
+            raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
         if tls is None:
             options = ConnectionOptions(context_of(None, addresses))
         else:

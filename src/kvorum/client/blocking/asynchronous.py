@@ -69,7 +69,7 @@ class Client(Blocking[AsyncClient]):
             tracer: An OpenTelemetry tracer, which gets a span for each call.
 
         Raises:
-            ValueError: An endpoint is malformed.
+            ValueError: An endpoint or the token is malformed.
             OSError: A certificate cannot be read.
         """
         self._portal = Portal()

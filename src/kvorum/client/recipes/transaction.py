@@ -30,7 +30,9 @@ class AsyncTransaction:
 
     Leaving the loop by ``break``, ``return`` or an exception writes nothing. Because the body can run several
     times, it should have no other effects. A process that is paused in the body does no harm: it begins
-    again. The members allow 128 keys that are read and 128 writes, unless ``--max-txn-ops`` is higher.
+    again, or gets CompactedError if its revision was compacted meanwhile.
+
+    The members allow 128 keys that are read and 128 writes, unless ``--max-txn-ops`` is higher.
 
     Raises, at the end of the body:
         ConflictError: Other clients have changed the keys in each of the attempts.
