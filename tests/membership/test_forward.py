@@ -66,8 +66,8 @@ class Leader(UnexpectedRequests):
         self.posted.append((url, path, len(asked)))
         if self.held is not None:
             await self.held.wait()
-        await (asyncio.Event().wait() if url in self.silent else asyncio.sleep(0))
-        if url in self.down:
+        await asyncio.sleep(timeout_seconds if url in self.silent else 0)
+        if url in self.down | self.silent:
             raise OSError("connection refused")
         if self.status != 200:
             return Answer(self.status)
@@ -286,7 +286,28 @@ def test_a_request_about_one_lease_reaches_the_second_url(monkeypatch: pytest.Mo
     async def scenario(follower: Follower) -> None:
         follower.network.ttls = {7: 30}
         follower.network.silent = {"http://10.0.0.2:1"}
-        assert [await follower.leader_leases.renew(7) for _ in range(3)] == [None, 30, 30]
+        await follower.leader_leases.renew(7)
+        follower.network.posted.clear()
+        assert await follower.leader_leases.renew(7) == 30
+        assert [url for url, _, _ in follower.network.posted] == ["http://10.0.0.2:2"]
+
+    run(scenario)
+
+
+def test_only_a_failure_of_a_url_makes_requests_begin_with_the_next_one() -> None:
+    """The next one may drop packets. A cancelled call and the previous leader say nothing about this URL."""
+
+    async def scenario(follower: Follower) -> None:
+        network = follower.network
+        follower.leader, network.down = 3, {"http://10.0.0.3:2380"}
+        assert await follower.leader_leases.renew(7) is None
+        follower.leader, network.held = LEADER, asyncio.Event()
+        for _ in range(2):
+            renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+            await settle()
+            renewal.cancel()
+            await settle()
+            assert network.posted[-1][0] == "http://10.0.0.2:1"
 
     run(scenario)
 

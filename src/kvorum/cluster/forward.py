@@ -7,7 +7,6 @@ call has a deadline. Source: etcd ``v3_server.go`` (waitLeader, LeaseRenew), ``s
 ``cluster_util.go`` (promoteMemberHTTP).
 """
 
-import asyncio
 from collections.abc import Sequence
 from typing import Final, Protocol, final
 
@@ -97,8 +96,8 @@ class LeaderClient:
         self._client: Final = client
         self._timers: Final = timers
         self.timeout_seconds: Final = timeout_seconds
-        self._first_url = 0
-        """The position among the leader's URLs at which ``post`` begins."""
+        self._first_url = ""
+        """The URL after the last one that has failed. ``post`` begins there if the leader has it."""
 
     def leader(self) -> MemberInfo | None:
         """Return the leader, or None if there is none or this member is the leader."""
@@ -108,28 +107,21 @@ class LeaderClient:
     async def post(self, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
         """Send the leader a request that may be repeated. Returns None without another leader or a response.
 
-        ``timeout_seconds`` applies to each of the leader's URLs. The call begins with the URL after the last
-        one that failed. So a caller that gives up while a URL drops packets reaches the next one next time.
+        ``timeout_seconds`` applies to each of the leader's URLs. A URL that has failed is tried last, so that
+        one that drops packets does not delay every request.
         """
         leader = self.leader()
         headers = (("Content-Type", "application/protobuf"),) if body else ()
         urls = leader.peer_urls if leader is not None else ()
-        for number in range(self._first_url, self._first_url + len(urls)):
-            position = number % len(urls)
+        first = urls.index(self._first_url) if self._first_url in urls else 0
+        for number in range(first, first + len(urls)):
+            url = urls[number % len(urls)]
             try:
                 return await self._client.post(
-                    urls[position],
-                    path,
-                    body,
-                    headers=headers,
-                    timeout_seconds=timeout_seconds,
-                    repeatable=True,
+                    url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
                 )
             except (OSError, ValueError):
-                self._first_url = position + 1
-            except asyncio.CancelledError:
-                self._first_url = position + 1
-                raise
+                self._first_url = urls[(number + 1) % len(urls)]
         return None
 
     async def wait_to_retry(self, deadline: float) -> None:
