@@ -9,6 +9,9 @@ from typing import Final
 import lmdb
 
 from kvorum.mvcc.revision import revision
+from kvorum.raft.types import Entry, HardState
+from kvorum.wal.record import WalSnapshot
+from kvorum.wal.recovery import recover, valid_snapshots
 from tests.support import process
 from tests.support.process import Member
 from tests.utl.conftest import Done, Run, Stopped
@@ -156,3 +159,16 @@ def test_the_database_of_another_cluster(tmp_path: Path, kvorumutl: Run) -> None
     os.replace(other / DATABASE, root / DATABASE)
     (found,) = findings(kvorumutl("verify", root, "-w", "json"))
     assert "another cluster" in found["problem"]
+
+
+def test_the_marker_of_an_older_snapshot_may_come_last(stopped: Stopped, kvorumutl: Run) -> None:
+    """A snapshot of the leader can overtake the member's own. This one lacks its file, and nothing else."""
+    own = valid_snapshots(str(stopped.wal))[-1]
+    log = recover(str(stopped.wal), own)
+    received = WalSnapshot(1000, log.state.term, own.conf_state)
+    state = HardState(received.term, log.state.vote, 1001)
+    log.wal.flush(log.wal.prepare(state, [Entry(term=received.term, index=1001)], received))
+    log.wal.save_snapshot(own)
+    log.wal.close()
+    (found,) = findings(kvorumutl("verify", stopped.root, "-w", "json"))
+    assert "at index 1000, but there is no such file" in found["problem"]

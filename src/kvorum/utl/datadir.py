@@ -131,13 +131,15 @@ class LogScan:
     @property
     def snapshot_index(self) -> int:
         """Index of the newest committed snapshot with a marker in the log, or 0."""
-        return max((marker.index for marker in self.committed_markers()), default=0)
+        return self.newest_marker.index
 
     @property
     def last_index(self) -> int:
         """Index of the last entry, or of the snapshot that replaces it."""
         return max(self._last_entry, self.snapshot_index)
 
-    def committed_markers(self) -> list[WalSnapshot]:
-        """Return the markers of committed snapshots, oldest first."""
-        return [marker for marker in self.reader.markers if marker.index <= self.reader.state.commit]
+    @property
+    def newest_marker(self) -> WalSnapshot:
+        """The marker of the newest committed snapshot. That of a slow, older snapshot can follow it."""
+        committed = (marker for marker in self.reader.markers if marker.index <= self.reader.state.commit)
+        return max(committed, key=lambda marker: marker.index, default=WalSnapshot())

@@ -97,10 +97,7 @@ def _log(data: DataDir, findings: list[Finding]) -> LogScan | None:
     try:
         scan = LogScan(data.wal)
         scan.reader.finish(folder)
-        committed = scan.committed_markers()
-        # After the newest snapshot, no committed entry may be missing.
-        start = committed[-1] if committed else WalSnapshot()
-        verify(folder, start)
+        verify(folder, scan.newest_marker)  # after it, no committed entry may be missing
     except CorruptWalError as error:
         findings.append(Finding(error.path, f"{error.reason} at byte offset {error.offset}", REMEDY))
     except WalError as error:

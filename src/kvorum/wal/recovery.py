@@ -151,7 +151,7 @@ def read_log(
 
 
 def valid_snapshots(directory: str, *, disk: Disk | None = None) -> list[WalSnapshot]:
-    """Return the markers of all committed snapshots, oldest first (etcd ``ValidSnapshotEntries``).
+    """Return the markers of all committed snapshots, in the order of the log (etcd ``ValidSnapshotEntries``).
 
     Raises:
         WalError: the log is damaged, or a segment is missing.
