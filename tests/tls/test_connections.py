@@ -2,6 +2,7 @@
 
 import asyncio
 import datetime
+import os
 import select
 import socket
 import ssl
@@ -32,6 +33,7 @@ from tests.http.serving import HOST, Serving, read_all, serving
 from tests.peer.test_transport import Run, run
 from tests.support.certificates import Authority, Pair
 from tests.support.examples import examples
+from tests.support.waiting import wait_until
 
 __all__ = ["run"]
 
@@ -291,16 +293,27 @@ def test_a_refused_session_cannot_be_resumed(authority: Authority, server_pair: 
                 refusals(server, " revoked", attempt)
 
 
-def test_few_sessions_are_cached(authority: Authority, server_pair: Pair, client_pair: Pair) -> None:
+@pytest.mark.parametrize("end", ["by the server", "with close_notify", "inside a record", "refused name"])
+def test_few_sessions_are_cached(
+    authority: Authority, server_pair: Pair, client_pair: Pair, end: str
+) -> None:
     """A client of TLS 1.2 without tickets could fill OpenSSL's cache with 3 GiB of certificates."""
     context = authority.context(client_pair)
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_TICKET
-    tls = ServerTls.load(info(authority, server_pair), Logger([]))
+    names = ("another",) if end == "refused name" else ()
+    tls = ServerTls.load(info(authority, server_pair, allowed_cns=names), Logger([]))
     with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
         for _ in range(MAX_CACHED_SESSIONS + 50):
-            assert who(server, context) == b"None"
-        assert tls.context.latest.session_stats()["number"] < MAX_CACHED_SESSIONS + 10
+            if end == "by the server":
+                assert who(server, context) == b"None"
+                continue
+            with secure(server, context) as connection, suppress(OSError):
+                if end == "inside a record":
+                    os.write(connection.fileno(), b"\x17\x03\x03\x10\x00half")
+                else:
+                    connection.unwrap()
+        wait_until(lambda: tls.context.latest.session_stats()["number"] < MAX_CACHED_SESSIONS + 10)
 
 
 def test_a_further_certificate_that_cannot_be_parsed(authority: Authority, server_pair: Pair) -> None:

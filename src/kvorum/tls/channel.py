@@ -6,6 +6,7 @@ event loops behave the same. Wire format: RFC 8446, RFC 5246.
 """
 
 import ssl
+from contextlib import suppress
 from typing import Final, final
 
 from kvorum import limits
@@ -14,6 +15,10 @@ RECORD_BYTES: Final = 16 * 1024
 """The largest plain content of a record (RFC 8446 section 5.1). One read returns at most this much."""
 _HEADER_BYTES: Final = 5
 """A record's type and version, then the length of the rest in two bytes."""
+_ALERT: Final = 21
+"""The type of the record that ends a session of TLS 1.2."""
+_BROKEN_RECORD: Final = b"\x17\x03\x03\x00\x40" + bytes(0x40)
+"""A record of data that cannot be decrypted."""
 
 _RECORDS_PER_CALL: Final = 64
 """Records that are decrypted at once. A read has 16 full ones, or 11,000 with one byte, which take 20 ms."""
@@ -98,7 +103,13 @@ class Channel:
         anyway.
         """
         pieces: list[bytes] = []
-        while len(pieces) < _RECORDS_PER_CALL and (encrypted := self._next_piece()):
+        while len(pieces) < _RECORDS_PER_CALL:
+            is_start = not self._missing
+            if not (encrypted := self._next_piece()):
+                break
+            if encrypted[0] == _ALERT and is_start and self._is_cache_full():
+                self.ended = True  # OpenSSL must not read it: see ``leave_cache``
+                break
             self._incoming.write(encrypted)
             try:
                 piece = self.session.read(RECORD_BYTES)
@@ -158,18 +169,30 @@ class Channel:
         return b"".join(records)
 
     def send_close_notify(self) -> None:
-        """Tell the peer that no more data follows.
-
-        OpenSSL drops a session from its cache if it ends without this notice. Python has no other way to do
-        that, so a server of TLS 1.2 sends none while its cache is full.
-        """
-        session = self.session
-        if session.version() == "TLSv1.2" and session.context.session_stats()["number"] > MAX_CACHED_SESSIONS:
+        """Tell the peer that no more data follows, unless that would prevent ``leave_cache``."""
+        if self._is_cache_full():
             return
         try:
-            session.unwrap()
+            self.session.unwrap()
         except ssl.SSLError:
             pass  # the session is broken, or the peer has not answered; as in Go, its answer is not awaited
+
+    def leave_cache(self) -> None:
+        """Remove the session from a server's cache if that is full. Call it after the connection has ended.
+
+        Python has no method for that, but OpenSSL removes a session that fails. A session cannot fail after
+        OpenSSL has sent or read a close_notify.
+        """
+        if self._is_cache_full():
+            self._incoming.write(bytes(self._missing) + _BROKEN_RECORD)
+            with suppress(ssl.SSLError):
+                self.session.read(RECORD_BYTES)
+
+    def _is_cache_full(self) -> bool:
+        session = self.session
+        return (
+            session.version() == "TLSv1.2" and session.context.session_stats()["number"] > MAX_CACHED_SESSIONS
+        )
 
     def take_output(self) -> bytes:
         """Return the bytes to send now, possibly none."""

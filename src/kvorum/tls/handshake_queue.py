@@ -216,7 +216,7 @@ class PendingHandshake(asyncio.Protocol):
 
     __slots__ = (
         "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
-        "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
+        "_hello", "_hello_complete", "_is_complete", "_queue", "_transport", "_transport_ready",
         "received_bytes", "setting_up", "since",
     )  # fmt: skip
 
@@ -247,6 +247,8 @@ class PendingHandshake(asyncio.Protocol):
         self._hello = b""
         self._hello_complete = False
         self._channel: Channel | None = None
+        self._is_complete = False
+        """Whether OpenSSL has finished the handshake. The certificate may still be refused."""
         self._certificates: tuple[Certificate, ...] = ()
         self._address_check: asyncio.Task[None] | None = None
 
@@ -294,6 +296,8 @@ class PendingHandshake(asyncio.Protocol):
         else:
             self.refuse("EOF")
         self._transport = None
+        if self._is_complete and self._channel is not None:
+            self._channel.leave_cache()
 
     # --- what the queue calls -------------------------------------------------------------------------
 
@@ -364,10 +368,11 @@ class PendingHandshake(asyncio.Protocol):
         channel, transport = self._channel, self._transport
         assert channel is not None
         if transport is None or transport.is_closing():
+            channel.leave_cache()
             return
         transport.resume_reading()
         try:
-            is_done = result()
+            self._is_complete = result()
         except ssl.SSLError as error:
             self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
             return
@@ -377,7 +382,7 @@ class PendingHandshake(asyncio.Protocol):
         output = channel.take_output()
         if output:
             transport.write(output)
-        if is_done and not transport.is_closing():  # the write may have failed
+        if self._is_complete and not transport.is_closing():  # the write may have failed
             self._check_certificate(channel, transport)
 
     def _check_certificate(self, channel: Channel, transport: asyncio.Transport) -> None:

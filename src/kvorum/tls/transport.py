@@ -67,6 +67,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if not self._lost:
             self._lost = self._closing = True
             self._reading.release()
+            self._channel.leave_cache()
             protocol, self._protocol = self._protocol, None
             if protocol is not None:
                 protocol.connection_lost(exc or self._failure)
