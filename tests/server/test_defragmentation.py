@@ -1,5 +1,6 @@
 """Defragment: the file shrinks while clients are served, and a crash at any step leaves a whole database."""
 
+import asyncio
 import json
 import os
 import shutil
@@ -16,6 +17,7 @@ from kvorum import embed
 from kvorum.mvcc.defragment import Change, DatabaseCopy
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.grpc_health_v1_pb2 import HealthCheckResponse
+from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client
@@ -270,3 +272,21 @@ def test_clients_can_use_other_members_meanwhile(start_member: StartMember) -> N
         assert next(statuses) == HealthCheckResponse.NOT_SERVING
         assert next(statuses) == HealthCheckResponse.SERVING
         watch.cancel()
+
+
+def test_a_member_in_a_program_leaves_no_defragmentation_behind(tmp_path: Path) -> None:
+    async def run() -> None:
+        async with embed.LoopMember(data_dir=tmp_path) as member:
+            assert member._member is not None
+            defragmenter = member._member.node.background_jobs.defragmenter
+            waiting = asyncio.create_task(defragmenter.run())
+            while not copies():  # noqa: ASYNC110 - in every turn
+                await asyncio.sleep(0)
+            waiting.cancel()  # as a client that has given up
+        assert not defragmenter.is_running
+        assert not copies()
+
+    def copies() -> list[Path]:
+        return list((tmp_path / "member" / "snap").glob(f"{TEMPORARY_PREFIX}*"))
+
+    asyncio.run(run())

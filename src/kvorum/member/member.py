@@ -474,6 +474,7 @@ class Member:
         await idle.wait()
         self._cluster_services.stop()
         await self._transport.stop()
+        await self.node.background_jobs.defragmenter.stop()
 
 
 def _files_of(config: Config, parts: MemberParts, sink: SnapshotSink) -> MemberFiles:

@@ -114,6 +114,12 @@ class Defragmenter:
         if error is not None:
             raise error
 
+    async def stop(self) -> None:
+        """Cancel a running defragmentation, and wait until its thread and its files are gone."""
+        if self._running is not None:
+            self._running.cancel()
+            await asyncio.wait([self._running])
+
     def _ended(self, _task: asyncio.Task[EtcdError | None]) -> None:
         self._running = None
         if self.on_change is not None:
