@@ -208,12 +208,14 @@ def test_a_repeated_call_that_is_cancelled_keeps_the_lock(both: Both) -> None:
     """The deadlines end the calls at different steps. Thousands of keys in the queue make them long."""
     with party(both.kvorum) as p:
         p.grant(0x801)
-        p.lock(b"twice", 0x801).answer()
+        p.lock(b"repeated", 0x801).answer()
         for start in range(0, 10_000, 100):
-            p.client.txn(success=[put(b"twice/later%d" % (start + number), b"", 0) for number in range(100)])
+            p.client.txn(
+                success=[put(b"repeated/later%d" % (start + number), b"", 0) for number in range(100)]
+            )
         for milliseconds in range(1, 20):
-            p.lock(b"twice", 0x801, seconds=milliseconds / 1000).answer()
-            assert p.client.get(key_of(b"twice", 0x801)) is not None
+            p.lock(b"repeated", 0x801, seconds=milliseconds / 1000).answer()
+            assert p.client.get(key_of(b"repeated", 0x801)) is not None
 
 
 @pytest.mark.parametrize("service", ["lock", "campaign"])
