@@ -5,17 +5,13 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from pathlib import Path
-from typing import IO
 
 import grpc
 import pytest
 
-from kvorum.client import Client as PythonClient
-from kvorum.client import prefix
 from kvorum.ctl import check
 from kvorum.ctl.client import Client as ToolClient
 from kvorum.ctl.errors import CallError
@@ -27,7 +23,7 @@ from tests.ctl.test_like_etcdctl import etcdctl
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.client import Client
-from tests.support.process import Member, Program
+from tests.support.process import Member
 from tests.support.waiting import wait_until
 
 
@@ -57,32 +53,8 @@ def test_a_lock_ends_with_its_lease(member: Member) -> None:
         assert (holder.returncode, b"session expired" in said) == (1, True)
 
 
-@pytest.mark.parametrize("program", [process.kvorum, process.etcd])
-def test_commands_that_wait_survive_a_restart(tmp_path: Path, program: Callable[[], Program]) -> None:
-    with Member(program(), tmp_path / "data") as member, ExitStack() as stack:
-
-        def start(*words: str) -> IO[bytes]:
-            tool = [str(Path(sys.executable).with_name("kvorumctl")), "--endpoints", member.endpoint]
-            command = stack.enter_context(subprocess.Popen([*tool, *words], stdout=subprocess.PIPE))
-            stack.callback(command.kill)
-            assert command.stdout is not None
-            return command.stdout
-
-        client = stack.enter_context(PythonClient(member.endpoint))
-        with client.lock("lock", ttl=60), client.election("election", ttl=60) as election:
-            election.campaign("first")
-            locking, electing = start("lock", "lock", "echo", "locked"), start("elect", "election", "second")
-            observing = start("elect", "-l", "election")
-            assert [observing.readline(), observing.readline()][1] == b"first\n"
-            wait_until(lambda: client.count(prefix("lock/")) + client.count(prefix("election/")) == 4)
-            member.restart()
-        assert locking.readline() == b"locked\n"
-        assert [electing.readline(), electing.readline()][1] == b"second\n"
-        assert [observing.readline(), observing.readline()][1] == b"second\n"
-
-
 def test_a_stream_of_a_closed_client_fails_like_a_call(member: Member) -> None:
-    """The thread that renews a lock's lease may begin after the command has ended."""
+    """A thread of the command may send a request after the command has ended."""
     with ToolClient(Settings(endpoints=(member.endpoint,))) as client:
         stream = client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(), pb.LeaseKeepAliveResponse)
     with pytest.raises(CallError, match="the client was closed"):

@@ -15,7 +15,6 @@ from kvorum.ctl.client import address_of
 from kvorum.ctl.endpoints import member_list
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.leases import steady_renewals
-from kvorum.ctl.locks import LeaseSession
 from kvorum.ctl.response_format import to_plain
 from kvorum.ctl.session import Session, StandardStreams
 from kvorum.ctl.settings import Settings
@@ -90,11 +89,6 @@ class SimulatedClient:
         self.client = self.streams = self.printer = self
         self.calls: list[str] = []
 
-    def call(self, method: str, *_: object) -> pb.LeaseGrantResponse:
-        """Answer each unary call like a LeaseGrant."""
-        self.calls.append(method)
-        return pb.LeaseGrantResponse(ID=7, TTL=1)
-
     def stream(self, *_: object, **__: object) -> SimulatedStream:
         """Open the stream, or fail like a client that finds no endpoint in time."""
         if not (self._connects.pop(0) if len(self._connects) > 1 else self._connects[0]):
@@ -110,16 +104,6 @@ class SimulatedClient:
 
     def flush(self) -> None:
         """Do nothing."""
-
-
-def test_a_lock_ends_with_its_lease_if_the_member_is_silent() -> None:
-    simulated = SimulatedClient(pb.LeaseKeepAliveResponse(ID=7, TTL=1))
-    began = time.monotonic()
-    with LeaseSession(cast(Session, simulated), 1) as lease:
-        lease.wait_expired()
-    assert 0.9 < time.monotonic() - began < 10
-    assert simulated.calls == ["Lease/LeaseGrant"], "a revocation could wait for the silent member"
-    simulated.client.stream().cancel()
 
 
 def test_a_lease_is_renewed_until_it_must_have_expired() -> None:

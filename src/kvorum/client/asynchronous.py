@@ -1,9 +1,8 @@
 """``AsyncClient``, the client for asyncio. ``Client`` offers the same to other programs."""
 
-import copy
 import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any, Final, SupportsIndex, TypeVar, final, overload
+from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, final, overload
 
 from google.protobuf.message import Message
 
@@ -92,7 +91,7 @@ class AsyncClient:
             OSError: A certificate cannot be read.
         """
         addresses = parse_endpoints(endpoints)
-        if not (token.isascii() and token.isprintable()):
+        if token and not (token.isascii() and token.isprintable()):
             raise ValueError("the token has a line break or another invalid character")
         if not isinstance(tls, Tls | None):
             raise TypeError("tls must be a kvorum.client.Tls; an https endpoint needs none")
@@ -101,7 +100,7 @@ class AsyncClient:
         else:
             latest = latest_context(tls, addresses)
             options = ConnectionOptions(server_name=tls.server_name, latest_context=latest)
-        self._session: Final = ClientSession(
+        self._session = ClientSession(
             ClientSettings(
                 addresses,
                 options,
@@ -138,9 +137,14 @@ class AsyncClient:
 
         The two clients share their connections. Closing one of them closes both.
         """
-        other = copy.copy(self)
-        other._timeout = seconds
-        return other
+        return self._of(self._session, seconds)
+
+    @staticmethod
+    def _of(session: ClientSession, timeout_seconds: float | None) -> "AsyncClient":
+        """Return a client that uses existing connections."""
+        client = object.__new__(AsyncClient)
+        client._session, client._timeout = session, timeout_seconds
+        return client
 
     # -- keys ----------------------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ Like etcd's client, it tries all endpoints until one connects, and gives each ca
 import asyncio
 import time
 from collections.abc import Coroutine, Iterator
-from typing import Any, Final, Generic, TypeVar, final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, final
 
 from google.protobuf.message import Message
 
@@ -22,8 +22,11 @@ from kvorum.client.security import Tls, context_of
 from kvorum.client.session import ClientSession, ClientSettings, decode
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.settings import Settings
-from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, INTERNAL, RESOURCE_EXHAUSTED
+from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
 from kvorum.regular_files import check_readable
+
+if TYPE_CHECKING:
+    from kvorum.client.asynchronous import AsyncClient
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
@@ -121,15 +124,18 @@ class Client:
         self._portal.run(self._session.close())
         self._portal.close()
 
-    def call(
-        self,
-        method: str,
-        request: Message,
-        response: type[R],
-        endpoint: str | None = None,
-        *,
-        patient: bool = False,
-    ) -> R:
+    def for_recipes(self) -> "AsyncClient":
+        """Log in, and return a client with the same connections. Pass its coroutines to ``run``."""
+        from kvorum.client.asynchronous import AsyncClient  # imported here, because few commands need it
+
+        self.run(self._login())
+        return AsyncClient._of(self._session, self._seconds)
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Return the result of a coroutine that makes calls. Raises CallError."""
+        return _run(self._portal, coroutine)
+
+    def call(self, method: str, request: Message, response: type[R], endpoint: str | None = None) -> R:
         """Make a unary call.
 
         Args:
@@ -137,15 +143,10 @@ class Client:
             request: The request message.
             response: The class of the response.
             endpoint: The endpoint to call, or None for the first reachable one.
-            patient: Wait for the response without a timeout.
 
         Raises:
             CallError: The call was refused, or no endpoint was reachable in time.
         """
-        if patient:
-            for answer in self.stream(method, request, response):
-                return answer
-            raise CallError(INTERNAL, "the member has sent no response")
         self._check_size(request)
         return _run(self._portal, self._call(method, request, response, endpoint))
 

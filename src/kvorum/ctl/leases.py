@@ -123,20 +123,15 @@ def steady_renewals(session: Session, number: int) -> Iterator[pb.LeaseKeepAlive
 
 
 def renewals(
-    session: Session,
-    number: int,
-    ended: threading.Event | None = None,
-    timeout_seconds: float | None = None,
+    session: Session, number: int, timeout_seconds: float | None
 ) -> Iterator[pb.LeaseKeepAliveResponse]:
     """Renew a lease three times in its TTL, and yield the responses. TTL 0 means that the lease is gone.
 
-    Set ``ended`` to end the stream. It is also set when the stream has ended. ``timeout_seconds`` is the
-    longest duration of the stream.
+    ``timeout_seconds`` is the longest duration of the stream. A member that loses its leader ends it sooner.
 
     Raises:
         CtlError: The member does not respond.
     """
-    pause = threading.Event() if ended is None else ended
     request = pb.LeaseKeepAliveRequest(ID=number)
     stream = session.client.stream(
         "Lease/LeaseKeepAlive",
@@ -144,17 +139,16 @@ def renewals(
         pb.LeaseKeepAliveResponse,
         several=True,
         timeout_seconds=timeout_seconds,
+        require_leader=True,
     )
     try:
         for response in stream:
             yield response
-            if pause.wait(min(response.TTL / 3, threading.TIMEOUT_MAX)):
-                return
+            time.sleep(max(0.0, min(response.TTL / 3, threading.TIMEOUT_MAX)))
             stream.send(request)
     except CallError as error:
         raise CtlError(EXIT_BAD_CONNECTION, error.message) from None
     finally:
-        pause.set()
         stream.cancel()
 
 

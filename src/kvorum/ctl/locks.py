@@ -1,38 +1,29 @@
 """``lock`` and ``elect``: hold a lock or a leadership with a lease that is renewed.
 
-The members' Lock and Election services do the waiting, so this command waits in the same queue as etcd's
-clients. The lease is revoked when the command ends; etcdctl lets it expire. Source of behaviour: etcdctl
-``command/lock_command.go``, ``elect_command.go``, etcd ``client/v3/concurrency``.
+The commands wait in the same queue as etcd's clients, with the recipes of ``kvorum.client``. So they keep
+their place while members fail. The lease is revoked when the command ends; etcdctl lets it expire. Source of
+behaviour: etcdctl ``command/lock_command.go``, ``elect_command.go``.
 """
 
+import math
 import os
 import signal
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from types import FrameType
-from typing import Final, TypeVar, final
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Final
 
 from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.cli.flag_types import BOOL, INT64, Option, option
+from kvorum.client.recipes.election import AsyncLeaders
+from kvorum.client.recipes.line import Place
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
-from kvorum.ctl.leases import renewals
 from kvorum.ctl.session import Session
-from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.proto import v3election_pb2 as election
-from kvorum.proto import v3lock_pb2 as lock
 
-R = TypeVar("R")
-
-_MEMBER_FAILED: Final = (UNAVAILABLE, DEADLINE_EXCEEDED)
-"""The second status means that no endpoint connects."""
 _SESSION_TTL: Final = 60
-_LOOK_SECONDS: Final = 0.2
-"""How often the command checks whether its session has expired, and the pause before it tries again."""
 
 
 def lock_options() -> list[Option]:
@@ -50,16 +41,13 @@ class Interrupted(Exception):  # noqa: N818 - nothing is wrong
 
 
 @contextmanager
-def interruptible() -> Iterator[None]:
-    """Make SIGINT and SIGTERM raise Interrupted in the main thread, each time that they arrive."""
+def _on_signals(handle: Callable[[], None]) -> Iterator[None]:
+    """Call a function in the main thread each time that SIGINT or SIGTERM arrives."""
     if threading.current_thread() is not threading.main_thread():
         yield  # only the main thread gets signals; tests also use other threads
         return
-
-    def raise_it(number: int, frame: FrameType | None) -> None:
-        raise Interrupted
-
-    before = {number: signal.signal(number, raise_it) for number in (signal.SIGINT, signal.SIGTERM)}
+    numbers = (signal.SIGINT, signal.SIGTERM)
+    before = {number: signal.signal(number, lambda *_: handle()) for number in numbers}
     try:
         yield
     finally:
@@ -67,92 +55,35 @@ def interruptible() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-@final
-class LeaseSession:
-    """A lease that a thread renews. As a context manager, it revokes the lease at the end.
+def _interruptible() -> AbstractContextManager[None]:
+    """Make SIGINT and SIGTERM raise Interrupted."""
 
-    A broken stream of renewals is reopened, if necessary at another endpoint, while the lease may still
-    exist. ``expired`` is set when the lease has expired, or may have.
-    """
+    def interrupt() -> None:
+        raise Interrupted
 
-    def __init__(self, session: Session, ttl: int) -> None:
-        self._session: Final = session
-        self._closed: Final = threading.Event()
-        self._stream_ended = threading.Event()
-        self.expired: Final = threading.Event()
-        asked_at = time.monotonic()
-        granted = session.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=ttl), pb.LeaseGrantResponse)
-        self.id: Final = granted.ID
-        self._lives_until = asked_at + granted.TTL
-        self._thread: Final = threading.Thread(target=self._renew, daemon=True)
-
-    def __enter__(self) -> "LeaseSession":
-        self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._closed.set()
-        self._stream_ended.set()
-        if self.expired.is_set():
-            return
-        try:
-            request = pb.LeaseRevokeRequest(ID=self.id)
-            self._session.call("Lease/LeaseRevoke", request, pb.LeaseRevokeResponse)
-        except CallError:
-            pass  # the lease expires
-
-    def _renew(self) -> None:
-        is_there = True
-        while is_there and not self._closed.is_set() and time.monotonic() < self._lives_until:
-            self._stream_ended = threading.Event()
-            try:
-                for response in renewals(self._session, self.id, self._stream_ended):
-                    is_there = response.TTL > 0
-                    if not is_there:
-                        break
-                    self._lives_until = time.monotonic() + response.TTL
-            except CtlError:
-                self._closed.wait(_LOOK_SECONDS)
-        if not self._closed.is_set():
-            self.expired.set()
-
-    def wait_expired(self) -> None:
-        """Wait until the lease expires. A signal interrupts the wait.
-
-        If the member is silent, the thread waits for its response, and cannot notice that the lease expires.
-        """
-        while time.monotonic() < self._lives_until and not self.expired.wait(_LOOK_SECONDS):
-            pass
-        self.expired.set()
+    return _on_signals(interrupt)
 
 
 @contextmanager
-def _own_turn(session: Session, ttl: int, wait: Callable[[int], R]) -> Iterator[tuple[LeaseSession, R]]:
-    """Call ``wait`` with the ID of a new lease. Yield the lease and the answer.
+def _own_turn(session: Session, name: bytes, ttl: int, value: bytes = b"") -> Iterator[Place]:
+    """Wait until the command is first in a queue, and leave the queue after the block.
 
-    If the member fails during the wait, the command queues again with another lease. With the same lease,
-    a member of etcd could delete the key of the second call at the end of the first one. The command fails
-    if it then gets no lease for ``ttl`` seconds.
+    A signal fails the wait. During the block, it only ends the block.
     """
-    give_up_at = 0.0
-    while True:
-        with ExitStack() as stack:
+    client = session.client
+    place = Place(client.for_recipes(), name, ttl, patient=True)
+    with _interruptible():
+        try:
             try:
-                if give_up_at:
-                    time.sleep(_LOOK_SECONDS)
-                lease = stack.enter_context(LeaseSession(session, ttl))
-                try:
-                    answer = wait(lease.id)
-                finally:
-                    give_up_at = time.monotonic() + ttl
+                client.run(place.take(math.inf, value))
             except Interrupted:
                 raise CtlError(EXIT_ERROR, "context canceled") from None
-            except CallError as error:
-                if error.status not in _MEMBER_FAILED or time.monotonic() >= give_up_at:
-                    raise
-            else:
-                yield lease, answer
-                return
+            with suppress(Interrupted):
+                yield place
+        finally:
+            if not place.lost:  # otherwise the call could wait for a silent member
+                with suppress(Interrupted):  # after another signal, the lease expires
+                    client.run(place.leave())
 
 
 def run_lock(session: Session, words: Words, params: Params) -> None:
@@ -162,31 +93,19 @@ def run_lock(session: Session, words: Words, params: Params) -> None:
             EXIT_BAD_ARGUMENTS, "lock takes a lock name argument and an optional command to execute"
         )
     name, *command = words
-
-    def wait(lease_id: int) -> lock.LockResponse:
-        request = lock.LockRequest(name=name, lease=lease_id)
-        return session.client.call("v3lockpb.Lock/Lock", request, lock.LockResponse, patient=True)
-
-    with interruptible(), _own_turn(session, params["ttl"], wait) as (lease, taken):
-        try:
-            if command:
-                _run(command, taken)
-                return
-            _print_key(session, taken.key, "lock lost on init")
-            lease.wait_expired()
-            raise CtlError(EXIT_ERROR, "session expired")
-        except Interrupted:
-            pass
-        finally:
-            if not lease.expired.is_set():
-                unlock = lock.UnlockRequest(key=taken.key)
-                session.call("v3lockpb.Lock/Unlock", unlock, lock.UnlockResponse)
+    with _own_turn(session, name, params["ttl"] if params["ttl"] > 0 else _SESSION_TTL) as place:
+        if command:
+            _run(command, place)
+        else:
+            _hold(session, place, "lock lost on init", "session expired")
 
 
-def _run(command: Words, taken: lock.LockResponse) -> None:
-    environment = {"ETCD_LOCK_KEY": os.fsdecode(taken.key), "ETCD_LOCK_REV": str(taken.header.revision)}
+def _run(command: Words, place: Place) -> None:
+    """Run a command to its end. As in etcdctl, a signal does not take the lock from it."""
+    environment = {"ETCD_LOCK_KEY": os.fsdecode(place.key), "ETCD_LOCK_REV": str(place.revision)}
     try:
-        done = subprocess.run(list(command), env={**environment, **os.environ}, check=False)
+        with _on_signals(lambda: None):
+            done = subprocess.run(list(command), env={**environment, **os.environ}, check=False)
     except ValueError:
         raise CtlError(EXIT_ERROR, "exec: environment variable contains NUL") from None
     except OSError:
@@ -198,12 +117,15 @@ def _run(command: Words, taken: lock.LockResponse) -> None:
         raise CtlError(EXIT_ERROR, f"signal: {-done.returncode}")
 
 
-def _print_key(session: Session, key: bytes, lost: str) -> None:
-    response = session.call("KV/Range", pb.RangeRequest(key=key), pb.RangeResponse)
+def _hold(session: Session, place: Place, missing: str, expired: str) -> None:
+    """Print the key of a place, and wait until it is lost. The two texts are the errors."""
+    response = session.call("KV/Range", pb.RangeRequest(key=place.key), pb.RangeResponse)
     if not response.kvs:
-        raise CtlError(EXIT_ERROR, lost)
+        raise CtlError(EXIT_ERROR, missing)
     session.printer.answer(response)
     session.streams.flush()
+    session.client.run(place.wait_lost())
+    raise CtlError(EXIT_ERROR, expired)
 
 
 def run_elect(session: Session, words: Words, params: Params) -> None:
@@ -219,40 +141,18 @@ def run_elect(session: Session, words: Words, params: Params) -> None:
         return
     if params["listen"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "proposal given but -l is set")
-
-    def wait(lease_id: int) -> election.CampaignResponse:
-        request = election.CampaignRequest(name=words[0], lease=lease_id, value=words[1])
-        method = "v3electionpb.Election/Campaign"
-        return session.client.call(method, request, election.CampaignResponse, patient=True)
-
-    with interruptible(), _own_turn(session, _SESSION_TTL, wait) as (lease, won):
-        try:
-            _print_key(session, won.leader.key, "elect: session expired")
-            lease.wait_expired()
-            raise CtlError(EXIT_ERROR, "elect: session expired")
-        except Interrupted:
-            resign = election.ResignRequest(leader=won.leader)
-            session.call("v3electionpb.Election/Resign", resign, election.ResignResponse)
+    with _own_turn(session, words[0], _SESSION_TTL, words[1]) as place:
+        _hold(session, place, "elect: session expired", "elect: session expired")
 
 
 def _observe(session: Session, name: bytes) -> None:
-    """Print each leader once. If the member fails, continue at any endpoint."""
-    request = election.LeaderRequest(name=name)
-    printed, has_begun = 0, False
-    with interruptible(), suppress(Interrupted):
+    """Print each leader until a signal arrives."""
+    leaders = AsyncLeaders(session.client.for_recipes(), name)
+    with _interruptible(), suppress(Interrupted):
         while True:
             try:
-                leaders = session.client.stream(
-                    "v3electionpb.Election/Observe", request, election.LeaderResponse
-                )
-                has_begun = True
-                for leader in leaders:
-                    if leader.kv.mod_revision != printed:
-                        printed = leader.kv.mod_revision
-                        session.printer.answer(pb.RangeResponse(header=leader.header, kvs=[leader.kv]))
-                        session.streams.flush()
-            except CallError as error:
-                if has_begun and error.status in _MEMBER_FAILED:
-                    time.sleep(_LOOK_SECONDS)
-                    continue
-            raise CtlError(EXIT_ERROR, "elect: observer lost")
+                found = session.client.run(leaders._next_answer())
+            except CallError:
+                raise CtlError(EXIT_ERROR, "elect: observer lost") from None
+            session.printer.answer(pb.RangeResponse(header=found.header, kvs=found.kvs))
+            session.streams.flush()

@@ -5,12 +5,13 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client.errors import CompactedError, DeadlineExceededError, FutureRevisionError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
-from kvorum.client.operations import Comparison, Put
+from kvorum.client.operations import Comparison, Get, Put
 from kvorum.client.recipes.leases import lost
 from kvorum.client.recipes.line import Place
 from kvorum.client.recipes.waiting import end_of
-from kvorum.client.results import KeyValue, KeyValues
+from kvorum.client.results import KeyValue, KeyValues, key_values
 from kvorum.client.watch import AsyncWatch
+from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -123,7 +124,7 @@ class AsyncElection:
 
     async def leader(self) -> KeyValue | None:
         """Return the present leader's key and value, or None if there is no leader."""
-        found = await _first(self._client, self._name)
+        found = key_values(await _first(self._client, self._name))
         return found[0] if found else None
 
     def observe(self) -> "AsyncLeaders":
@@ -168,13 +169,17 @@ class AsyncLeaders:
         return self
 
     async def __anext__(self) -> KeyValue:
+        return key_values(await self._next_answer())[0]
+
+    async def _next_answer(self) -> pb.RangeResponse:
+        """Return the next leader as the member has sent it."""
         while not self._closed:
             try:
-                found = await _first(self._client, self._name)
-                self._begun = True
+                answer = await _first(self._client, self._name)
+                found, self._begun = key_values(answer), True
                 if found and found[0] != self._seen:
                     self._seen = found[0]
-                    return found[0]
+                    return answer
                 await self._wait_change(found)
             except (UnavailableError, DeadlineExceededError):
                 if not self._begun:
@@ -207,6 +212,6 @@ class AsyncLeaders:
             self._watch.close()
 
 
-async def _first(client: "AsyncClient", name: Text) -> KeyValues:
+async def _first(client: "AsyncClient", name: Text) -> pb.RangeResponse:
     """Return the oldest key of a line, which is the leader's."""
-    return await client.range(prefix(encode(name) + b"/"), limit=1, sort_by="create_revision")
+    return await client._range(Get(prefix(encode(name) + b"/"), 1, sort_by="create_revision").message())

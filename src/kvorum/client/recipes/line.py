@@ -9,10 +9,11 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client import limits
 from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put, Txn, create_revision, missing
-from kvorum.client.recipes.leases import revoke
+from kvorum.client.recipes.leases import lost, revoke
 from kvorum.client.recipes.waiting import is_deletion, now, wait_change
 from kvorum.client.results import KeyValues, key_values, txn_result
 from kvorum.proto import rpc_pb2 as pb
@@ -25,8 +26,19 @@ if TYPE_CHECKING:
 class Place:
     """A client's place in a line, from ``take`` to ``leave``."""
 
-    def __init__(self, client: "AsyncClient", name: Text, ttl: int, *, turns: int = 1) -> None:
-        """Create a place. ``turns`` is how many clients have their turn at the same time."""
+    def __init__(
+        self, client: "AsyncClient", name: Text, ttl: int, *, turns: int = 1, patient: bool = False
+    ) -> None:
+        """Create a place.
+
+        Args:
+            client: The client.
+            name: The name of the line.
+            ttl: The seconds after which the place of a dead client is free.
+            turns: How many clients have their turn at the same time.
+            patient: Whether a client that has joined the line continues to wait while no member answers.
+        """
+        self._patient: Final = patient
         self._client: Final = client
         self._line: Final = encode(name) + b"/"
         self._turns: Final = turns
@@ -34,6 +46,8 @@ class Place:
         self._value = b""
         self.token = 0
         """The create revision of the key. It grows from each owner of a lock to the next."""
+        self.revision = 0
+        """The store's revision when the client's turn came."""
 
     @property
     def key(self) -> bytes:
@@ -99,23 +113,36 @@ class Place:
         await self._join()
         while True:
             try:
+                older = await self._older_or_join()
+            except (UnavailableError, DeadlineExceededError):
+                if not self._patient:
+                    raise
+                await asyncio.sleep(limits.LONGEST_REPEAT_SECONDS)
+                continue
+            if len(older) < self._turns:
+                self.revision = older.revision
+                return True
+            if now() >= until:
+                return False
+            # For a lock, only the next older key matters. So a release wakes one client, and not all.
+            keys = older[0].key if self._turns == 1 else prefix(self._line)
+            # A look at the line in each period of the lease shows whether the own key still exists.
+            look = min(until, now() + self._lease.remaining)
+            with suppress(UnavailableError):  # the next look fails as well if no member answers
+                await wait_change(self._client, keys, older.revision, look, wanted=is_deletion)
+
+    async def _older_or_join(self) -> KeyValues:
+        """Return the keys in front of the client's. If that one is gone, join the line again first."""
+        for _ in range(limits.REPEATS):
+            try:
                 older = await self._older()
             except DeadlineExceededError:  # the member is silent, and is now avoided
                 older = await self._older()
-            if older is None:
-                await self.leave()
-                await self._join()
-            elif len(older) < self._turns:
-                return True
-            elif now() >= until:
-                return False
-            else:
-                # For a lock, only the next older key matters. So a release wakes one client, and not all.
-                keys = older[0].key if self._turns == 1 else prefix(self._line)
-                # A look at the line in each period of the lease shows whether the own key still exists.
-                look = min(until, now() + self._lease.remaining)
-                with suppress(UnavailableError):  # the next look fails as well if no member answers
-                    await wait_change(self._client, keys, older.revision, look, wanted=is_deletion)
+            if older is not None:
+                return older
+            await self.leave()
+            await self._join()
+        raise lost()  # each new key was gone at once
 
     async def _join(self) -> None:
         """Get a lease, and create the key. Repeat that if the lease has expired meanwhile."""

@@ -1,0 +1,110 @@
+"""``lock``, ``elect`` and ``lease keep-alive`` while members fail, tokens expire and signals arrive."""
+
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import TypeAlias
+
+import pytest
+
+from kvorum import embed
+from kvorum.client import Client, prefix
+from kvorum.proto import rpc_pb2 as pb
+from tests.client.root import enable_root
+from tests.support import process
+from tests.support.process import Member, Program
+from tests.support.waiting import WAIT_SECONDS, wait_until
+
+Command: TypeAlias = subprocess.Popen[bytes]
+Start: TypeAlias = Callable[..., Command]
+
+
+@pytest.fixture
+def start() -> Iterator[Start]:
+    """Return a function that starts kvorumctl with endpoints and words. The test's end kills it."""
+    with ExitStack() as stack:
+
+        def start_tool(endpoints: Sequence[str], *words: str) -> Command:
+            tool = [str(Path(sys.executable).with_name("kvorumctl")), "--endpoints", ",".join(endpoints)]
+            pipe = subprocess.PIPE
+            command = stack.enter_context(
+                subprocess.Popen([*tool, *words], stdin=pipe, stdout=pipe, stderr=pipe)
+            )
+            stack.callback(command.kill)
+            return command
+
+        yield start_tool
+
+
+def line(command: Command, number: int = 1) -> bytes:
+    """Read a number of lines that a command prints, and return the last one."""
+    assert command.stdout is not None
+    return [command.stdout.readline() for _ in range(number)][-1].strip()
+
+
+@pytest.mark.parametrize("program", [process.kvorum, process.etcd])
+def test_commands_that_wait_survive_a_restart(
+    tmp_path: Path, start: Start, program: Callable[[], Program]
+) -> None:
+    """The member also forgets the tokens of the commands."""
+    with Member(program(), tmp_path / "data", flags=["--bcrypt-cost=4"]) as member:
+        enable_root(member.endpoint)
+        root = ([member.endpoint], "--user=root:secret")
+        with Client(member.endpoint, user="root", password="secret") as client:
+            with client.lock("lock", ttl=60), client.election("election", ttl=60) as election:
+                election.campaign("first")
+                locking = start(*root, "lock", "--ttl=60", "lock", "echo", "locked")
+                electing = start(*root, "elect", "election", "second")
+                observing = start(*root, "elect", "-l", "election")
+                assert line(observing, 2) == b"first"
+                wait_until(lambda: client.count(prefix("lock/")) + client.count(prefix("election/")) == 4)
+                queue = client.range(prefix("election/"), sort_by="create_revision")
+                member.restart()
+            assert line(locking) == b"locked"
+            assert (line(electing), line(electing)) == (queue[1].key, b"second"), "it has kept its place"
+            assert line(observing, 2) == b"second"
+
+
+def test_a_command_waits_through_an_outage_that_is_longer_than_its_lease(start: Start) -> None:
+    with embed.Member() as member, member.client() as client:
+        member_client = client.with_timeout(WAIT_SECONDS)
+        with member_client.lock("lock", ttl=60):
+            holder = start(member.endpoints, "lock", "--ttl=2", "other")
+            waiter = start(
+                member.endpoints, "--command-timeout=1s", "lock", "--ttl=2", "lock", "echo", "locked"
+            )
+            assert line(holder).startswith(b"other/")
+            wait_until(lambda: client.count(prefix("lock/")) == 2)
+            member.pause()
+            assert holder.communicate(timeout=WAIT_SECONDS)[1] == b"Error: session expired\n"
+            member.resume()
+        assert line(waiter) == b"locked"
+
+
+def test_leases_are_renewed_elsewhere_if_their_member_is_cut_off(start: Start) -> None:
+    with embed.Cluster(3) as cluster, cluster.leader().client() as client:
+        cut = next(member for member in cluster.members if member is not cluster.leader())
+        others = [member.endpoint for member in cluster.members if member is not cut]
+        lease = client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=12), pb.LeaseGrantResponse).ID
+        renewing = start([cut.endpoint, *others], "lease", "keep-alive", f"{lease:x}")
+        holder = start([cut.endpoint, *others], "lock", "--ttl=12", "lock")
+        key = line(holder)
+        line(renewing)
+        cluster.partition(cut)
+        assert b"keepalived" in line(renewing, 4)  # more than the TTL has passed
+        assert client.get(key) is not None
+
+
+def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start) -> None:
+    with embed.Member() as member, member.client() as client:
+        holder = start(member.endpoints, "lock", "lock", "--", "sh", "-c", "echo runs; read x; exit 7")
+        assert line(holder) == b"runs"
+        holder.terminate()
+        with pytest.raises(subprocess.TimeoutExpired):
+            holder.wait(0.3)
+        assert client.count(prefix("lock/")) == 1
+        member.kill()  # the unlock fails, but the command's status counts
+        assert holder.communicate(b"\n", WAIT_SECONDS)[1] == b"Error: exit status 7\n"
+        assert holder.returncode == 7
