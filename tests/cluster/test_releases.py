@@ -218,6 +218,20 @@ def test_kvorum_joins_a_cluster_that_etcdctl_3_4_has_restored(form: Form, tmp_pa
     cluster.client(ours).put(b"k", b"")
 
 
+def test_members_of_etcd_3_4_get_no_entry_that_they_would_apply_differently(form: Form) -> None:
+    """They ignore the hash of a password, and store an alarm of the type NONE."""
+    cluster = form([process.kvorum(), process.etcd34()])
+    ours, theirs = (cluster.client(member) for member in cluster.members)
+    add = pb.AuthUserAddRequest(name="ann", password="secret")
+    ours.call("etcdserverpb.Auth/UserAdd", add, pb.AuthUserAddResponse)
+    change = pb.AuthUserChangePasswordRequest(name="ann", hashedPassword="aGFzaA==")
+    with refused_with(errors.ERR_NOT_CAPABLE()):
+        ours.call("etcdserverpb.Auth/UserChangePassword", change, pb.AuthUserChangePasswordResponse)
+    alarm = "etcdserverpb.Maintenance/Alarm"
+    ours.call(alarm, pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1), pb.AlarmResponse)
+    assert not theirs.call(alarm, pb.AlarmRequest(), pb.AlarmResponse).alarms
+
+
 def test_a_missing_permission_does_not_end_members_of_etcd_3_4(form: Form) -> None:
     cluster = form([process.etcd34(), process.kvorum()])
     old, ours = cluster.members

@@ -137,6 +137,8 @@ class AuthService(V3Service):
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.users.user(request.name) is None:
             raise errors.ERR_USER_NOT_FOUND
         if not password:
+            if request.hashedPassword and self._password_for_log("any"):  # etcd 3.4 would set an empty one
+                raise errors.ERR_NOT_CAPABLE
             self.propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request)
             return
         self._start(call, self._hash_and_propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request, password))

@@ -107,6 +107,8 @@ class MaintenanceService(V3Service):
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         if is_new and request.alarm not in AlarmType.values() and self.node.cluster.version in _KNOWN_ALARMS:
             raise errors.ERR_NOT_CAPABLE
+        if is_new and request.alarm == AlarmType.NONE:  # only members of etcd 3.4 would store it
+            request.action = AlarmRequest.AlarmAction.DEACTIVATE
         self.propose(call, requests.ALARM, request)
 
     def status(self, call: UnaryCall, body: bytes) -> None:
