@@ -66,8 +66,8 @@ class Leader(UnexpectedRequests):
         self.posted.append((url, path, len(asked)))
         if self.held is not None:
             await self.held.wait()
-        await asyncio.sleep(timeout_seconds if url in self.silent else 0)
-        if url in self.down | self.silent:
+        await (asyncio.Event().wait() if url in self.silent else asyncio.sleep(0))
+        if url in self.down:
             raise OSError("connection refused")
         if self.status != 200:
             return Answer(self.status)
@@ -279,22 +279,21 @@ def test_clients_take_turns_at_a_leader_without_batches() -> None:
     run(scenario)
 
 
-def test_a_request_about_one_lease_reaches_the_second_url(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first URL takes all the time of an attempt."""
-    monkeypatch.setattr(limits, "LEASE_ATTEMPT_SECONDS", 0.2)
+def test_a_url_that_drops_packets_delays_only_one_request() -> None:
+    """That request must not wait for the URL's timeout: the client of a short lease gives up sooner."""
 
     async def scenario(follower: Follower) -> None:
-        follower.network.ttls = {7: 30}
-        follower.network.silent = {"http://10.0.0.2:1"}
-        await follower.leader_leases.renew(7)
-        follower.network.posted.clear()
-        assert await follower.leader_leases.renew(7) == 30
-        assert [url for url, _, _ in follower.network.posted] == ["http://10.0.0.2:2"]
+        network = follower.network
+        network.ttls, network.silent = {7: 30}, {"http://10.0.0.2:1"}
+        renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+        await follower.forward(0.4)
+        assert (renewal.result(), await follower.leader_leases.renew(7)) == (30, 30)
+        assert [url[-1] for url, _, _ in network.posted] == ["1", "2", "2"]
 
     run(scenario)
 
 
-def test_only_a_failure_of_a_url_makes_requests_begin_with_the_next_one() -> None:
+def test_requests_begin_with_the_first_url_while_no_other_has_answered() -> None:
     """The next one may drop packets. A cancelled call and the previous leader say nothing about this URL."""
 
     async def scenario(follower: Follower) -> None:

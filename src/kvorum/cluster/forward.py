@@ -7,8 +7,9 @@ call has a deadline. Source: etcd ``v3_server.go`` (waitLeader, LeaseRenew), ``s
 ``cluster_util.go`` (promoteMemberHTTP).
 """
 
+import asyncio
 from collections.abc import Sequence
-from typing import Final, Protocol, final
+from typing import Any, Final, Protocol, final
 
 from kvorum import errors, limits
 from kvorum.cluster.conf_changes import MemberInfo, read_answer
@@ -18,6 +19,9 @@ from kvorum.peer.connection import NotSentError
 from kvorum.timers import Timers, pause
 
 PROMOTE_PATH: Final = "/members/promote/"
+_NEXT_URL_SECONDS: Final = 0.25
+"""How long a URL of the leader may be silent before the next one is tried, too. RFC 8305 has the same delay.
+A renewal of the shortest lease can wait for more than a second (etcd: the dial timeout, for each request)."""
 
 NOT_FOUND_TEXT: Final = "membership: ID not found"
 NOT_LEARNER_TEXT: Final = "membership: can only promote a learner member"
@@ -96,8 +100,7 @@ class LeaderClient:
         self._client: Final = client
         self._timers: Final = timers
         self.timeout_seconds: Final = timeout_seconds
-        self._first_url = ""
-        """The URL after the last one that has failed. ``post`` begins there if the leader has it."""
+        self._answered_url = ""
 
     def leader(self) -> MemberInfo | None:
         """Return the leader, or None if there is none or this member is the leader."""
@@ -107,22 +110,51 @@ class LeaderClient:
     async def post(self, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
         """Send the leader a request that may be repeated. Returns None without another leader or a response.
 
-        ``timeout_seconds`` applies to each of the leader's URLs. A URL that has failed is tried last, so that
-        one that drops packets does not delay every request.
+        The URL that has answered last gets the request first. If it fails or is slow, the next URL gets it as
+        well, and the first response counts. So a URL that drops packets delays only one request, and briefly.
+        ``timeout_seconds`` applies to each URL.
         """
         leader = self.leader()
-        headers = (("Content-Type", "application/protobuf"),) if body else ()
-        urls = leader.peer_urls if leader is not None else ()
-        first = urls.index(self._first_url) if self._first_url in urls else 0
-        for number in range(first, first + len(urls)):
-            url = urls[number % len(urls)]
-            try:
-                return await self._client.post(
-                    url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
-                )
-            except (OSError, ValueError):
-                self._first_url = urls[(number + 1) % len(urls)]
+        if leader is None:
+            return None
+        if len(leader.peer_urls) == 1:
+            return await self._post_to(leader.peer_urls[0], path, body, timeout_seconds)
+        urls = sorted(leader.peer_urls, key=lambda url: url != self._answered_url)
+        attempts: list[asyncio.Task[PeerResponse | None]] = []
+        try:
+            while urls or attempts:
+                if urls:
+                    attempts.append(
+                        asyncio.create_task(self._post_to(urls.pop(0), path, body, timeout_seconds))
+                    )
+                await self._wait_for_one(attempts, _NEXT_URL_SECONDS if urls else timeout_seconds)
+                for attempt in attempts:
+                    if attempt.done() and attempt.result() is not None:
+                        return attempt.result()
+                attempts = [attempt for attempt in attempts if not attempt.done()]
+        finally:
+            for attempt in attempts:
+                attempt.cancel()
         return None
+
+    async def _wait_for_one(self, tasks: Sequence[asyncio.Task[Any]], seconds: float) -> None:
+        """Wait until one of the tasks is done, or the time has passed."""
+        delay = asyncio.create_task(pause(self._timers, seconds))
+        try:
+            await asyncio.wait([delay, *tasks], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            delay.cancel()
+
+    async def _post_to(self, url: str, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
+        headers = (("Content-Type", "application/protobuf"),) if body else ()
+        try:
+            response = await self._client.post(
+                url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
+            )
+        except (OSError, ValueError):
+            return None
+        self._answered_url = url
+        return response
 
     async def wait_to_retry(self, deadline: float) -> None:
         """Wait before the next attempt.

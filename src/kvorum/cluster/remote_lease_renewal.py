@@ -79,7 +79,7 @@ class LeaderLeases:
         """Send a request about one lease. Returns None if the answer takes too long."""
         body = request.SerializeToString()
         try:
-            async with asyncio.timeout(2 * limits.LEASE_ATTEMPT_SECONDS):  # enough for a second URL
+            async with asyncio.timeout(limits.LEASE_ATTEMPT_SECONDS):
                 return await self._to_leader.post(path, body, limits.LEASE_ATTEMPT_SECONDS)
         except TimeoutError:
             return None
