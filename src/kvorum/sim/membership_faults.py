@@ -24,6 +24,7 @@ from kvorum.raft.types import (
     ConfChangeV2,
 )
 from kvorum.sim.member import Running, SimulatedMember
+from kvorum.sim.memory import InjectedMemoryError
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
@@ -163,7 +164,7 @@ class MembershipFaults:
         self._cluster.oracle.promotions[member_id] += 1
 
         async def promote() -> None:
-            with suppress(EtcdError):
+            with suppress(EtcdError, InjectedMemoryError):  # a lack of memory may fail one request
                 await at.process.result_of(lambda: at.node.reconfigure.promote_member(member_id))
 
         self._cluster.spawn(promote())
