@@ -30,6 +30,7 @@ from tests.support.tables import MemoryTable, MemoryTables
 
 TIMEOUT_SECONDS: Final = 7.0
 LEADER: Final = 2
+PROTOBUF: Final = {"Content-Type": "application/protobuf"}
 
 
 class Leader(UnexpectedRequests):
@@ -43,6 +44,8 @@ class Leader(UnexpectedRequests):
         self.down: set[str] = set()
         self.silent: set[str] = set()
         """URLs that drop all packets."""
+        self.web_servers: dict[str, int] = {}
+        """Wrong URLs, with the status of their answers."""
         self.posted: list[tuple[str, str, int]] = []
         """The URL, path and number of leases of each request."""
         self.held: asyncio.Event | None = None
@@ -64,6 +67,8 @@ class Leader(UnexpectedRequests):
         else:
             asked = [LeaseKeepAliveRequest.FromString(body).ID]
         self.posted.append((url, path, len(asked)))
+        if url in self.web_servers:
+            return Answer(self.web_servers[url], b"<html>")
         if self.held is not None:
             await self.held.wait()
         await (asyncio.Event().wait() if url in self.silent else asyncio.sleep(0))
@@ -74,13 +79,15 @@ class Leader(UnexpectedRequests):
         if path == LEASES_PATH:
             ttl = self.ttls.get(asked[0])
             if ttl is None:
-                return Answer(404)
-            return Answer(200, LeaseKeepAliveResponse(ID=asked[0], TTL=ttl).SerializeToString())
+                return Answer(404, b"lease not found\n")
+            return Answer(200, LeaseKeepAliveResponse(ID=asked[0], TTL=ttl).SerializeToString(), PROTOBUF)
+        if path != BATCH_PATH:  # a question about the time to live
+            return Answer(404, b"lease not found\n")
         if not self.takes_batches:
             return Answer(404)
         told = [RENEW_SINGLY if one in self.slow else self.ttls.get(one, 0) for one in asked]
         renewed = [LeaseCheckpoint(ID=one, remaining_TTL=ttl) for one, ttl in zip(asked, told, strict=True)]
-        return Answer(200, LeaseCheckpointRequest(checkpoints=renewed).SerializeToString())
+        return Answer(200, LeaseCheckpointRequest(checkpoints=renewed).SerializeToString(), PROTOBUF)
 
 
 class Follower:
@@ -289,6 +296,22 @@ def test_a_url_that_drops_packets_delays_only_one_request() -> None:
         await follower.forward(0.4)
         assert (renewal.result(), await follower.leader_leases.renew(7)) == (30, 30)
         assert [url[-1] for url, _, _ in network.posted] == ["1", "2", "2"]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("status", [200, 404, 502])
+@pytest.mark.parametrize("wrong", ["http://10.0.0.2:1", "http://10.0.0.2:2"])
+def test_a_web_server_at_one_url_does_not_answer_for_a_slow_leader(wrong: str, status: int) -> None:
+    async def scenario(follower: Follower) -> None:
+        network = follower.network
+        network.ttls, network.web_servers, network.held = {7: 30}, {wrong: status}, asyncio.Event()
+        renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+        await follower.forward(0.4)
+        network.held.set()
+        assert (await renewal, await follower.leader_leases.renew(7)) == (30, 30)
+        network.down = {"http://10.0.0.2:1", "http://10.0.0.2:2"}
+        assert await follower.leader_leases.renew(7) is None, "the lease is not gone"
 
     run(scenario)
 

@@ -19,10 +19,12 @@ from kvorum.peer.connection import NotSentError
 from kvorum.timers import Timers, pause
 
 PROMOTE_PATH: Final = "/members/promote/"
+_PROTOBUF: Final = "application/protobuf"
 _NEXT_URL_SECONDS: Final = 0.25
 """How long a URL of the leader may be silent before the next one is tried, too. RFC 8305 has the same delay.
 A renewal of the shortest lease can wait for more than a second (etcd: the dial timeout, for each request)."""
 
+LEASE_NOT_FOUND: Final = "lease not found"
 NOT_FOUND_TEXT: Final = "membership: ID not found"
 NOT_LEARNER_TEXT: Final = "membership: can only promote a learner member"
 """etcd's error texts on the peer port, which carries no error codes."""
@@ -100,42 +102,55 @@ class LeaderClient:
         self._client: Final = client
         self._timers: Final = timers
         self.timeout_seconds: Final = timeout_seconds
-        self._answered_url = ""
+        self._working_url = ""
 
     def leader(self) -> MemberInfo | None:
         """Return the leader, or None if there is none or this member is the leader."""
         leader = self._member.leader
         return None if leader == self._cluster.local_id else self._cluster.member(leader)
 
-    async def post(self, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
+    async def post(
+        self, path: str, body: bytes, timeout_seconds: float, *, optional: bool = False
+    ) -> PeerResponse | None:
         """Send the leader a request that may be repeated. Returns None without another leader or a response.
 
-        The URL that has answered last gets the request first. If it fails or is slow, the next URL gets it as
-        well, and the first response counts. So a URL that drops packets delays only one request, and briefly.
-        ``timeout_seconds`` applies to each URL.
+        The URL that has worked last gets the request first. If it fails or is slow, the next URL gets it as
+        well. So a URL that drops packets delays only one request, and briefly. A wrong URL may lead to a web
+        server, so an error from another URL counts only if there is no better response.
+
+        Args:
+            path: the path of the request.
+            body: its message.
+            timeout_seconds: the limit for each URL.
+            optional: whether a leader may lack the path, so that any 404 counts at once.
         """
         leader = self.leader()
         if leader is None:
             return None
         if len(leader.peer_urls) == 1:
             return await self._post_to(leader.peer_urls[0], path, body, timeout_seconds)
-        urls = sorted(leader.peer_urls, key=lambda url: url != self._answered_url)
-        attempts: list[asyncio.Task[PeerResponse | None]] = []
+        urls = sorted(leader.peer_urls, key=lambda url: url != self._working_url)
+        attempts: dict[asyncio.Task[PeerResponse | None], str] = {}
+        doubtful: PeerResponse | None = None
         try:
             while urls or attempts:
                 if urls:
-                    attempts.append(
-                        asyncio.create_task(self._post_to(urls.pop(0), path, body, timeout_seconds))
-                    )
-                await self._wait_for_one(attempts, _NEXT_URL_SECONDS if urls else timeout_seconds)
-                for attempt in attempts:
-                    if attempt.done() and attempt.result() is not None:
-                        return attempt.result()
-                attempts = [attempt for attempt in attempts if not attempt.done()]
+                    url = urls.pop(0)
+                    attempts[asyncio.create_task(self._post_to(url, path, body, timeout_seconds))] = url
+                await self._wait_for_one([*attempts], _NEXT_URL_SECONDS if urls else timeout_seconds)
+                for attempt in [attempt for attempt in attempts if attempt.done()]:
+                    url, response = attempts.pop(attempt), attempt.result()
+                    if response is None:
+                        continue
+                    if _is_from_member(response):
+                        self._working_url = url
+                    if url == self._working_url or (optional and response.status == 404):
+                        return response
+                    doubtful = doubtful or response
         finally:
             for attempt in attempts:
                 attempt.cancel()
-        return None
+        return doubtful
 
     async def _wait_for_one(self, tasks: Sequence[asyncio.Task[Any]], seconds: float) -> None:
         """Wait until one of the tasks is done, or the time has passed."""
@@ -146,15 +161,13 @@ class LeaderClient:
             delay.cancel()
 
     async def _post_to(self, url: str, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
-        headers = (("Content-Type", "application/protobuf"),) if body else ()
+        headers = (("Content-Type", _PROTOBUF),) if body else ()
         try:
-            response = await self._client.post(
+            return await self._client.post(
                 url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
             )
         except (OSError, ValueError):
             return None
-        self._answered_url = url
-        return response
 
     async def wait_to_retry(self, deadline: float) -> None:
         """Wait before the next attempt.
@@ -189,6 +202,17 @@ class LeaderClient:
                 raise UnknownOutcomeError from error
             return read_promotion(answer.status, answer.body)
         return None
+
+
+def is_unknown_lease(status: int, body: bytes) -> bool:
+    """Return whether a response says that a lease does not exist. A web server's 404 has another text."""
+    return status == 404 and body.strip() == LEASE_NOT_FOUND.encode()
+
+
+def _is_from_member(response: PeerResponse) -> bool:
+    """Return whether a response to a request about leases has the form of a member's."""
+    is_message = response.status == 200 and response.header("Content-Type") == _PROTOBUF
+    return is_message or is_unknown_lease(response.status, response.body)
 
 
 def read_promotion(status: int, body: bytes) -> list[MemberInfo]:

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError, Message
 
 from kvorum import limits
 from kvorum.callbacks import settle
-from kvorum.cluster.forward import LeaderClient, PeerResponse
+from kvorum.cluster.forward import LeaderClient, PeerResponse, is_unknown_lease
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
@@ -149,7 +149,7 @@ class LeaderLeases:
         self._not_sent = 0
         request = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=one) for one in lease_ids])
         answer = await self._to_leader.post(
-            BATCH_PATH, request.SerializeToString(), limits.LEASE_ATTEMPT_SECONDS
+            BATCH_PATH, request.SerializeToString(), limits.LEASE_ATTEMPT_SECONDS, optional=True
         )
         if answer is None:
             return [None] * len(lease_ids)
@@ -162,7 +162,7 @@ class LeaderLeases:
 
 def read_renewal(status: int, body: bytes, lease_id: int) -> int | None:
     """Return a lease's TTL from the leader's response, GONE, or None if another attempt may succeed."""
-    if status == 404:
+    if is_unknown_lease(status, body):
         return GONE
     try:
         response = LeaseKeepAliveResponse.FromString(body)
@@ -184,7 +184,7 @@ def read_renewals(status: int, body: bytes, lease_ids: Sequence[int]) -> Ttls:
 
 def read_time_to_live(status: int, body: bytes, lease_id: int) -> LeaseTimeToLiveResponse | None:
     """Return the TimeToLive response of the leader, or None if another attempt may succeed."""
-    if status == 404:
+    if is_unknown_lease(status, body):
         return LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
     try:
         response = LeaseInternalResponse.FromString(body).LeaseTimeToLiveResponse
