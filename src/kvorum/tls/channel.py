@@ -186,13 +186,14 @@ class Channel:
         if self._is_cache_full():
             self._incoming.write(bytes(self._missing) + _BROKEN_RECORD)
             with suppress(ssl.SSLError):
-                self.session.read(RECORD_BYTES)
+                while self.session.read(RECORD_BYTES):  # the zeros may complete a valid record
+                    pass
 
     def _is_cache_full(self) -> bool:
         session = self.session
-        return (
-            session.version() == "TLSv1.2" and session.context.session_stats()["number"] > MAX_CACHED_SESSIONS
-        )
+        if session.version() == "TLSv1.3":  # it is None while the client seems to begin another handshake
+            return False
+        return session.context.session_stats()["number"] > MAX_CACHED_SESSIONS
 
     def take_output(self) -> bytes:
         """Return the bytes to send now, possibly none."""

@@ -1,0 +1,77 @@
+"""No last record of a client keeps its session of TLS 1.2 in the server's full cache."""
+
+import hmac
+import os
+import ssl
+import struct
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from kvorum.tls import TlsInfo
+from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
+from kvorum.tls.contexts import server_context
+from tests.support.certificates import Authority
+
+HANDSHAKE: Final = 22
+DATA: Final = 23
+Encrypt = Callable[[int, bytes], bytes]
+"""Returns the client's first record after its handshake, from a type and the content."""
+
+
+def connect(context: ssl.SSLContext, channel: Channel) -> Encrypt:
+    """Make a handshake, and derive the client's key as RFC 5246 does in section 6.3."""
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
+    from_server, is_done = b"", False
+    while not is_done:
+        with suppress(ssl.SSLWantReadError):
+            client.do_handshake()
+        is_done = channel.handshake(outgoing.read())
+        from_server += (output := channel.take_output())
+        incoming.write(output)
+    client_random, secret = map(bytes.fromhex, Path(context.keylog_filename).read_text().split()[-2:])
+    seed = chain = b"key expansion" + from_server[11:43] + client_random
+    keys = b""
+    for _ in range(2):
+        chain = hmac.digest(secret, chain, "sha256")
+        keys += hmac.digest(secret, chain + seed, "sha256")
+
+    def encrypt(kind: int, content: bytes) -> bytes:
+        nonce, covered = os.urandom(8), struct.pack(">QBHH", 1, kind, 0x303, len(content))
+        body = nonce + AESGCM(keys[:16]).encrypt(keys[32:36] + nonce, content, covered)
+        return struct.pack(">BHH", kind, 0x303, len(body)) + body
+
+    return encrypt
+
+
+def half_a_hello(encrypt: Encrypt) -> bytes:
+    return encrypt(HANDSHAKE, b"\x01\x00\x00\x50")
+
+
+def without_its_last_zero(encrypt: Encrypt) -> bytes:
+    while (record := encrypt(DATA, b"G"))[-1]:
+        pass
+    return record[:-1]
+
+
+@pytest.mark.parametrize("last_record", [half_a_hello, without_its_last_zero])
+def test_a_session_leaves_the_cache(tmp_path: Path, last_record: Callable[[Encrypt], bytes]) -> None:
+    authority = Authority(tmp_path)
+    pair = authority.issue("server")
+    server = server_context(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)))
+    client = authority.context()
+    client.maximum_version = ssl.TLSVersion.TLSv1_2
+    client.options |= ssl.OP_NO_TICKET
+    client.set_ciphers("ECDHE-ECDSA-AES128-GCM-SHA256")
+    client.keylog_filename = str(tmp_path / "keys")
+    channels = [Channel(server, server_side=True) for _ in range(MAX_CACHED_SESSIONS + 5)]
+    for channel in channels:  # they all stay, because older Pythons drop the session of a freed one
+        channel.add(last_record(connect(client, channel)))
+        assert channel.decrypt() == b""
+        channel.leave_cache()
+    assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
