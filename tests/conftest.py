@@ -5,7 +5,7 @@ import os
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -24,6 +24,8 @@ settings.register_profile(
     "kvorum", deadline=None, max_examples=examples(100), suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("kvorum")
+
+_POSITION: Final = pytest.StashKey[int]()
 
 
 class StartMember(Protocol):
@@ -64,6 +66,24 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Note the position of each test."""
+    for position, item in enumerate(session.items):
+        item.stash[_POSITION] = position
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    """End all fixtures before a worker goes back to an earlier test, which it has taken from another worker.
+
+    Tests share members, and some of them rely on later tests not having run there.
+    """
+    if nextitem is None or nextitem.stash[_POSITION] > item.stash[_POSITION]:
+        return None
+    item.ihook.pytest_runtest_protocol(item=item, nextitem=None)
+    return True
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
