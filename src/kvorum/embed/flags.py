@@ -26,6 +26,8 @@ def kept_directory(
         raise ValueError("in_memory=True cannot be combined with a data directory")
     if chosen is None and "wal-dir" in flags:
         raise ValueError("wal-dir needs a data directory, because the log would outlive temporary data")
+    if flags.get("wal-dir"):
+        flags["wal-dir"] = os.path.abspath(flags["wal-dir"])  # the program may change its directory
     return None if chosen is None else os.path.abspath(chosen)
 
 

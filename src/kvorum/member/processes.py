@@ -202,6 +202,7 @@ def starter(*, in_memory: bool = False) -> Starter:
     Members with data in memory have another one, because each process removes one directory at its end.
     """
     with _starters_lock:
-        if in_memory not in _starters or not _starters[in_memory].running:
+        known = _starters.get(in_memory)
+        if known is None or not known.running or not os.path.isdir(known.directory):
             _starters[in_memory] = Starter(in_memory=in_memory)
         return _starters[in_memory]
