@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.client import Client, Tls, from_environment
+from kvorum.client import Client, Tls, from_environment, prefix
 
 
 def test_variables_become_arguments() -> None:
@@ -59,3 +59,11 @@ def test_wrong_settings_are_named_at_once() -> None:
         Client(token="from a file\n")
     with pytest.raises(TypeError, match="tls must be"):
         Client(tls=True)  # type: ignore[arg-type]
+
+
+def test_wrong_arguments_are_refused_before_a_call() -> None:
+    with Client(token=None) as client:  # type: ignore[arg-type]
+        with pytest.raises(TypeError, match="not KeyRange"):
+            client.get(prefix("a"))  # type: ignore[arg-type]
+        with pytest.raises(ValueError, match="not JSON compliant"):
+            client.registry("web").register("10.0.0.1:80", float("nan"))

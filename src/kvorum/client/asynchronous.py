@@ -156,7 +156,7 @@ class AsyncClient:
             revision: Return the key as it was at this revision. 0 is now.
             serializable: Read from any member without asking the others. The result may be old.
         """
-        found = await self._range(Get(key, revision=revision, serializable=serializable).message())
+        found = await self._range(Get(encode(key), revision=revision, serializable=serializable).message())
         return key_value(found.kvs[0]) if found.kvs else None
 
     async def range(

@@ -61,7 +61,7 @@ class AsyncRegistry:
             metadata: What clients shall know about it: anything that JSON can express.
             ttl: After how many seconds the instance disappears if its program dies.
         """
-        value = json.dumps({"Op": 0, "Addr": address, "Metadata": metadata})
+        value = json.dumps({"Op": 0, "Addr": address, "Metadata": metadata}, allow_nan=False)
         return AsyncRegistration(self._client, self._prefix + address.encode(), value, ttl)
 
     async def instances(self) -> Sequence[Instance]:
