@@ -1,5 +1,7 @@
 """``lock``, ``elect`` and ``lease keep-alive`` while members fail, tokens expire and signals arrive."""
 
+import os
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -97,14 +99,70 @@ def test_leases_are_renewed_elsewhere_if_their_member_is_cut_off(start: Start) -
         assert client.get(key) is not None
 
 
-def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start) -> None:
+def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start, tmp_path: Path) -> None:
     with embed.Member() as member, member.client() as client:
-        holder = start(member.endpoints, "lock", "lock", "--", "sh", "-c", "echo runs; read x; exit 7")
+        os.mkfifo(end := tmp_path / "end")
+        script = f"cat; echo runs; cat {end}; exit 7"  # it has no input, as with etcdctl
+        holder = start(member.endpoints, "--command-timeout=1s", "lock", "lock", "--", "sh", "-c", script)
         assert line(holder) == b"runs"
         holder.terminate()
         with pytest.raises(subprocess.TimeoutExpired):
             holder.wait(0.3)
         assert client.count(prefix("lock/")) == 1
         member.kill()  # the unlock fails, but the command's status counts
-        assert holder.communicate(b"\n", WAIT_SECONDS)[1] == b"Error: exit status 7\n"
+        end.write_text("")
+        assert holder.communicate(timeout=WAIT_SECONDS)[1] == b"Error: exit status 7\n"
         assert holder.returncode == 7
+
+
+def test_a_leader_that_cannot_resign_fails(start: Start) -> None:
+    with embed.Member() as member:
+        leader = start(member.endpoints, "--command-timeout=2s", "elect", "election", "me")
+        assert line(leader, 2) == b"me"
+        member.kill()
+        leader.terminate()
+        assert leader.wait(WAIT_SECONDS) == 1
+
+
+def test_an_observer_prints_every_value(start: Start) -> None:
+    with embed.Member() as member, member.client() as client, client.election("election") as election:
+        election.campaign("0")
+        observer = start(member.endpoints, "elect", "-l", "election")
+        assert line(observer, 2) == b"0"
+        observer.send_signal(signal.SIGSTOP)
+        for value in "123":
+            election.proclaim(value)
+        observer.send_signal(signal.SIGCONT)
+        for value in "123":
+            assert line(observer, 2) == value.encode()
+
+
+def test_reads_and_renewals_wait_for_the_next_leader(start: Start) -> None:
+    with embed.Cluster(3) as cluster, cluster.leader().client() as client:
+        lease = client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=60), pb.LeaseGrantResponse).ID
+        client.put("key", "value")
+        first, *others = cluster.members
+        cluster.kill(*others)
+        with first.client() as local:
+            wait_until(lambda: not local.maintenance.status().leader_id)
+        reading = start(first.endpoints, "--command-timeout=60s", "get", "key")
+        renewing = start(first.endpoints, "lease", "keep-alive", "--once", f"{lease:x}")
+        cluster.start()
+        assert line(reading, 2) == b"value"
+        assert b"keepalived" in line(renewing)
+
+
+@pytest.mark.parametrize(
+    ("script", "status", "error"),
+    [("", 1, "fork/exec {path}: permission denied"), ("kill -9 $$", 255, "signal: killed")],
+)
+def test_a_failed_command_has_the_error_of_etcdctl(
+    start: Start, tmp_path: Path, script: str, status: int, error: str
+) -> None:
+    path = tmp_path / "script"
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o700 if script else 0o600)
+    with embed.Member() as member:
+        locking = start(member.endpoints, "lock", "lock", str(path))
+        assert locking.communicate(timeout=WAIT_SECONDS)[1].decode() == f"Error: {error.format(path=path)}\n"
+        assert locking.returncode == status

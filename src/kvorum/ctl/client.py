@@ -33,6 +33,13 @@ T = TypeVar("T")
 
 _SHORTEST_KEEPALIVE_SECONDS: Final = 10.0
 """Members close connections whose PINGs are less than 5 s apart."""
+_READS: Final = frozenset(
+    (
+        "KV/Range", "Cluster/MemberList", "Lease/LeaseLeases", "Lease/LeaseTimeToLive", "Auth/AuthStatus",
+        "Auth/RoleGet", "Auth/RoleList", "Auth/UserGet", "Auth/UserList",
+    )
+)  # fmt: skip
+"""The calls that are repeated if a member fails or has no leader."""
 
 
 @final
@@ -188,7 +195,10 @@ class Client:
     async def _call(self, method: str, request: Message, response: type[R], endpoint: str | None) -> R:
         await self._login()
         url = None if endpoint is None else self._url(endpoint)
-        return await self._session.call(method, request, response, self._seconds, endpoint=url)
+        repeatable = url is None and method in _READS
+        return await self._session.call(
+            method, request, response, self._seconds, repeatable=repeatable, endpoint=url
+        )
 
     async def _open(self, method: str, *, require_leader: bool) -> ClientStream:
         self._session.forget_login()  # the token may expire before a stream is reopened

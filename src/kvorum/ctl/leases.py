@@ -14,10 +14,12 @@ from kvorum.ctl import response_format
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
 from kvorum.ctl.session import Session
-from kvorum.errors import ERR_LEASE_NOT_FOUND
+from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER
 from kvorum.golang import GoRangeError, GoSyntaxError, parse_int, quote
 from kvorum.proto import rpc_pb2 as pb
 
+_LEADER_SECONDS: Final = 7.0
+"""How long the first renewal waits for a leader. A member with the default flags would wait as long."""
 _RETRY_SECONDS: Final = 0.2
 
 
@@ -108,18 +110,19 @@ def steady_renewals(session: Session, number: int) -> Iterator[pb.LeaseKeepAlive
     Raises:
         CtlError: The first renewal failed.
     """
-    lives_until = 0.0
+    lives_until, first_until = 0.0, time.monotonic() + _LEADER_SECONDS
     left: float | None = None
     while left is None or left > 0:
         try:
             for response in renewals(session, number, timeout_seconds=left):
                 lives_until = time.monotonic() + response.TTL
                 yield response
-        except CtlError:
-            if not lives_until:
+        except CtlError as error:
+            awaits_leader = error.message == ERR_NO_LEADER.message and time.monotonic() < first_until
+            if not lives_until and not awaits_leader:
                 raise
             time.sleep(_RETRY_SECONDS)
-        left = lives_until - time.monotonic()
+        left = lives_until - time.monotonic() if lives_until else None
 
 
 def renewals(

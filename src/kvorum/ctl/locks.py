@@ -8,7 +8,6 @@ behaviour: etcdctl ``command/lock_command.go``, ``elect_command.go``.
 import math
 import os
 import signal
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -18,6 +17,7 @@ from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.cli.flag_types import BOOL, INT64, Option, option
 from kvorum.client.recipes.election import AsyncLeaders
 from kvorum.client.recipes.line import Place
+from kvorum.ctl.child import run_child
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
 from kvorum.ctl.session import Session
@@ -68,22 +68,30 @@ def _interruptible() -> AbstractContextManager[None]:
 def _own_turn(session: Session, name: bytes, ttl: int, value: bytes = b"") -> Iterator[Place]:
     """Wait until the command is first in a queue, and leave the queue after the block.
 
-    A signal fails the wait. During the block, it only ends the block.
+    A signal fails the command, unless the block handles it.
     """
-    client = session.client
-    place = Place(client.for_recipes(), name, ttl, patient=True)
+    place = Place(session.client.for_recipes(), name, ttl, patient=True)
     with _interruptible():
         try:
-            try:
-                client.run(place.take(math.inf, value))
-            except Interrupted:
+            session.client.run(place.take(math.inf, value))
+            yield place
+        except BaseException as error:
+            with suppress(CallError):
+                _leave(session, place)
+            if isinstance(error, Interrupted):
                 raise CtlError(EXIT_ERROR, "context canceled") from None
-            with suppress(Interrupted):
-                yield place
-        finally:
-            if not place.lost:  # otherwise the call could wait for a silent member
-                with suppress(Interrupted):  # after another signal, the lease expires
-                    client.run(place.leave())
+            raise
+        _leave(session, place)
+
+
+def _leave(session: Session, place: Place) -> None:
+    """Revoke the lease of a place, unless it is lost or another signal arrives. Raises CallError."""
+    if not place.lost:
+        with suppress(Interrupted):
+            try:
+                session.client.run(place.revoke())
+            except CallError:  # its member may be cut off, and is now avoided
+                session.client.run(place.revoke())
 
 
 def run_lock(session: Session, words: Words, params: Params) -> None:
@@ -103,29 +111,20 @@ def run_lock(session: Session, words: Words, params: Params) -> None:
 def _run(command: Words, place: Place) -> None:
     """Run a command to its end. As in etcdctl, a signal does not take the lock from it."""
     environment = {"ETCD_LOCK_KEY": os.fsdecode(place.key), "ETCD_LOCK_REV": str(place.revision)}
-    try:
-        with _on_signals(lambda: None):
-            done = subprocess.run(list(command), env={**environment, **os.environ}, check=False)
-    except ValueError:
-        raise CtlError(EXIT_ERROR, "exec: environment variable contains NUL") from None
-    except OSError:
-        name = os.fsdecode(command[0])
-        raise CtlError(EXIT_ERROR, f'exec: "{name}": executable file not found in $PATH') from None
-    if done.returncode > 0:
-        raise CtlError(done.returncode, f"exit status {done.returncode}")
-    if done.returncode < 0:
-        raise CtlError(EXIT_ERROR, f"signal: {-done.returncode}")
+    with _on_signals(lambda: None):
+        run_child(command, {**environment, **os.environ})
 
 
 def _hold(session: Session, place: Place, missing: str, expired: str) -> None:
-    """Print the key of a place, and wait until it is lost. The two texts are the errors."""
-    response = session.call("KV/Range", pb.RangeRequest(key=place.key), pb.RangeResponse)
-    if not response.kvs:
-        raise CtlError(EXIT_ERROR, missing)
-    session.printer.answer(response)
-    session.streams.flush()
-    session.client.run(place.wait_lost())
-    raise CtlError(EXIT_ERROR, expired)
+    """Print the key of a place, and wait for a signal. The two texts are the errors if the place is lost."""
+    with suppress(Interrupted):
+        response = session.call("KV/Range", pb.RangeRequest(key=place.key), pb.RangeResponse)
+        if not response.kvs:
+            raise CtlError(EXIT_ERROR, missing)
+        session.printer.answer(response)
+        session.streams.flush()
+        session.client.run(place.wait_lost())
+        raise CtlError(EXIT_ERROR, expired)
 
 
 def run_elect(session: Session, words: Words, params: Params) -> None:
@@ -147,7 +146,7 @@ def run_elect(session: Session, words: Words, params: Params) -> None:
 
 def _observe(session: Session, name: bytes) -> None:
     """Print each leader until a signal arrives."""
-    leaders = AsyncLeaders(session.client.for_recipes(), name)
+    leaders = AsyncLeaders(session.client.for_recipes(), name, skips=False)
     with _interruptible(), suppress(Interrupted):
         while True:
             try:

@@ -6,7 +6,6 @@ A broken stream is reopened at any endpoint, and continues where it ended. Sourc
 
 import os
 import shlex
-import subprocess
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -15,6 +14,7 @@ from typing import Final, final
 from kvorum.cli.arguments import CommandNode, parse
 from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_INVALID_INPUT, CtlError
 from kvorum.cli.flag_types import BOOL, INT64, Option, option, values_of
+from kvorum.ctl.child import run_child
 from kvorum.ctl.client import ResponseStream
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
@@ -167,16 +167,12 @@ def _execute(session: Session, command: Words, response: pb.WatchResponse, event
         "ETCD_WATCH_KEY": quote(event.kv.key),
         "ETCD_WATCH_VALUE": quote(event.kv.value),
     }
-    words = [os.fsdecode(word) for word in command]
     try:
-        done = subprocess.run(words, env={**os.environ, **environment}, check=False)
-        problem = f"exit status {done.returncode}" if done.returncode else ""
-    except OSError:
-        problem = f'exec: "{words[0]}": executable file not found in $PATH'
-    if problem:
-        shown = " ".join(quote(word) for word in words)
-        session.streams.error(f"command [{shown}] error ({problem})\n")
-        raise CtlError(1)
+        run_child(command, {**os.environ, **environment})
+    except CtlError as error:
+        shown = " ".join(quote(word) for word in command)
+        session.streams.error(f"command [{shown}] error ({error.message})\n")
+        raise CtlError(1) from None
 
 
 def next_start(start_revision: int, response: pb.WatchResponse) -> int:

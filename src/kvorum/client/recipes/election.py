@@ -149,9 +149,13 @@ class AsyncLeaders:
     but never the last one. While there is no leader, it waits.
     """
 
-    def __init__(self, client: "AsyncClient", name: Text) -> None:
+    def __init__(self, client: "AsyncClient", name: Text, *, skips: bool = True) -> None:
         self._client: Final = client
         self._name: Final = name
+        self._skips: Final = skips
+        """False: return each leader and value that the history still has, as ``etcdctl elect -l`` does."""
+        self._revision = 0
+        """The revision to read next; 0 is the newest."""
         self._watch: AsyncWatch | None = None
         self._seen: KeyValue | None = None
         """What was returned last."""
@@ -175,12 +179,16 @@ class AsyncLeaders:
         """Return the next leader as the member has sent it."""
         while not self._closed:
             try:
-                answer = await _first(self._client, self._name)
+                answer = await _first(self._client, self._name, self._revision)
                 found, self._begun = key_values(answer), True
+                if not self._skips:
+                    self._revision = self._revision or found.revision
                 if found and found[0] != self._seen:
                     self._seen = found[0]
                     return answer
                 await self._wait_change(found)
+            except (CompactedError, FutureRevisionError):
+                self._revision = 0
             except (UnavailableError, DeadlineExceededError):
                 if not self._begun:
                     raise
@@ -197,10 +205,11 @@ class AsyncLeaders:
         if self._watch is not None:
             raise RuntimeError("an observer has one reader; call `observe` for each thread or task")
         keys = found[0].key if found else prefix(encode(self._name) + b"/")
-        self._watch = self._client.watch(keys, start_revision=found.revision + 1)
+        self._watch = self._client.watch(keys, start_revision=(self._revision or found.revision) + 1)
         try:
-            with suppress(CompactedError, FutureRevisionError, StopAsyncIteration):
-                await anext(self._watch)
+            with suppress(StopAsyncIteration):
+                event = await anext(self._watch)
+                self._revision = 0 if self._skips else event.revision
         finally:
             self._watch.close()
             self._watch = None
@@ -212,6 +221,7 @@ class AsyncLeaders:
             self._watch.close()
 
 
-async def _first(client: "AsyncClient", name: Text) -> pb.RangeResponse:
+async def _first(client: "AsyncClient", name: Text, revision: int = 0) -> pb.RangeResponse:
     """Return the oldest key of a line, which is the leader's."""
-    return await client._range(Get(prefix(encode(name) + b"/"), 1, sort_by="create_revision").message())
+    oldest = Get(prefix(encode(name) + b"/"), 1, revision=revision, sort_by="create_revision")
+    return await client._range(oldest.message())

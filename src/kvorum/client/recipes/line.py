@@ -92,6 +92,10 @@ class Place:
         """Delete the key. If no member answers, it is deleted when the lease expires."""
         await revoke(self._lease)
 
+    async def revoke(self) -> None:
+        """Delete the key. Raises EtcdError if that fails."""
+        await self._lease.revoke()
+
     async def leave_checked(self) -> bool:
         """Leave the line. Return whether the place may have been lost before.
 
