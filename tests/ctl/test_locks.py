@@ -73,9 +73,9 @@ def test_a_command_waits_through_an_outage_that_is_longer_than_its_lease(start: 
     with embed.Member() as member, member.client() as client:
         member_client = client.with_timeout(WAIT_SECONDS)
         with member_client.lock("lock", ttl=60):
-            holder = start(member.endpoints, "lock", "--ttl=2", "other")
+            holder = start(member.endpoints, "lock", "--ttl=10", "other")
             waiter = start(
-                member.endpoints, "--command-timeout=1s", "lock", "--ttl=2", "lock", "echo", "locked"
+                member.endpoints, "--command-timeout=3s", "lock", "--ttl=4", "lock", "echo", "locked"
             )
             assert line(holder).startswith(b"other/")
             wait_until(lambda: client.count(prefix("lock/")) == 2)
@@ -87,15 +87,17 @@ def test_a_command_waits_through_an_outage_that_is_longer_than_its_lease(start: 
 
 def test_leases_are_renewed_elsewhere_if_their_member_is_cut_off(start: Start) -> None:
     with embed.Cluster(3) as cluster, cluster.leader().client() as client:
-        cut = next(member for member in cluster.members if member is not cluster.leader())
-        others = [member.endpoint for member in cluster.members if member is not cut]
-        lease = client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=12), pb.LeaseGrantResponse).ID
-        renewing = start([cut.endpoint, *others], "lease", "keep-alive", f"{lease:x}")
-        holder = start([cut.endpoint, *others], "lock", "--ttl=12", "lock")
+        leader = cluster.leader()
+        cut, other = (member for member in cluster.members if member is not leader)
+        lease = client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=15), pb.LeaseGrantResponse).ID
+        other.kill()  # so that the commands choose the first endpoint
+        renewing = start([cut.endpoint, other.endpoint], "lease", "keep-alive", f"{lease:x}")
+        holder = start([cut.endpoint, other.endpoint], "lock", "--ttl=15", "lock")
         key = line(holder)
         line(renewing)
+        other.start()
         cluster.partition(cut)
-        assert b"keepalived" in line(renewing, 4)  # more than the TTL has passed
+        assert b"keepalived" in line(renewing, 5)  # more than the TTL has passed
         assert client.get(key) is not None
 
 
@@ -103,7 +105,7 @@ def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start, tm
     with embed.Member() as member, member.client() as client:
         os.mkfifo(end := tmp_path / "end")
         script = f"cat; echo runs; cat {end}; exit 7"  # it has no input, as with etcdctl
-        holder = start(member.endpoints, "--command-timeout=1s", "lock", "lock", "--", "sh", "-c", script)
+        holder = start(member.endpoints, "--command-timeout=3s", "lock", "lock", "--", "sh", "-c", script)
         assert line(holder) == b"runs"
         holder.terminate()
         with pytest.raises(subprocess.TimeoutExpired):
@@ -117,7 +119,7 @@ def test_a_signal_does_not_take_the_lock_from_a_running_command(start: Start, tm
 
 def test_a_leader_that_cannot_resign_fails(start: Start) -> None:
     with embed.Member() as member:
-        leader = start(member.endpoints, "--command-timeout=2s", "elect", "election", "me")
+        leader = start(member.endpoints, "--command-timeout=3s", "elect", "election", "me")
         assert line(leader, 2) == b"me"
         member.kill()
         leader.terminate()
@@ -146,7 +148,9 @@ def test_reads_and_renewals_wait_for_the_next_leader(start: Start) -> None:
         with first.client() as local:
             wait_until(lambda: not local.maintenance.status().leader_id)
         reading = start(first.endpoints, "--command-timeout=60s", "get", "key")
-        renewing = start(first.endpoints, "lease", "keep-alive", "--once", f"{lease:x}")
+        renewing = start(
+            first.endpoints, "--command-timeout=60s", "lease", "keep-alive", "--once", f"{lease:x}"
+        )
         cluster.start()
         assert line(reading, 2) == b"value"
         assert b"keepalived" in line(renewing)

@@ -19,7 +19,7 @@ from kvorum.golang import GoRangeError, GoSyntaxError, parse_int, quote
 from kvorum.proto import rpc_pb2 as pb
 
 _LEADER_SECONDS: Final = 7.0
-"""How long the first renewal waits for a leader. A member with the default flags would wait as long."""
+"""The first renewal waits at least this long for a leader, as a member with the default flags would."""
 _RETRY_SECONDS: Final = 0.2
 
 
@@ -91,7 +91,8 @@ def run_keep_alive(session: Session, words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, "lease keep-alive command needs lease ID as argument")
     number = _lease(words[0])
     printer = session.printer
-    for response in steady_renewals(session, number):
+    leader_seconds = max(_LEADER_SECONDS, session.settings.command_timeout.seconds)
+    for response in steady_renewals(session, number, leader_seconds):
         if response.TTL <= 0:
             if params["once"]:
                 raise CtlError(EXIT_BAD_CONNECTION, ERR_LEASE_NOT_FOUND.message)
@@ -104,13 +105,17 @@ def run_keep_alive(session: Session, words: Words, params: Params) -> None:
         printer.line(f"lease {response_format.lease_id(number)} expired or revoked.")
 
 
-def steady_renewals(session: Session, number: int) -> Iterator[pb.LeaseKeepAliveResponse]:
+def steady_renewals(
+    session: Session, number: int, leader_seconds: float = 0.0
+) -> Iterator[pb.LeaseKeepAliveResponse]:
     """Renew a lease as ``renewals`` does. Reopen a broken stream until the lease must have expired.
+
+    The first renewal waits for a leader for ``leader_seconds``.
 
     Raises:
         CtlError: The first renewal failed.
     """
-    lives_until, first_until = 0.0, time.monotonic() + _LEADER_SECONDS
+    lives_until, first_until = 0.0, time.monotonic() + leader_seconds
     left: float | None = None
     while left is None or left > 0:
         try:
@@ -122,7 +127,9 @@ def steady_renewals(session: Session, number: int) -> Iterator[pb.LeaseKeepAlive
             if not lives_until and not awaits_leader:
                 raise
             time.sleep(_RETRY_SECONDS)
-        left = lives_until - time.monotonic() if lives_until else None
+            if not lives_until:
+                continue
+        left = lives_until - time.monotonic()
 
 
 def renewals(
@@ -147,7 +154,7 @@ def renewals(
     try:
         for response in stream:
             yield response
-            time.sleep(max(0.0, min(response.TTL / 3, threading.TIMEOUT_MAX)))
+            threading.Event().wait(min(response.TTL / 3, threading.TIMEOUT_MAX))
             stream.send(request)
     except CallError as error:
         raise CtlError(EXIT_BAD_CONNECTION, error.message) from None
