@@ -137,7 +137,7 @@ class AuthService(V3Service):
         if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.users.user(request.name) is None:
             raise errors.ERR_USER_NOT_FOUND
         if not password:
-            if request.hashedPassword and self._password_for_log("any"):  # etcd 3.4 would set an empty one
+            if request.hashedPassword and not self._all_members_read_hashes():
                 raise errors.ERR_NOT_CAPABLE
             self.propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request)
             return
@@ -167,7 +167,12 @@ class AuthService(V3Service):
         version = self.node.cluster.version
         if version is None or parse_version(version) == MIN_CLUSTER_VERSION:
             return password if self.node.auth.has_old_peers() else secrets.token_hex()
-        return password if parse_version(version) < Version(3, 5) else ""
+        return "" if self._all_members_read_hashes() else password
+
+    def _all_members_read_hashes(self) -> bool:
+        """Return whether the cluster certainly has no member of etcd 3.4."""
+        version = self.node.cluster.version
+        return version is not None and parse_version(version) >= Version(3, 5)
 
     def authenticate(self, call: UnaryCall, body: bytes) -> None:
         """Return a token if the password is right."""
