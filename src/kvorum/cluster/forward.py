@@ -21,8 +21,8 @@ from kvorum.timers import Timers, pause
 PROMOTE_PATH: Final = "/members/promote/"
 _PROTOBUF: Final = "application/protobuf"
 _NEXT_URL_SECONDS: Final = 0.25
-"""How long a URL of the leader may be silent before the next one is tried, too. RFC 8305 has the same delay.
-A renewal of the shortest lease can wait for more than a second (etcd: the dial timeout, for each request)."""
+"""How long a URL of the leader may be silent before the next one is tried, too, as in RFC 8305. The
+shortest lease expires if its renewal waits much longer than a second (etcd: the dial timeout, each time)."""
 
 LEASE_NOT_FOUND: Final = "lease not found"
 NOT_FOUND_TEXT: Final = "membership: ID not found"
