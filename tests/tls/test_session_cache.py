@@ -59,8 +59,9 @@ def without_its_last_zero(encrypt: Encrypt) -> bytes:
     return record[:-1]
 
 
-@pytest.mark.parametrize("last_record", [half_a_hello, without_its_last_zero])
-def test_a_session_leaves_the_cache(tmp_path: Path, last_record: Callable[[Encrypt], bytes]) -> None:
+@pytest.fixture
+def contexts(tmp_path: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """The contexts of a server, and of a client of TLS 1.2 without tickets."""
     authority = Authority(tmp_path)
     pair = authority.issue("server")
     server = server_context(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)))
@@ -69,9 +70,29 @@ def test_a_session_leaves_the_cache(tmp_path: Path, last_record: Callable[[Encry
     client.options |= ssl.OP_NO_TICKET
     client.set_ciphers("ECDHE-ECDSA-AES128-GCM-SHA256")
     client.keylog_filename = str(tmp_path / "keys")
+    return server, client
+
+
+@pytest.mark.parametrize("last_record", [half_a_hello, without_its_last_zero])
+def test_a_session_leaves_the_cache(
+    contexts: tuple[ssl.SSLContext, ssl.SSLContext], last_record: Callable[[Encrypt], bytes]
+) -> None:
+    server, client = contexts
     channels = [Channel(server, server_side=True) for _ in range(MAX_CACHED_SESSIONS + 5)]
     for channel in channels:  # they all stay, because older Pythons drop the session of a freed one
         channel.add(last_record(connect(client, channel)))
         assert channel.decrypt() == b""
         channel.leave_cache()
     assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
+
+
+def test_an_unfinished_handshake_is_not_continued(contexts: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
+    """The event loop would read the client's certificates, which can take seconds."""
+    server, client = contexts
+    channels = [Channel(server, server_side=True) for _ in range(MAX_CACHED_SESSIONS + 1)]
+    for channel in channels:
+        connect(client, channel)
+    unfinished = Channel(server, server_side=True)
+    assert not unfinished.handshake(b"\x16\x03\x03\x00\x40")
+    unfinished.leave_cache()
+    assert not unfinished.take_output(), "OpenSSL has read the record, and answers with an alert"

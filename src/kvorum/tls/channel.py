@@ -53,8 +53,8 @@ class Channel:
     """
 
     __slots__ = (
-        "_at", "_handshake_bytes", "_incoming", "_missing", "_outgoing", "_received", "_useful", "_useless",
-        "ended", "has_more", "session",
+        "_at", "_handshake_bytes", "_incoming", "_is_established", "_missing", "_outgoing", "_received",
+        "_useful", "_useless", "ended", "has_more", "session",
     )  # fmt: skip
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
@@ -69,6 +69,7 @@ class Channel:
         self._missing = 0
         """The number of bytes that complete the record at ``_at``; 0 before its header."""
         self._handshake_bytes = 0
+        self._is_established = False
         self._useful = self._useless = 0
         """The latest records with data, and those without."""
         self.ended = False
@@ -94,6 +95,7 @@ class Channel:
                 if not piece:
                     return False
             else:
+                self._is_established = True
                 return True
 
     def decrypt(self) -> bytes:
@@ -191,7 +193,9 @@ class Channel:
 
     def _is_cache_full(self) -> bool:
         session = self.session
-        if session.version() == "TLSv1.3":  # it is None while the client seems to begin another handshake
+        # A read during the handshake could parse certificates. Later, the version is None again while the
+        # client seems to begin another handshake.
+        if not self._is_established or session.version() == "TLSv1.3":
             return False
         return session.context.session_stats()["number"] > MAX_CACHED_SESSIONS
 

@@ -216,7 +216,7 @@ class PendingHandshake(asyncio.Protocol):
 
     __slots__ = (
         "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
-        "_hello", "_hello_complete", "_is_complete", "_queue", "_transport", "_transport_ready",
+        "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
         "received_bytes", "setting_up", "since",
     )  # fmt: skip
 
@@ -247,8 +247,6 @@ class PendingHandshake(asyncio.Protocol):
         self._hello = b""
         self._hello_complete = False
         self._channel: Channel | None = None
-        self._is_complete = False
-        """Whether OpenSSL has finished the handshake. The certificate may still be refused."""
         self._certificates: tuple[Certificate, ...] = ()
         self._address_check: asyncio.Task[None] | None = None
 
@@ -296,7 +294,7 @@ class PendingHandshake(asyncio.Protocol):
         else:
             self.refuse("EOF")
         self._transport = None
-        if self._is_complete and self._channel is not None:
+        if self._channel is not None:
             self._channel.leave_cache()
 
     # --- what the queue calls -------------------------------------------------------------------------
@@ -372,7 +370,7 @@ class PendingHandshake(asyncio.Protocol):
             return
         transport.resume_reading()
         try:
-            self._is_complete = result()
+            is_done = result()
         except ssl.SSLError as error:
             self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
             return
@@ -382,7 +380,7 @@ class PendingHandshake(asyncio.Protocol):
         output = channel.take_output()
         if output:
             transport.write(output)
-        if self._is_complete and not transport.is_closing():  # the write may have failed
+        if is_done and not transport.is_closing():  # the write may have failed
             self._check_certificate(channel, transport)
 
     def _check_certificate(self, channel: Channel, transport: asyncio.Transport) -> None:
