@@ -316,6 +316,16 @@ def test_a_web_server_at_one_url_does_not_answer_for_a_slow_leader(wrong: str, s
     run(scenario)
 
 
+def test_a_url_that_has_worked_may_begin_to_answer_with_errors() -> None:
+    async def scenario(follower: Follower) -> None:
+        follower.network.ttls = {7: 30}
+        assert await follower.leader_leases.renew(7) == 30
+        follower.network.web_servers = {"http://10.0.0.2:1": 502}
+        assert await follower.leader_leases.renew(7) == 30
+
+    run(scenario)
+
+
 def test_requests_begin_with_the_first_url_while_no_other_has_answered() -> None:
     """The next one may drop packets. A cancelled call and the previous leader say nothing about this URL."""
 

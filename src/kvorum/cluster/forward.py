@@ -115,8 +115,8 @@ class LeaderClient:
         """Send the leader a request that may be repeated. Returns None without another leader or a response.
 
         The URL that has worked last gets the request first. If it fails or is slow, the next URL gets it as
-        well. So a URL that drops packets delays only one request, and briefly. A wrong URL may lead to a web
-        server, so an error from another URL counts only if there is no better response.
+        well. So a URL that drops packets delays only one request, and briefly. A URL may lead to a web
+        server or a proxy, so an error counts only if there is no better response.
 
         Args:
             path: the path of the request.
@@ -144,7 +144,8 @@ class LeaderClient:
                         continue
                     if _is_from_member(response):
                         self._working_url = url
-                    if url == self._working_url or (optional and response.status == 404):
+                        return response
+                    if optional and response.status == 404:
                         return response
                     doubtful = doubtful or response
         finally:
