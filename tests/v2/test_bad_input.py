@@ -12,8 +12,11 @@ import psutil
 import pytest
 
 from kvorum import limits
+from tests.conftest import StartMember
 from tests.support import process
+from tests.support.client import Client
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 from tests.v2.differential.steps import FORM
 from tests.v2.differential.wire import Answer, Connection
 
@@ -58,6 +61,17 @@ def test_values_above_the_limit_are_refused(client: Connection, member: Member) 
     escaped = put(client, "escaped", b"value=" + b"%41" * MIB)
     assert escaped.status == 201
     assert json.loads(escaped.body)["node"]["value"] == "A" * MIB
+
+
+def test_v2_keys_do_not_use_up_the_quota_of_v3(start_member: StartMember) -> None:
+    """A client may write them without being a user of v3."""
+    member = start_member(process.kvorum(), flags=[f"--quota-backend-bytes={2 * MIB}"])
+    with closing(Connection(member.client_port)) as connection, Client(member.endpoint) as v3:
+        for number in range(4):
+            assert put(connection, f"large{number}", b"value=" + b"x" * MIB).status == 201
+        wait_until(lambda: v3.status().dbSize > 4 * MIB)
+        v3.hash()  # commits the database
+        v3.put(b"key", b"value")
 
 
 def test_a_deep_key_that_is_not_ascii_is_refused(client: Connection) -> None:

@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from os import path as paths
 from threading import Lock
@@ -52,6 +52,7 @@ from kvorum.limits import (
 )
 from kvorum.mvcc.lmdb_truncation import truncation_reason
 from kvorum.regular_files import check_regular
+from kvorum.tables import V2_TABLE_PREFIX
 
 if TYPE_CHECKING:
     from lmdb import _Database
@@ -525,7 +526,11 @@ class Backend:
     @property
     def size_in_use(self) -> int:
         """Bytes of pages that hold data in the open transaction. ``size`` also counts free pages."""
-        stats = [self.txn.stat(db) for db in (None, *self._tables.values())]
+        return self._size_of(self._tables.values())
+
+    def _size_of(self, tables: Iterable[_Database]) -> int:
+        """Return the bytes of the pages of some tables, and of the file's own pages."""
+        stats = [self.txn.stat(db) for db in (None, *tables)]
         pages = sum(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats)
         return (2 + int(pages)) * self._page_bytes
 
@@ -534,12 +539,14 @@ class Backend:
 
         The first page of each table does not count: etcd keeps small tables in a common page, and its users
         choose quotas of a few pages for tests. The estimate may omit what the open transaction has added.
+
+        As in etcd, the v2 tree does not count. It has other users, and a limit of its own.
         """
         if self.size + cost_bytes < quota_bytes:
             return True
         if not self._in_use:
-            first_pages = len(self._tables) * self._page_bytes
-            self._in_use = max(self.size_in_use - first_pages, self._page_bytes)
+            tables = [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
+            self._in_use = max(self._size_of(tables) - len(tables) * self._page_bytes, self._page_bytes)
         return self._in_use + cost_bytes < quota_bytes
 
 
