@@ -11,6 +11,7 @@ import pytest
 
 from kvorum.client import Client, EtcdError, Tls
 from kvorum.embed import Cluster, StartError
+from tests.support.ports import free_port
 from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
@@ -92,6 +93,28 @@ def test_a_start_does_not_wait_for_a_member_that_is_cut_off(cluster: Cluster) ->
     cluster.kill(one)
     cluster.start()
     assert all(member.running for member in cluster.members)
+
+
+def test_a_start_does_not_wait_for_paused_members(cluster: Cluster) -> None:
+    one, *others = cluster.members
+    cluster.kill(one)
+    cluster.pause(*others)
+    cluster.start()
+    assert one.running
+
+
+def test_a_failed_start_names_the_member_that_has_ended() -> None:
+    """The first member gets the port, and waits for the others."""
+    with pytest.raises(StartError, match="address already in use"):
+        Cluster(3, listen_client_urls=f"http://127.0.0.1:{free_port()}").start()
+
+
+def test_a_partition_ends_with_its_cluster() -> None:
+    cluster = Cluster(2)
+    with cluster:
+        cluster.partition(cluster.members[0])
+    with cluster, cluster.client() as client:
+        client.put("a", "1")
 
 
 def test_a_partition_refuses_names(cluster: Cluster) -> None:

@@ -776,20 +776,3 @@ def test_a_member_in_the_loop_starts_again_after_a_failed_start_or_close(tmp_pat
         asyncio.run(main())
     finally:
         failpoint.configure("")
-
-
-def test_temporary_data_cannot_have_a_kept_log() -> None:
-    with pytest.raises(ValueError, match="wal-dir needs a data directory"):
-        Member(wal_dir="log")
-
-
-def test_a_member_starts_after_the_first_temporary_directory_was_removed(tmp_path: Path) -> None:
-    program = """
-import tempfile
-from kvorum.embed import Member
-
-for _ in range(2):
-    with tempfile.TemporaryDirectory(dir=".") as tempfile.tempdir, Member():
-        pass
-"""
-    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True)

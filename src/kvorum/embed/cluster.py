@@ -95,7 +95,18 @@ class Cluster(Started):
             member.start(wait=False)
         for member in members:
             if not member.running or self._reaches_majority(member):
+                self._wait_ready(member, members)
+
+    def _wait_ready(self, member: Member, started: Sequence[Member]) -> None:
+        """Wait until a member serves clients. Raise the StartError of any started member that has ended."""
+        for _ in range(round(START_SECONDS / _LOOK_SECONDS)):
+            if member._wait_start(_LOOK_SECONDS):
                 member.wait_ready()
+                return
+            for other in started:
+                if not other.running:
+                    other.wait_ready()
+        member._fail(START_SECONDS)
 
     def close(self) -> None:
         """Kill all members, close the clients, and remove the data."""
@@ -106,6 +117,8 @@ class Cluster(Started):
                 member.kill()  # after a fault, a clean stop would wait for calls that cannot end
         for member in self.members:
             member.close()
+        if self._group_of and not self.members[0]._is_inherited:
+            self.partition()  # for the next start
         for port in self._metrics_ports:
             port.release()
 
@@ -151,7 +164,7 @@ class Cluster(Started):
             for other in self.members
             if other is member or (other.running and not other.paused and self._group_of.get(other) == group)
         ]
-        return len(reached) * 2 > len(self.members)
+        return not member.paused and len(reached) * 2 > len(self.members)
 
     def pause(self, *members: Member) -> None:
         """Suspend members. Their connections stay open, but they do not answer."""

@@ -69,6 +69,7 @@ class Member(Started):
         self._client_port: Final = ReservedPort()
         self._peer_port: Final = ReservedPort()
         self._temporary_dir = ""
+        self._working_dir = ""
         self.initial_cluster = ""
         """The value of ``--initial-cluster``, if there shall be other members."""
         self._failpoints: Final[dict[str, str]] = {}
@@ -152,11 +153,14 @@ class Member(Started):
 
     def wait_ready(self, timeout: float = START_SECONDS) -> None:
         """Wait until the member serves clients. Raises StartError."""
-        with self._lock:
-            self._changed.wait_for(lambda: self._endpoints or self._output_ended, timeout)
-            ready = bool(self._endpoints)
-        if not ready:
+        self._wait_start(timeout)
+        if not self._endpoints:
             self._fail(timeout)
+
+    def _wait_start(self, timeout: float) -> bool:
+        """Wait until the member serves clients or has ended. Return False after the timeout."""
+        with self._lock:
+            return bool(self._changed.wait_for(lambda: self._endpoints or self._output_ended, timeout))
 
     def stop(self, timeout: float = STOP_SECONDS) -> int:
         """Stop the member and return its exit status. If it takes longer than ``timeout``, kill it."""
@@ -279,10 +283,11 @@ class Member(Started):
 
     def _spawn(self) -> None:
         parent = starter(in_memory=self._in_memory)
-        try:
-            directory = os.getcwd()
-        except FileNotFoundError:  # it was deleted
-            directory = parent.directory
+        if not os.path.isdir(self._working_dir):  # a restart must find the same files for relative paths
+            try:
+                self._working_dir = os.getcwd()
+            except FileNotFoundError:  # it was deleted
+                self._working_dir = parent.directory
         if not self.data_dir:
             self._temporary_dir = tempfile.mkdtemp(dir=parent.directory)
         self._endpoints, self._paused, self._output_ended = (), False, False
@@ -297,7 +302,7 @@ class Member(Started):
         failpoints = ";".join(f"{name}={terms}" for name, terms in self._failpoints.items())
         environment = clean_environment({FAILPOINTS_FROM_INPUT: "1", "GOFAIL_FAILPOINTS": failpoints})
         try:
-            self._process = parent.start(self._command(), environment, directory, theirs)
+            self._process = parent.start(self._command(), environment, self._working_dir, theirs)
         finally:
             for descriptor in theirs:
                 os.close(descriptor)

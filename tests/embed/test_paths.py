@@ -1,0 +1,34 @@
+"""The directories of an embedded member, while the program changes or removes its own."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from kvorum.embed import Member
+
+
+def test_temporary_data_cannot_have_a_kept_log() -> None:
+    with pytest.raises(ValueError, match="wal-dir needs a data directory"):
+        Member(wal_dir="log")
+
+
+def test_a_member_starts_after_the_first_temporary_directory_was_removed(tmp_path: Path) -> None:
+    program = """
+import tempfile
+from kvorum.embed import Member
+
+for _ in range(2):
+    with tempfile.TemporaryDirectory(dir=".") as tempfile.tempdir, Member():
+        pass
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True)
+
+
+def test_a_restart_finds_relative_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "logs").mkdir()
+    monkeypatch.chdir(tmp_path)
+    with Member(log_outputs="logs/member.log") as member:
+        monkeypatch.chdir("logs")
+        member.restart()
