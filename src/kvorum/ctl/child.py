@@ -1,6 +1,7 @@
 """The command that ``lock`` or ``watch`` runs, started as Go's ``os/exec`` does it and with Go's errors."""
 
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -25,8 +26,8 @@ def run_child(command: Sequence[bytes], environment: Mapping[str, str]) -> None:
     except ValueError:
         raise CtlError(EXIT_ERROR, "exec: environment variable contains NUL") from None
     except OSError as error:
-        if os.sep in words[0]:
-            raise CtlError(EXIT_ERROR, f"fork/exec {words[0]}: {str(error.strerror).lower()}") from None
+        if path := words[0] if os.sep in words[0] else shutil.which(words[0]):
+            raise CtlError(EXIT_ERROR, f"fork/exec {path}: {str(error.strerror).lower()}") from None
         raise CtlError(EXIT_ERROR, f"exec: {quote(words[0])}: executable file not found in $PATH") from None
     if status > 0:
         raise CtlError(status, f"exit status {status}")
