@@ -11,11 +11,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from types import FrameType
 
 import pytest
 
 from kvorum.client import AsyncClient, Client, EtcdError, Event, prefix
+from kvorum.client.portal import Portal, _Outcome
 from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import wait_until
@@ -334,6 +336,25 @@ def test_an_interrupted_reader_misses_no_event(client: Client, member: Member) -
         thread.join()
     assert [event.kv.text for event in seen] == [str(number) for number in range(400)]
     assert interruptions
+
+
+def test_a_late_interruption_has_undone_the_call_when_it_is_raised() -> None:
+    """A handler of Ctrl-C may save the revision of a watch at once. The call has ended, but is not taken."""
+
+    async def call() -> str:
+        return "event"
+
+    def undo(result: str) -> None:
+        time.sleep(0.05)
+        undone.append(result)
+
+    undone: list[str] = []
+    with closing(Portal()) as portal:
+        outcome = _Outcome(call(), undo)
+        outcome.begin(portal.call(asyncio.get_running_loop))
+        wait_until(lambda: not outcome._done.locked())
+        outcome.cancel()
+        assert undone == ["event"]
 
 
 @pytest.mark.usefixtures("timer")

@@ -266,3 +266,11 @@ def test_a_key_error_of_the_decoder_is_not_a_missing_name(client: Client) -> Non
         pytest.raises(ValueError, match="KeyError"),
     ):
         cached.get("a")
+
+
+def test_a_mapping_does_not_show_old_values_after_its_client_was_closed(client: Client) -> None:
+    cached = client.cached("closed/").__enter__()
+    client.close()
+    for read in (cached.copy, cached.__len__):
+        with pytest.raises(EtcdError, match="the client was closed"):
+            read()

@@ -52,31 +52,27 @@ class _Outcome(Generic[T]):
             self._coroutine.close()
         if self._loop is None or (task is not None and task.done() and _has_failed(task)):
             return
+        undone = threading.Lock()
+        undone.acquire()
         with suppress(RuntimeError):  # another thread has closed the portal
-            self._loop.call_soon_threadsafe(self._cancel)
-            self._done.acquire(timeout=limits.CANCEL_SECONDS)
+            self._loop.call_soon_threadsafe(self._cancel, undone.release)
+            undone.acquire(timeout=limits.CANCEL_SECONDS)
 
     def _begin(self) -> None:
         assert self._loop is not None
         if self._task is None:
             self._task = self._loop.create_task(self._coroutine)
-            self._task.add_done_callback(self._end)
+            self._task.add_done_callback(lambda _: self._done.release())
 
-    def _end(self, _: "asyncio.Task[T] | None" = None) -> None:
-        if self._done.locked():
-            self._done.release()
-
-    def _cancel(self) -> None:
+    def _cancel(self, undone: Callable[[], None]) -> None:
         task = self._task
         if task is None:  # the interruption came before the coroutine was handed over
             self._coroutine.close()
-            self._end()
-        elif task.done():
-            self._undo_result(task)
-            self._end()
+            undone()
         else:
             task.cancel()
             task.add_done_callback(self._undo_result)
+            task.add_done_callback(lambda _: undone())
 
     def _undo_result(self, task: "asyncio.Task[T]") -> None:
         if self._undo is not None and not _has_failed(task):

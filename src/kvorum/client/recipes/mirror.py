@@ -17,6 +17,7 @@ from kvorum.client.errors import (
 )
 from kvorum.client.keys import KeyRange, Text, encode, prefix
 from kvorum.client.watch import AsyncWatch, Event
+from kvorum.errors import CANCELLED
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -147,6 +148,8 @@ class Mirror(Generic[T]):
             raise RuntimeError("the keys are not read yet: use `with` first")
         if self._error is not None:
             raise self._error
+        if not self.closed and self._client.closed:
+            raise EtcdError(CANCELLED, "the client was closed")
         if not self.closed and self._process != os.getpid():
             raise RuntimeError(
                 "these keys are followed only in the parent process; read them again after a fork"
