@@ -75,7 +75,7 @@ class Leader(UnexpectedRequests):
         if url in self.down:
             raise OSError("connection refused")
         if self.status != 200:
-            return Answer(self.status)
+            return Answer(self.status, b"not a primary lessor\n" if self.status == 400 else b"")
         if path == LEASES_PATH:
             ttl = self.ttls.get(asked[0])
             if ttl is None:
@@ -322,6 +322,18 @@ def test_a_url_that_has_worked_may_begin_to_answer_with_errors() -> None:
         assert await follower.leader_leases.renew(7) == 30
         follower.network.web_servers = {"http://10.0.0.2:1": 502}
         assert await follower.leader_leases.renew(7) == 30
+
+    run(scenario)
+
+
+def test_a_refusal_of_the_leader_does_not_wait_for_a_silent_url() -> None:
+    """A leader refuses renewals just before and after a change of leader. The next attempt may succeed."""
+
+    async def scenario(follower: Follower) -> None:
+        follower.network.status, follower.network.silent = 400, {"http://10.0.0.2:2"}
+        renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
+        await follower.forward(0.1)
+        assert renewal.result() is None
 
     run(scenario)
 

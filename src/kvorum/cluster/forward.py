@@ -25,6 +25,8 @@ _NEXT_URL_SECONDS: Final = 0.25
 shortest lease expires if its renewal waits much longer than a second (etcd: the dial timeout, each time)."""
 
 LEASE_NOT_FOUND: Final = "lease not found"
+NOT_CAUGHT_UP: Final = "waiting for node to catch up its applied index has timed out"
+NOT_PRIMARY: Final = "not a primary lessor"
 NOT_FOUND_TEXT: Final = "membership: ID not found"
 NOT_LEARNER_TEXT: Final = "membership: can only promote a learner member"
 """etcd's error texts on the peer port, which carries no error codes."""
@@ -116,7 +118,7 @@ class LeaderClient:
 
         The URL that has worked last gets the request first. If it fails or is slow, the next URL gets it as
         well. So a URL that drops packets delays only one request, and briefly. A URL may lead to a web
-        server or a proxy, so an error counts only if there is no better response.
+        server or a proxy, so an unknown error counts only if there is no better response.
 
         Args:
             path: the path of the request.
@@ -212,8 +214,9 @@ def is_unknown_lease(status: int, body: bytes) -> bool:
 
 def _is_from_member(response: PeerResponse) -> bool:
     """Return whether a response to a request about leases has the form of a member's."""
-    is_message = response.status == 200 and response.header("Content-Type") == _PROTOBUF
-    return is_message or is_unknown_lease(response.status, response.body)
+    if response.status == 200:
+        return response.header("Content-Type") == _PROTOBUF
+    return response.body.strip().decode(errors="replace") in (LEASE_NOT_FOUND, NOT_CAUGHT_UP, NOT_PRIMARY)
 
 
 def read_promotion(status: int, body: bytes) -> list[MemberInfo]:

@@ -13,7 +13,13 @@ from typing import Any, Final, final
 from google.protobuf.message import DecodeError
 
 from kvorum import failpoint, limits
-from kvorum.cluster.forward import LEASE_NOT_FOUND, PROMOTE_PATH, promotion_refusal
+from kvorum.cluster.forward import (
+    LEASE_NOT_FOUND,
+    NOT_CAUGHT_UP,
+    NOT_PRIMARY,
+    PROMOTE_PATH,
+    promotion_refusal,
+)
 from kvorum.cluster.membership import MemberInfo
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.cluster.remote_lease_renewal import BATCH_PATH, GONE, INTERNAL_PATH, LEASES_PATH, RENEW_SINGLY
@@ -38,8 +44,6 @@ from kvorum.timers import pause
 
 PROTOBUF: Final = ("Content-Type", "application/protobuf")
 CANNOT_READ: Final = "error unmarshalling request"
-NOT_CAUGHT_UP: Final = "waiting for node to catch up its applied index has timed out"
-NOT_PRIMARY: Final = "not a primary lessor"
 TOO_MANY_LEASES: Final = "too many leases in one request"
 NOT_COMPARABLE: Final = "no key exists at this revision, so that members may differ without a fault"
 _INTERNAL_ERROR: Final = json_text({"message": "Internal Server Error"}).encode()
