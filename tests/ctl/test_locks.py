@@ -1,5 +1,6 @@
 """``lock``, ``elect`` and ``lease keep-alive`` while members fail, tokens expire and signals arrive."""
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -15,6 +16,7 @@ from kvorum import embed
 from kvorum.client import Client, prefix
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.root import enable_root
+from tests.client.scripted import serving
 from tests.support import process
 from tests.support.process import Member, Program
 from tests.support.waiting import WAIT_SECONDS, wait_until
@@ -170,3 +172,17 @@ def test_a_failed_command_has_the_error_of_etcdctl(
         locking = start(member.endpoints, "lock", "lock", str(path))
         assert locking.communicate(timeout=WAIT_SECONDS)[1].decode() == f"Error: {error.format(path=path)}\n"
         assert locking.returncode == status
+
+
+@pytest.mark.parametrize(("flags", "status"), [((), 0), (("--once",), 2)])
+def test_a_stream_of_renewals_that_ends_without_an_answer(
+    start: Start, flags: Sequence[str], status: int
+) -> None:
+    """The statuses are those of etcdctl."""
+
+    async def run() -> int:
+        async with serving(lambda served, stream, _: served.reply(stream)) as (endpoint, _):
+            renewing = start([endpoint], "lease", "keep-alive", *flags, "7")
+            return await asyncio.to_thread(renewing.wait, WAIT_SECONDS)
+
+    assert asyncio.run(run()) == status

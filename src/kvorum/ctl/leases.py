@@ -101,6 +101,8 @@ def run_keep_alive(session: Session, words: Words, params: Params) -> None:
         session.streams.flush()
         if params["once"]:
             return
+    if params["once"]:  # the stream has ended without a response
+        raise CtlError(EXIT_BAD_CONNECTION, "EOF")
     if printer.format == "simple":
         printer.line(f"lease {response_format.lease_id(number)} expired or revoked.")
 
