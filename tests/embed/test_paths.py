@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.embed import Member
+from kvorum.embed import Member, StartError
 
 
 def test_temporary_data_cannot_have_a_kept_log() -> None:
@@ -27,8 +27,12 @@ for _ in range(2):
 
 
 def test_a_restart_finds_relative_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    member = Member(log_outputs="logs/member.log")
     (tmp_path / "logs").mkdir()
+    monkeypatch.chdir(tmp_path / "logs")
+    with pytest.raises(StartError, match="No such file"):
+        member.start()
     monkeypatch.chdir(tmp_path)
-    with Member(log_outputs="logs/member.log") as member:
+    with member:
         monkeypatch.chdir("logs")
         member.restart()

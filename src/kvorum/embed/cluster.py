@@ -98,7 +98,7 @@ class Cluster(Started):
                 self._wait_ready(member, members)
 
     def _wait_ready(self, member: Member, started: Sequence[Member]) -> None:
-        """Wait until a member serves clients. Raise the StartError of any started member that has ended."""
+        """Wait until a member serves clients. Raise the StartError of any member that has failed to start."""
         for _ in range(round(START_SECONDS / _LOOK_SECONDS)):
             if member._wait_start(_LOOK_SECONDS):
                 member.wait_ready()
