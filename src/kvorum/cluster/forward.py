@@ -8,7 +8,9 @@ call has a deadline. Source: etcd ``v3_server.go`` (waitLeader, LeaseRenew), ``s
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
 from typing import Any, Final, Protocol, final
 
 from kvorum import errors, limits
@@ -16,10 +18,10 @@ from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.peer.connection import NotSentError
+from kvorum.peer.headers import PROTOBUF_CONTENT as PROTOBUF_CONTENT
 from kvorum.timers import Timers, pause
 
 PROMOTE_PATH: Final = "/members/promote/"
-_PROTOBUF: Final = "application/protobuf"
 _NEXT_URL_SECONDS: Final = 0.25
 """How long a URL of the leader may be silent before the next one is tried, too, as in RFC 8305. The
 shortest lease expires if its renewal waits much longer than a second (etcd: the dial timeout, each time)."""
@@ -132,28 +134,36 @@ class LeaderClient:
         if len(leader.peer_urls) == 1:
             return await self._post_to(leader.peer_urls[0], path, body, timeout_seconds)
         urls = sorted(leader.peer_urls, key=lambda url: url != self._working_url)
-        attempts: dict[asyncio.Task[PeerResponse | None], str] = {}
         doubtful: PeerResponse | None = None
+        async with aclosing(self._responses(urls, path, body, timeout_seconds)) as responses:
+            async for url, response in responses:
+                if _is_from_member(response):
+                    self._working_url = url
+                    return response
+                if optional and response.status == 404:
+                    return response
+                doubtful = doubtful or response
+        return doubtful
+
+    async def _responses(
+        self, urls: Sequence[str], path: str, body: bytes, timeout_seconds: float
+    ) -> AsyncGenerator[tuple[str, PeerResponse], None]:
+        """Post to one URL after the other, and yield each response with its URL as it arrives."""
+        untried = deque(urls)
+        attempts: dict[asyncio.Task[PeerResponse | None], str] = {}
         try:
-            while urls or attempts:
-                if urls:
-                    url = urls.pop(0)
+            while untried or attempts:
+                if untried:
+                    url = untried.popleft()
                     attempts[asyncio.create_task(self._post_to(url, path, body, timeout_seconds))] = url
-                await self._wait_for_one([*attempts], _NEXT_URL_SECONDS if urls else timeout_seconds)
+                await self._wait_for_one([*attempts], _NEXT_URL_SECONDS if untried else timeout_seconds)
                 for attempt in [attempt for attempt in attempts if attempt.done()]:
-                    url, response = attempts.pop(attempt), attempt.result()
-                    if response is None:
-                        continue
-                    if _is_from_member(response):
-                        self._working_url = url
-                        return response
-                    if optional and response.status == 404:
-                        return response
-                    doubtful = doubtful or response
+                    url = attempts.pop(attempt)
+                    if (response := attempt.result()) is not None:
+                        yield url, response
         finally:
             for attempt in attempts:
                 attempt.cancel()
-        return doubtful
 
     async def _wait_for_one(self, tasks: Sequence[asyncio.Task[Any]], seconds: float) -> None:
         """Wait until one of the tasks is done, or the time has passed."""
@@ -164,7 +174,7 @@ class LeaderClient:
             delay.cancel()
 
     async def _post_to(self, url: str, path: str, body: bytes, timeout_seconds: float) -> PeerResponse | None:
-        headers = (("Content-Type", _PROTOBUF),) if body else ()
+        headers = (PROTOBUF_CONTENT,) if body else ()
         try:
             return await self._client.post(
                 url, path, body, headers=headers, timeout_seconds=timeout_seconds, repeatable=True
@@ -215,7 +225,7 @@ def is_unknown_lease(status: int, body: bytes) -> bool:
 def _is_from_member(response: PeerResponse) -> bool:
     """Return whether a response to a request about leases has the form of a member's."""
     if response.status == 200:
-        return response.header("Content-Type") == _PROTOBUF
+        return ("Content-Type", response.header("Content-Type")) == PROTOBUF_CONTENT
     return response.body.strip().decode(errors="replace") in (LEASE_NOT_FOUND, NOT_CAUGHT_UP, NOT_PRIMARY)
 
 

@@ -15,6 +15,7 @@ MIN_CLUSTER_VERSION: Final = "3.0.0"
 """The oldest version of other members that this version works with (etcd ``api/version``)."""
 INCOMPATIBLE_VERSION: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
+PROTOBUF_CONTENT: Final = ("Content-Type", "application/protobuf")
 
 _VERSION: Final = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)(?:-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?")
 _ID: Final = re.compile(r"[0-9a-fA-F]+")

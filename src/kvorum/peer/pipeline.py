@@ -13,7 +13,7 @@ from kvorum import limits
 from kvorum.logging import hex_id
 from kvorum.peer.client import ClientResponse
 from kvorum.peer.connection import NotSentError, PeerConnectionError
-from kvorum.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION
+from kvorum.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, PROTOBUF_CONTENT
 from kvorum.peer.peer_context import Link, MemberRemovedError
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_PROP, Message
@@ -31,7 +31,7 @@ class Pipeline:
 
     def __init__(self, link: Link) -> None:
         self._link: Final = link
-        self._headers: Final = (("Content-Type", "application/protobuf"), *link.identity.headers)
+        self._headers: Final = (PROTOBUF_CONTENT, *link.identity.headers)
         self._queue: Final[deque[Message]] = deque()
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
         self._stopped = False

@@ -18,6 +18,7 @@ from kvorum.cluster.forward import (
     NOT_CAUGHT_UP,
     NOT_PRIMARY,
     PROMOTE_PATH,
+    PROTOBUF_CONTENT,
     promotion_refusal,
 )
 from kvorum.cluster.membership import MemberInfo
@@ -42,7 +43,6 @@ from kvorum.server.node import Node
 from kvorum.server.peer_hashes import OTHER_CLUSTER
 from kvorum.timers import pause
 
-PROTOBUF: Final = ("Content-Type", "application/protobuf")
 CANNOT_READ: Final = "error unmarshalling request"
 TOO_MANY_LEASES: Final = "too many leases in one request"
 NOT_COMPARABLE: Final = "no key exists at this revision, so that members may differ without a fault"
@@ -167,7 +167,7 @@ class PeerApi:
         if ttl == GONE:
             return error_response(404, LEASE_NOT_FOUND)
         body = LeaseKeepAliveResponse(ID=lease_id, TTL=ttl).SerializeToString()
-        return HttpResponse(200, body, (PROTOBUF,))
+        return HttpResponse(200, body, (PROTOBUF_CONTENT,))
 
     async def renew_many(self, request: HttpRequest) -> HttpResponse:
         """Renew many leases (``/leases/kvorum``).
@@ -191,7 +191,9 @@ class PeerApi:
             LeaseCheckpoint(ID=one.ID, remaining_TTL=RENEW_SINGLY if ttl is None else ttl)
             for one, ttl in zip(asked, ttls, strict=True)
         ]
-        return HttpResponse(200, LeaseCheckpointRequest(checkpoints=renewed).SerializeToString(), (PROTOBUF,))
+        return HttpResponse(
+            200, LeaseCheckpointRequest(checkpoints=renewed).SerializeToString(), (PROTOBUF_CONTENT,)
+        )
 
     async def time_to_live(self, request: HttpRequest) -> HttpResponse:
         """Answer ``/leases/internal`` with a lease's remaining TTL and its keys."""
@@ -223,7 +225,7 @@ class PeerApi:
         pieces.insert(0, _RESPONSE_TAG + varint(sum(map(len, pieces))))
         # Joining hundreds of megabytes would take long.
         return HttpResponse(
-            200, b"".join(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF,)
+            200, b"".join(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF_CONTENT,)
         )
 
     async def _caught_up(self) -> bool:
