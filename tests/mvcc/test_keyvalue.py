@@ -28,6 +28,7 @@ def test_encoding_equals_protobufs(
     assert view[:5] == (key, create, mod, version, lease)
     assert kv[view.value_start : view.value_end] == value
     assert keyvalue.key_of(kv) == key
+    assert keyvalue.value_of(kv) == value
     if key and create:
         assert keyvalue.create_revision_of(kv) == create
 

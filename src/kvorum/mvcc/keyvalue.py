@@ -82,12 +82,15 @@ def is_delete(change: bytes) -> bool:
     return at == len(change) or change[at] != _CREATE
 
 
-_VARINT: Final = rb"([\x80-\xff]*[\x00-\x7f])"
+_NUMBER: Final = rb"[\x80-\xff]*[\x00-\x7f]"
+_VARINT: Final = rb"(%b)" % _NUMBER
 _match_revisions: Final = re.compile(
     rb"(?:\x10%b)?(?:\x18%b)?(?:\x20%b)?" % (_VARINT, _VARINT, _VARINT)
 ).match
 """Match create revision, mod revision and version after the key."""
 
+_skip_revisions: Final = re.compile(rb"\x10%b\x18%b\x20%b" % (_NUMBER, _NUMBER, _NUMBER)).match
+"""Match the same if all three are there. The pattern has no groups and no options, which halves its time."""
 
 _match_creation: Final = re.compile(rb"\x10%b\x18\1\x20\x01" % _VARINT).match
 """Match a create revision equal to the mod revision, and version 1."""
@@ -132,7 +135,8 @@ def version_of(kv: bytes) -> int:
 
 def value_of(kv: bytes) -> bytes:
     """Return the value of a put."""
-    at = _revisions_of(kv).end()
+    found = _skip_revisions(kv, kv[1] + 2) if kv and kv[0] == _KEY and kv[1] < 0x80 else None
+    at = (found or _revisions_of(kv)).end()
     if at == len(kv) or kv[at] != _VALUE:
         return b""
     length = kv[at + 1]
@@ -184,7 +188,8 @@ def parse(kv: bytes) -> KeyValueView:
 
 def without_value(kv: bytes) -> bytes:
     """Return a put without its value (``keys_only``)."""
-    at = _revisions_of(kv).end()
+    found = _skip_revisions(kv, kv[1] + 2) if kv and kv[0] == _KEY and kv[1] < 0x80 else None
+    at = (found or _revisions_of(kv)).end()
     if at == len(kv) or kv[at] != _VALUE:
         return kv
     length = kv[at + 1]
