@@ -103,6 +103,28 @@ def test_a_start_does_not_wait_for_paused_members(cluster: Cluster) -> None:
     assert one.running
 
 
+def test_faults_without_members_apply_to_all(cluster: Cluster) -> None:
+    cluster.pause()
+    assert all(member.paused for member in cluster.members)
+    cluster.resume()
+    assert not any(member.paused for member in cluster.members)
+    cluster.kill()
+    assert not any(member.running for member in cluster.members)
+
+
+def test_a_restart_ends_when_another_thread_kills_the_majority(cluster: Cluster) -> None:
+    first, *others = cluster.members
+    for other in others:  # the cluster takes them for reachable
+        other.set_failpoint("peerUnreachable", f'return("{first.peer_address}")')
+    first.set_failpoint("peerUnreachable", f'return("{",".join(other.peer_address for other in others)}")')
+    first.kill()
+    with ThreadPoolExecutor() as pool:
+        restart = pool.submit(cluster.restart, first)
+        wait_until(lambda: first.running)
+        cluster.kill(*others)
+        restart.result(20)
+
+
 def test_a_failed_start_names_the_member_that_has_ended() -> None:
     """The first member gets the port, and waits for the others."""
     with pytest.raises(StartError, match="address already in use"):

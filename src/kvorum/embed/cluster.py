@@ -94,18 +94,24 @@ class Cluster(Started):
         for member in members:
             member.start(wait=False)
         for member in members:
-            if not member.running or self._reaches_majority(member):
-                self._wait_ready(member, members)
+            self._wait_ready(member, members)
 
     def _wait_ready(self, member: Member, started: Sequence[Member]) -> None:
-        """Wait until a member serves clients. Raise the StartError of any member that has failed to start."""
+        """Wait until a member serves clients, or cannot reach a majority.
+
+        Raises:
+            StartError: One of the ``started`` members has failed to start.
+        """
         for _ in range(round(START_SECONDS / _LOOK_SECONDS)):
-            if member._wait_start(_LOOK_SECONDS):
-                member.wait_ready()
-                return
+            is_cut_off = member.running and not self._reaches_majority(member)
             for other in started:
                 if not other.running:
                     other.wait_ready()
+            if is_cut_off:
+                return
+            if member._wait_start(_LOOK_SECONDS):
+                member.wait_ready()
+                return
         member._fail(START_SECONDS)
 
     def close(self) -> None:
@@ -141,8 +147,11 @@ class Cluster(Started):
     # -- faults --------------------------------------------------------------------------------------------
 
     def kill(self, *members: Member) -> None:
-        """Kill the processes of members, so that they cannot write or send anything more."""
-        for member in members:
+        """Kill the processes of members, so that they cannot write or send anything more.
+
+        Without members, kill all.
+        """
+        for member in members or self.members:
             member.kill()
 
     def restart(self, *members: Member) -> None:
@@ -167,13 +176,16 @@ class Cluster(Started):
         return not member.paused and len(reached) * 2 > len(self.members)
 
     def pause(self, *members: Member) -> None:
-        """Suspend members. Their connections stay open, but they do not answer."""
-        for member in members:
+        """Suspend members. Their connections stay open, but they do not answer.
+
+        Without members, suspend all.
+        """
+        for member in members or self.members:
             member.pause()
 
     def resume(self, *members: Member) -> None:
-        """Continue members after ``pause``."""
-        for member in members:
+        """Continue members after ``pause``. Without members, continue all."""
+        for member in members or self.members:
             member.resume()
 
     def partition(self, *groups: Member | Iterable[Member]) -> None:
