@@ -46,6 +46,8 @@ class Leader(UnexpectedRequests):
         """URLs that drop all packets."""
         self.web_servers: dict[str, int] = {}
         """Wrong URLs, with the status of their answers."""
+        self.followers: set[str] = set()
+        """URLs that lead to another member."""
         self.posted: list[tuple[str, str, int]] = []
         """The URL, path and number of leases of each request."""
         self.held: asyncio.Event | None = None
@@ -69,13 +71,15 @@ class Leader(UnexpectedRequests):
         self.posted.append((url, path, len(asked)))
         if url in self.web_servers:
             return Answer(self.web_servers[url], b"<html>")
+        if url in self.followers:
+            return Answer(400, b"not a primary lessor\n")
         if self.held is not None:
             await self.held.wait()
         await (asyncio.Event().wait() if url in self.silent else asyncio.sleep(0))
         if url in self.down:
             raise OSError("connection refused")
         if self.status != 200:
-            return Answer(self.status, b"not a primary lessor\n" if self.status == 400 else b"")
+            return Answer(self.status)
         if path == LEASES_PATH:
             ttl = self.ttls.get(asked[0])
             if ttl is None:
@@ -326,14 +330,13 @@ def test_a_url_that_has_worked_may_begin_to_answer_with_errors() -> None:
     run(scenario)
 
 
-def test_a_refusal_of_the_leader_does_not_wait_for_a_silent_url() -> None:
-    """A leader refuses renewals just before and after a change of leader. The next attempt may succeed."""
+def test_a_url_that_leads_to_a_follower_does_not_answer_for_the_leader() -> None:
+    """A follower refuses with the same text as a leader that has just been elected."""
 
     async def scenario(follower: Follower) -> None:
-        follower.network.status, follower.network.silent = 400, {"http://10.0.0.2:2"}
-        renewal = asyncio.ensure_future(follower.leader_leases.renew(7))
-        await follower.forward(0.1)
-        assert renewal.result() is None
+        follower.network.ttls, follower.network.followers = {7: 30}, {"http://10.0.0.2:1"}
+        assert await follower.leader_leases.renew(7) == 30
+        assert await follower.leader_leases.renew_many([7]) == [30]
 
     run(scenario)
 

@@ -120,7 +120,7 @@ class LeaderClient:
 
         The URL that has worked last gets the request first. If it fails or is slow, the next URL gets it as
         well. So a URL that drops packets delays only one request, and briefly. A URL may lead to a web
-        server or a proxy, so an unknown error counts only if there is no better response.
+        server or to another member, so a refusal counts only if there is no better response.
 
         Args:
             path: the path of the request.
@@ -137,7 +137,7 @@ class LeaderClient:
         doubtful: PeerResponse | None = None
         async with aclosing(self._responses(urls, path, body, timeout_seconds)) as responses:
             async for url, response in responses:
-                if _is_from_member(response):
+                if _is_from_leader(response):
                     self._working_url = url
                     return response
                 if optional and response.status == 404:
@@ -222,11 +222,11 @@ def is_unknown_lease(status: int, body: bytes) -> bool:
     return status == 404 and body.strip() == LEASE_NOT_FOUND.encode()
 
 
-def _is_from_member(response: PeerResponse) -> bool:
-    """Return whether a response to a request about leases has the form of a member's."""
+def _is_from_leader(response: PeerResponse) -> bool:
+    """Return whether a response to a request about leases is one that only the leader gives."""
     if response.status == 200:
         return ("Content-Type", response.header("Content-Type")) == PROTOBUF_CONTENT
-    return response.body.strip().decode(errors="replace") in (LEASE_NOT_FOUND, NOT_CAUGHT_UP, NOT_PRIMARY)
+    return is_unknown_lease(response.status, response.body)
 
 
 def read_promotion(status: int, body: bytes) -> list[MemberInfo]:
