@@ -445,7 +445,7 @@ WATCH_RESPONSE_OVERHEAD_BYTES: Final = 64
 MAX_WATCHERS_PER_STREAM: Final = 1_000_000
 """Watchers of one stream, about half a KiB each (etcd: no bound)."""
 TOTAL_WATCHER_BYTES: Final = 1024 * 1024 * 1024
-"""All watchers with their keys. Beyond it, each stream may have only one (etcd: no bound)."""
+"""All watchers with their keys. Beyond it, each connection may have only a few (etcd: no bound)."""
 WATCH_LONG_KEY_BYTES: Final = 64 * 1024 * 1024
 """Keys and range ends of all watches, if a watch has more than 4 KiB of them (etcd: no bound)."""
 WATCH_CATCH_UP_STEPS: Final = 1000

@@ -649,16 +649,20 @@ def test_new_watchers_near_the_head_do_not_hold_up_a_nearer_one() -> None:
 
 
 def test_all_watches_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first watch of a stream is not refused, so that one client cannot exclude all others."""
+    """The first watches of a stream or a connection are not refused, so one client cannot exclude others."""
     monkeypatch.setattr("kvorum.watch.stream.TOTAL_WATCHER_BYTES", 4000)
+    monkeypatch.setattr("kvorum.watch.stream._ASSURED_BYTES", 3500)
     setup = HubWithStore()
     one, other = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
     assert [watch(one, b"k" * 1000) for _ in range(3)] == [0, 1, -1]
     assert [watch(other, b"k" * 1000) for _ in range(2)] == [0, -1]
+    of_another_client = setup.hub.open_stream(0.0, object())
+    assert [watch(of_another_client, b"k" * 1000) for _ in range(3)] == [0, 1, -1]
+    of_another_client.close()
     one.close()
     assert watch(other, b"k" * 1000) == 1
     other.close()
-    assert setup.hub.watcher_bytes == 0
+    assert (setup.hub.watcher_bytes, setup.hub.watcher_bytes_of) == (0, {})
 
 
 def test_long_keys_of_all_watches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -128,6 +128,7 @@ class WatchHub:
         "unsynced",
         "waiting_for_delivery",
         "watcher_bytes",
+        "watcher_bytes_of",
         "watchers",
         "with_room",
     )
@@ -181,6 +182,8 @@ class WatchHub:
         """Size of the long keys of all watches."""
         self.watcher_bytes = 0
         """Memory of all watches, roughly."""
+        self.watcher_bytes_of: Final[dict[object, int]] = {}
+        """The same for each connection that has watches."""
         self.streams: Final[dict[WatchStream, None]] = {}
         self.watchers = self.slow_watchers = 0
         """How many there are. Slow watchers are blocked or catching up."""
@@ -191,9 +194,9 @@ class WatchHub:
 
     # --- streams and their watchers -----------------------------------------------------------------------
 
-    def open_stream(self, now: float) -> WatchStream:
-        """Return a new stream; ``now`` is the clock's time in seconds."""
-        stream = WatchStream(self, now)
+    def open_stream(self, now: float, client: object = None) -> WatchStream:
+        """Return a new stream of the connection ``client``; ``now`` is the clock's time in seconds."""
+        stream = WatchStream(self, now, client)
         self.streams[stream] = None
         return stream
 

@@ -38,6 +38,8 @@ _PREFIX_BYTES: Final = 5
 
 _WATCHER_BYTES: Final = 512
 """Memory that a watcher needs besides its key and range end."""
+_ASSURED_BYTES: Final = 1024 * 1024
+"""Memory for watchers that each connection gets beyond TOTAL_WATCHER_BYTES. Its buffers may need as much."""
 
 _FILTERS: Final[dict[int, int]] = {
     int(WatchCreateRequest.FilterType.NOPUT): NO_PUT,
@@ -52,6 +54,7 @@ class WatchStream:
     """A Watch stream, created by ``WatchHub.open_stream``. After ``close``, only ``close`` may be called."""
 
     __slots__ = (
+        "_client",
         "_event_counts",
         "_highest_id",
         "_hub",
@@ -73,8 +76,9 @@ class WatchStream:
         "watchers",
     )
 
-    def __init__(self, hub: "WatchHub", opened_at: float) -> None:
+    def __init__(self, hub: "WatchHub", opened_at: float, client: object) -> None:
         self._hub: Final = hub
+        self._client: Final = client
         self.opened_at: Final = opened_at
         self.watchers: Final[dict[bytes, Watcher]] = {}
         """Watchers by encoded ID. Those whose history was compacted stay until the client cancels them.
@@ -151,7 +155,7 @@ class WatchStream:
             next_revision=start_revision or hub.revision + 1,
         )
         hub.long_keys += watcher.long_key
-        hub.watcher_bytes += _memory_of(watcher.key, watcher.end)
+        self._count_memory(_memory_of(watcher.key, watcher.end))
         self.watchers[watcher.id_field] = watcher
         if start_revision > hub.revision + 1:
             self.later[watcher.id_field] = watcher
@@ -165,12 +169,22 @@ class WatchStream:
 
     def _may_add(self, key: bytes, end: bytes) -> bool:
         """Return whether the limits allow another watch."""
-        hub, long_key = self._hub, long_size(key, end)
+        hub, long_key, memory = self._hub, long_size(key, end), _memory_of(key, end)
         return (
             len(self.watchers) < MAX_WATCHERS_PER_STREAM
             and (not long_key or hub.long_keys + long_key <= WATCH_LONG_KEY_BYTES)
-            and (not self.watchers or hub.watcher_bytes + _memory_of(key, end) <= TOTAL_WATCHER_BYTES)
+            and (
+                not self.watchers
+                or hub.watcher_bytes + memory <= TOTAL_WATCHER_BYTES
+                or hub.watcher_bytes_of.get(self._client, 0) + memory <= _ASSURED_BYTES
+            )
         )
+
+    def _count_memory(self, change: int) -> None:
+        hub = self._hub
+        hub.watcher_bytes += change
+        if of_client := hub.watcher_bytes_of.pop(self._client, 0) + change:
+            hub.watcher_bytes_of[self._client] = of_client
 
     def _find_free_id(self) -> bool:
         """Advance ``_next_id`` to an ID that no watch has. Returns False if that would take too long."""
@@ -252,7 +266,7 @@ class WatchStream:
         self.reporting.pop(watcher.id_field, None)
         self.later.pop(watcher.id_field, None)
         self._hub.long_keys -= watcher.long_key
-        self._hub.watcher_bytes -= _memory_of(watcher.key, watcher.end)
+        self._count_memory(-_memory_of(watcher.key, watcher.end))
         self._hub.stop(watcher)
 
     def close(self) -> None:

@@ -88,7 +88,7 @@ class WatchService(V3Service):
             EtcdError: the client requires a leader and there is none, or a message cannot be parsed.
         """
         with self._streams.track(call):
-            stream = self._hub.open_stream(self.node.timers.time())
+            stream = self._hub.open_stream(self.node.timers.time(), call.connection)
             feed = self._feeds[stream] = _Feed(call, stream)
             try:
                 await self._read(feed)
