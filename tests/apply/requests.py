@@ -132,6 +132,7 @@ REQUESTS: Final = st.one_of(
 def v2_requests(draw: st.DrawFn) -> tuple[int, bytes]:
     """Generate a v2 request for the client's tree or the cluster's own tree."""
     paths = ["/1/a", "/1/a/b", "/1", "/", "", "/1/\udcff", "/0/version", "/0/members/1/attributes"]
+    paths += ["/0/members", "/0/members/1"]
     members = ['{"name":"n"}', '{"name":[]}', "null", '{"name":"\\ud800"}', "[" * 5000]
     values = ["", "1", "\udcff", "3.4.0", *members]
     request = V2Request(

@@ -11,8 +11,9 @@ from collections.abc import Generator
 from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.steps import Steps, finish
-from kvorum.v2.store.errors import V2Error
+from kvorum.v2.store.errors import KEY_IS_PRESERVED, V2Error
 from kvorum.v2.store.event import GET, V2Event
+from kvorum.v2.store.paths import clean
 from kvorum.v2.store.request import V2Request
 from kvorum.v2.store.store import V2Store
 
@@ -21,6 +22,7 @@ V2Outcome: TypeAlias = V2Event | V2Error | None
 
 _OF_ETCD_3_5: Final = "3.5.0"
 """The cluster version while the oldest members run etcd 3.5. They do not change when directories expire."""
+_MEMBERS_TREE: Final = "/0"
 _ATTRIBUTES: Final = re.compile("/0/members/[0-9a-fA-F]{1,16}/attributes")
 
 
@@ -29,9 +31,16 @@ def is_taken_for_attributes(request: V2Request) -> bool:
 
     etcd looks for their path anywhere in the key. It panics unless the value and the member are valid.
     """
-    if request.method != "PUT" or request.prev_exist is not None or request.prev_index or request.prev_value:
-        return False
-    return _ATTRIBUTES.search(request.path) is not None
+    return _is_plain_put(request) and _ATTRIBUTES.search(request.path) is not None
+
+
+def _is_plain_put(request: V2Request) -> bool:
+    has_condition = request.prev_exist is not None or request.prev_index or request.prev_value
+    return request.method == "PUT" and not has_condition
+
+
+def _is_about_members(path: str) -> bool:
+    return f"{clean(path)}/".startswith(f"{_MEMBERS_TREE}/")
 
 
 class MembershipRequests(Protocol):
@@ -76,6 +85,8 @@ class V2Applier:
         request = parsed if isinstance(parsed, V2Request) else V2Request.decode(body)
         if request.method == "SYNC":
             return self._expire(request.time)
+        if request.method in ("PUT", "POST", "DELETE") and _is_about_members(request.path):
+            return self._publish(request)
         if request.method == "DELETE" and not (request.prev_index or request.prev_value):
             return self._delete(request)
         try:
@@ -83,6 +94,15 @@ class V2Applier:
         except V2Error as error:
             error.__traceback__ = None
             return error
+
+    def _publish(self, request: V2Request) -> V2Error | None:
+        """Apply a write below ``/0``. Only those with which members publish themselves are allowed.
+
+        etcd executes all others, too. Then it panics at the next change of the members, or at its next start.
+        """
+        if _is_plain_put(request) and self._membership.apply_v2_put(request.path, request.val):
+            return None
+        return V2Error(KEY_IS_PRESERVED, _MEMBERS_TREE, self._store.index)
 
     def _expire(self, cutoff: int) -> Steps[V2Outcome]:
         yield from self._store.expire_in_steps(cutoff)
@@ -124,8 +144,6 @@ class V2Applier:
         if request.prev_exist:
             only_files = self._membership.version == _OF_ETCD_3_5
             return store.update(path, value, expires, refresh, only_files=only_files)
-        if path.startswith("/0/") and self._membership.apply_v2_put(path, value):
-            return None
         if is_taken_for_attributes(request):  # from a member of etcd; the next to last part is the ID
             self._membership.apply_v2_put(f"/0/members/{path.split('/')[-2]}/attributes", value)
             return None

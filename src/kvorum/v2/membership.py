@@ -33,7 +33,8 @@ _VERSION: Final = "/0/version"
 class V2Members:
     """Implements ``Mirror`` of the membership for the v2 tree.
 
-    A snapshot from etcd 3.6 or later contains no v2 tree. Then ``restore`` writes the members again.
+    A snapshot from etcd 3.6 or later contains no v2 tree. Then ``restore`` writes the members again. A tree
+    from etcd may have anything below ``/0``. No method raises then, because Kvorum does not need this copy.
     """
 
     __slots__ = ("_store",)
@@ -72,7 +73,8 @@ class V2Members:
         try:
             self._store.create(path, False, _raft_attributes(member))
         except V2Error:
-            self._store.update(path, _raft_attributes(member))
+            with suppress(V2Error):
+                self._store.update(path, _raft_attributes(member))
 
     def member_removed(self, member_id: int) -> None:
         """Remove a member, and record that its ID can't return."""
@@ -84,7 +86,9 @@ class V2Members:
 
     def attributes_set(self, member: MemberInfo) -> None:
         """Store a member's published name and client URLs."""
-        self._store.set(f"{_MEMBERS}/{hex_id(member.id)}/attributes", False, json_text(member.attributes()))
+        path = f"{_MEMBERS}/{hex_id(member.id)}/attributes"
+        with suppress(V2Error):
+            self._store.set(path, False, json_text(member.attributes()))
 
     def raft_attributes_set(self, member: MemberInfo) -> None:
         """Store a member's peer URLs, and whether it is a learner."""
@@ -92,11 +96,13 @@ class V2Members:
         try:
             self._store.update(path, _raft_attributes(member))
         except V2Error:
-            self._store.create(path, False, _raft_attributes(member))
+            with suppress(V2Error):
+                self._store.create(path, False, _raft_attributes(member))
 
     def version_set(self, version: str) -> None:
         """Store the cluster's version."""
-        self._store.set(_VERSION, False, version)
+        with suppress(V2Error):
+            self._store.set(_VERSION, False, version)
 
 
 def is_rebuilt(before: Mapping[str, int], now: Mapping[str, int]) -> bool:

@@ -164,9 +164,17 @@ def test_published_attributes_go_to_the_membership() -> None:
     side = Side()
     assert side.apply("PUT", "/0/version", "3.5.0") == "nothing"
     assert side.members.puts == [("/0/version", "3.5.0")]
-    assert side.apply("PUT", "/0/other", "x") == "set"
-    assert side.apply("PUT", "/0/version", "x", prev_exist=False) == "create", "as etcd has it"
     assert side.apply("PUT", "/1/0/version", "x") == "set"
+    assert side.apply("PUT", "/00", "x") == "set"
+
+
+@pytest.mark.parametrize("path", ["/0", "/0/members/9", "0/members", "/1/../0/x", "//0/version"])
+@pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
+def test_other_writes_do_not_change_the_copy_of_the_members(method: str, path: str) -> None:
+    side = Side()
+    assert side.apply(method, path, "x", recursive=True) == "106"
+    assert side.apply(method, "/0/version", "x", prev_exist=False) == "106"
+    assert (side.store.index, side.members.puts) == (0, [])
 
 
 def test_invalid_requests_are_not_applied() -> None:

@@ -142,3 +142,16 @@ def test_a_tree_that_was_built_for_a_snapshot_is_recognized() -> None:
     original.raft_attributes_set(members[0])
     original.member_removed(2)
     assert not is_rebuilt(before, original.added_at())
+
+
+def test_files_in_place_of_directories_do_not_stop_changes_of_members() -> None:
+    """A snapshot from etcd may contain such a tree."""
+    store = V2Store(MemoryTables(), Clock(0))
+    store.set("/0/members", False, "x")
+    store.set("/0/version/below", False, "x")
+    members, member = V2Members(store), MemberInfo(9, ("http://a:1",), "name")
+    for change in (members.member_added, members.attributes_set, members.raft_attributes_set):
+        change(member)
+    members.version_set("3.5.0")
+    members.member_removed(9)
+    assert (store.peek("/0/members"), store.peek("/0/removed_members/9")) == ("x", "")
