@@ -44,6 +44,8 @@ Done: TypeAlias = Callable[[Outcome], None]
 
 LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tree of another member"
 """The cause of the error while this member's tree is not complete."""
+REGISTRY: Final = "/_etcd/registry"
+"""The directory of the discovery service's tokens."""
 FULL: Final = "the v2 store is full: a snapshot could not carry more; delete v2 keys"
 """The cause of the error for a write beyond V2_TREE_JSON_BYTES."""
 _LIKE_ATTRIBUTES: Final = "etcd takes this key for a member's attributes; write it with prevExist"
@@ -206,6 +208,8 @@ class V2Server:
         room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
         if request.path.startswith("/2"):
             room += limits.V2_USERS_RESERVE_BYTES
+        elif request.path.startswith(f"/1{REGISTRY}/"):  # clients without a login must leave room for others
+            room -= limits.V2_TREE_JSON_BYTES // 2
         proposed = self._proposed_bytes + self._timed_out.total
         if growth and proposed > room:
             return V2Error(RAFT_INTERNAL, FULL)

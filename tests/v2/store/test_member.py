@@ -61,6 +61,17 @@ def test_writes_go_through_the_log_and_return_their_event(inside: Inside) -> Non
     assert too_large.value == ERR_REQUEST_TOO_LARGE()
 
 
+def test_the_discovery_service_leaves_half_of_the_tree_to_others(
+    inside: Inside, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 100_000)
+    v2, value = inside.node.v2, "v" * 30_000
+    inside.run(v2.do(put("/1/_etcd/registry/token/1", value)))
+    with pytest.raises(V2Error, match="the v2 store is full"):
+        inside.run(v2.do(put("/1/_etcd/registry/token/2", value)))
+    inside.run(v2.do(put("/1/other", value)))
+
+
 def test_a_tree_does_not_outgrow_a_snapshot(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """Writes that are not applied yet count as well."""
     monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 100_000)

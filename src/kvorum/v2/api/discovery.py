@@ -23,12 +23,11 @@ from kvorum.rpc.http1_types import HttpRequest, HttpResponse, error_response
 from kvorum.v2.api.key_request import PREFIX, STORE_PREFIX, parse_key_request
 from kvorum.v2.api.keys import KeyOperations
 from kvorum.v2.api.responses import V2Responses
-from kvorum.v2.server import Outcome, V2Server
+from kvorum.v2.server import REGISTRY, Outcome, V2Server
 from kvorum.v2.store.errors import KEY_NOT_FOUND, V2Error
 from kvorum.v2.store.event import NodeView
 from kvorum.v2.store.request import V2Request
 
-REGISTRY: Final = "/_etcd/registry"
 _STORED: Final = STORE_PREFIX + REGISTRY
 _TOKEN: Final = re.compile(r"/([0-9a-f]{32})(/.*)?\Z")
 _MEMBER: Final = re.compile(r"/[0-9a-f]{1,16}\Z")
