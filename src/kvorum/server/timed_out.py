@@ -2,6 +2,9 @@
 
 Some limits count what this member has proposed and not yet applied. An entry may wait behind slow ones for
 much longer than its call. Without this count, a client could exceed the limit again after each timeout.
+
+A follower that gets no entries for longer than a timeout cannot see its proposals in the log. It stops
+counting them, so its clients can add as much again after each timeout.
 """
 
 from collections import deque
