@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from types import FrameType
@@ -338,6 +339,21 @@ def test_an_interrupted_reader_misses_no_event(client: Client, member: Member) -
     assert interruptions
 
 
+def test_the_calling_thread_does_not_free_the_task() -> None:
+    """That runs a callback of asyncio, in which Python would ignore Ctrl-C."""
+    threads: list[str] = []
+
+    async def call() -> None:
+        weakref.finalize(asyncio.current_task(), lambda: threads.append(threading.current_thread().name))
+
+    with closing(Portal()) as portal:
+        outcome = _Outcome(call())
+        outcome.begin(portal.call(asyncio.get_running_loop))
+        outcome.wait()
+        portal.call(lambda: None)
+        assert threads == ["kvorum-client"]
+
+
 def test_a_late_interruption_has_undone_the_call_when_it_is_raised() -> None:
     """A handler of Ctrl-C may save the revision of a watch at once. The call has ended, but is not taken."""
 
@@ -410,9 +426,8 @@ def test_an_interruption_that_comes_late_gives_a_lock_back(
     with Client(member.endpoint) as other:
         with pytest.raises(KeyboardInterrupt):
             take(other)
+        assert other.count(prefix("late/")) == 0, "it is given back before the program can close the client"
         sender.join()
-        assert first.acquire(wait_seconds=5)
-        first.release()
 
 
 def test_a_program_with_gevent_is_told_to_share_one_client(

@@ -16,15 +16,21 @@ from kvorum.client.errors import EtcdError, cleanup_errors
 from kvorum.errors import CANCELLED
 
 T = TypeVar("T")
-Undo: TypeAlias = Callable[[T], object]
+Undo: TypeAlias = Callable[[T], Coroutine[Any, Any, Any] | None]
 """Takes a result back that an interrupted call could not return. It runs in the loop's thread."""
 
 
 @final
 class _Outcome(Generic[T]):
-    """A coroutine in the loop's thread, for the thread that waits for its result."""
+    """A coroutine in the loop's thread, for the thread that waits for its result.
 
-    __slots__ = ("_coroutine", "_done", "_loop", "_task", "_undo")
+    Only the loop's thread refers to the task. Freeing a task runs a callback, and Python ignores a
+    KeyboardInterrupt that is raised there.
+    """
+
+    __slots__ = ("_begun", "_coroutine", "_done", "_error", "_loop", "_result", "_task", "_undo")
+
+    _result: T
 
     def __init__(self, coroutine: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> None:
         self._coroutine: Final = coroutine
@@ -32,25 +38,30 @@ class _Outcome(Generic[T]):
         self._done: Final = threading.Lock()
         self._done.acquire()
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._begun = False
         self._task: asyncio.Task[T] | None = None
+        self._error: BaseException | None = None
 
     def begin(self, loop: asyncio.AbstractEventLoop) -> None:
         """Hand the coroutine over to the loop's thread."""
         self._loop = loop
         loop.call_soon_threadsafe(self._begin)
 
-    def wait(self) -> "asyncio.Task[T]":
-        """Return the finished task."""
+    def wait(self) -> T:
+        """Return the coroutine's result, or raise its exception."""
         self._done.acquire()
-        assert self._task is not None
-        return self._task
+        if self._error is None:
+            return self._result
+        try:
+            raise self._error
+        finally:
+            del self  # it refers to the exception, and the exception to this frame
 
     def cancel(self) -> None:
         """Cancel the coroutine, and wait shortly for its end. If it has succeeded already, undo it."""
-        task = self._task
         if self._loop is None:
             self._coroutine.close()
-        if self._loop is None or (task is not None and task.done() and _has_failed(task)):
+        if self._loop is None or self._error is not None:
             return
         undone = threading.Lock()
         undone.acquire()
@@ -60,27 +71,35 @@ class _Outcome(Generic[T]):
 
     def _begin(self) -> None:
         assert self._loop is not None
-        if self._task is None:
+        if not self._begun:
+            self._begun = True
             self._task = self._loop.create_task(self._coroutine)
-            self._task.add_done_callback(lambda _: self._done.release())
+            self._task.add_done_callback(self._end)
+
+    def _end(self, task: "asyncio.Task[T]") -> None:
+        self._task = None
+        self._error = _closed() if task.cancelled() else task.exception()
+        if self._error is None:
+            self._result = task.result()
+        self._done.release()
 
     def _cancel(self, undone: Callable[[], None]) -> None:
-        task = self._task
-        if task is None:  # the interruption came before the coroutine was handed over
+        if not self._begun:  # the interruption came before the coroutine was handed over
             self._coroutine.close()
             undone()
+        elif self._task is None:
+            self._undo_result(undone)
         else:
-            task.cancel()
-            task.add_done_callback(self._undo_result)
-            task.add_done_callback(lambda _: undone())
+            self._task.cancel()
+            self._task.add_done_callback(lambda _: self._undo_result(undone))
 
-    def _undo_result(self, task: "asyncio.Task[T]") -> None:
-        if self._undo is not None and not _has_failed(task):
-            self._undo(task.result())
-
-
-def _has_failed(task: "asyncio.Task[Any]") -> bool:
-    return task.cancelled() or task.exception() is not None
+    def _undo_result(self, undone: Callable[[], None]) -> None:
+        rest = self._undo(self._result) if self._undo is not None and self._error is None else None
+        if rest is None:
+            undone()
+            return
+        ended = asyncio.gather(rest, return_exceptions=True)  # what cannot be given back expires
+        ended.add_done_callback(lambda _: undone())
 
 
 @final
@@ -130,22 +149,18 @@ class Portal:
         return self._result(_Outcome(coroutine), self._start)
 
     def _result(self, outcome: _Outcome[T], interrupt: Callable[[_Outcome[T]], None]) -> T:
-        task = None
         try:
             self._check_process()
             if self._thread is threading.current_thread():
                 raise RuntimeError("the client's own thread cannot wait for it (in __del__ or a log handler)")
             with self._lock:
                 outcome.begin(self._running_loop())
-            task = outcome.wait()
-            return task.result()
-        except asyncio.CancelledError:
-            raise _closed() from None
+            return outcome.wait()
         except BaseException:  # also KeyboardInterrupt
             interrupt(outcome)
             raise
         finally:
-            del outcome, task  # they refer to the exception, and the exception to this frame
+            del outcome  # it refers to the exception, and the exception to this frame
 
     def call(self, function: Callable[[], T]) -> T:
         """Return the result of a function that must run in the loop's thread."""
@@ -180,12 +195,7 @@ class Portal:
 
         The result False means that the coroutine has taken nothing.
         """
-
-        def undo(taken: T) -> None:
-            if taken is not False:
-                self._start(_Outcome(give_back()))
-
-        return self.run(coroutine, undo)
+        return self.run(coroutine, lambda taken: None if taken is False else give_back())
 
     def iterate(self, generator: AsyncIterator[T]) -> Iterator[T]:
         """Yield what a generator yields. Items that come quickly cross the threads together."""
