@@ -4,6 +4,7 @@ import inspect
 import subprocess
 import sys
 import threading
+import time
 from typing import Any, get_args, get_origin
 
 import pytest
@@ -76,3 +77,10 @@ def test_a_watch_can_begin_after_the_revision_of_another_one(client: Client) -> 
     with client.watch("checkpoint", start_revision=revisions[0]) as events:
         for revision in revisions:
             assert next(events).revision == revision == events.revision
+
+
+def test_the_first_batch_of_a_watch_without_a_block_waits(client: Client) -> None:
+    watch, began = client.watch("first batch"), time.monotonic()
+    assert not watch.batch(wait_seconds=0.3)
+    assert time.monotonic() - began > 0.25
+    watch.close()

@@ -744,7 +744,8 @@ def test_a_second_reader_of_a_watch_opens_no_stream() -> None:
     async def run() -> None:
         async with serving(watching) as (endpoint, connections), AsyncClient(endpoint) as client:
             watch = client.watch("a")
-            _, second = await asyncio.gather(watch.batch(), watch.batch(), return_exceptions=True)
+            readers = watch.batch(wait_seconds=0), watch.batch()
+            _, second = await asyncio.gather(*readers, return_exceptions=True)
             watch.close()
             await client.get("a")
             assert connections[0].http.open_inbound_streams == 0

@@ -191,16 +191,17 @@ class AsyncWatch:
         """
         if self.closed:
             await asyncio.sleep(0)  # a loop that does not check it must not block other tasks
-        start, answers = self._next, self._progress_answers
+        answers = self._progress_answers
         if not self._created or self._written:
             await self.__aenter__()
+        start = self._next
         try:
             async with asyncio.timeout(wait_seconds) as waiting:
                 while not self._events and not self._closed and self._next == start:
-                    if events := await self._receive():
-                        return events
                     if self._progress_answers > answers:
                         break
+                    if events := await self._receive():
+                        return events
         except TimeoutError:
             if not waiting.expired():
                 raise
