@@ -5,6 +5,7 @@ import json
 import random
 import sys
 import threading
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
@@ -12,6 +13,7 @@ from typing import Any
 import pytest
 
 from kvorum.client import AsyncClient, Client, Delete, EtcdError, Instance, Operation, Put, prefix
+from kvorum.embed import Member
 from tests.client.asynchronous import expire, wait_keys, with_clients
 
 
@@ -274,3 +276,20 @@ def test_a_mapping_does_not_show_old_values_after_its_client_was_closed(client: 
     for read in (cached.copy, cached.__len__):
         with pytest.raises(EtcdError, match="the client was closed"):
             read()
+
+
+def test_the_error_of_a_failed_mapping_does_not_grow() -> None:
+    """Its frames would keep the variables of every reader in memory."""
+    with Member(bcrypt_cost=4) as member, member.client() as client, client.cached("a/") as cached:
+        client.users.add("root", "secret")
+        client.users.grant("root", "root")
+        client.users.enable_auth()
+        member.restart()
+        with pytest.raises(EtcdError):
+            list(cached.changes())
+        depths = set()
+        for _ in range(3):
+            with pytest.raises(EtcdError) as raised:
+                cached.get("a")
+            depths.add(len(traceback.extract_tb(raised.tb)))
+        assert len(depths) == 1

@@ -147,7 +147,7 @@ class Mirror(Generic[T]):
         if self._task is None:
             raise RuntimeError("the keys are not read yet: use `with` first")
         if self._error is not None:
-            raise self._error
+            raise self._error.with_traceback(None)  # each raise would add its frames to those before
         if not self.closed and self._client.closed:
             raise EtcdError(CANCELLED, "the client was closed")
         if not self.closed and self._process != os.getpid():
