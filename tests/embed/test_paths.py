@@ -29,10 +29,11 @@ for _ in range(2):
 def test_a_restart_finds_relative_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     member = Member(log_outputs="logs/member.log")
     (tmp_path / "logs").mkdir()
-    monkeypatch.chdir(tmp_path / "logs")
-    with pytest.raises(StartError, match="No such file"):
-        member.start()
-    monkeypatch.chdir(tmp_path)
-    with member:
-        monkeypatch.chdir("logs")
-        member.restart()
+    for _ in range(2):  # a member that was closed is like a new one
+        monkeypatch.chdir(tmp_path / "logs")
+        with pytest.raises(StartError, match="No such file"):
+            member.start()
+        monkeypatch.chdir(tmp_path)
+        with member:
+            monkeypatch.chdir("logs")
+            member.restart()

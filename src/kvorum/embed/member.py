@@ -204,7 +204,7 @@ class Member(Started):
         self._release()
         for port in (self._client_port, self._peer_port):
             port.release()
-        self._working_dir = ""
+        self._working_dir, self._has_served = "", False
         if self._temporary_dir:
             shutil.rmtree(self._temporary_dir, ignore_errors=True)
             self._temporary_dir = ""
