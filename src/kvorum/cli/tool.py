@@ -1,6 +1,8 @@
 """A tool with a table of commands: finds a command, parses its flags, runs it and returns the exit code."""
 
+import atexit
 import errno
+import gc
 import io
 import os
 import sys
@@ -60,6 +62,8 @@ class Tool:
             argv: The command line without the program's name, or None for the process's own.
         """
         open_standard_streams()
+        if argv is None:
+            atexit.register(gc.freeze)  # the collections at the end take a sixth of a short command's time
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(errors="surrogateescape")  # file names may have any bytes
         try:
