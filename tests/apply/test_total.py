@@ -225,6 +225,17 @@ def test_an_alarm_of_a_later_version_is_raised_and_disarmed() -> None:
             assert (alarm.memberID, alarm.alarm) == (5, 7)
 
 
+def test_a_transaction_cannot_copy_a_value_again_and_again() -> None:
+    """With a value of 1 MB, an entry of 14 kB needed 2 GB, at every start."""
+    txn = pb.TxnRequest(success=[put(b"a", ignore_value=True)] * 2)
+    with replica() as there:
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01a\x12\x011"))])
+        before = there.digest()
+        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.TXN, txn.SerializeToString()))])
+        assert result is not None
+        assert (result.error, there.digest()) == (errors.ERR_DUPLICATE_KEY(), before)
+
+
 def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
     """etcd starts with a database that has such keys, but panics at the put."""
     with replica() as there:

@@ -261,13 +261,21 @@ def _submessages(kind: type[Message], data: bytes) -> Iterator[tuple[int, bytes]
 def check(view: ReadView, transaction: ParsedTxn, leases: kv.LeaseSet) -> Steps[list[Operation]]:
     """Choose the operations to run, and check that all of them can succeed.
 
+    No member proposes two puts of one key. A short entry could copy a large value a thousand times that way.
+
     Raises:
-        EtcdError: ERR_KEY_NOT_FOUND, ERR_LEASE_NOT_FOUND, ERR_COMPACTED, ERR_FUTURE_REV. Nothing was written.
+        EtcdError: ERR_KEY_NOT_FOUND, ERR_LEASE_NOT_FOUND, ERR_COMPACTED, ERR_FUTURE_REV, ERR_DUPLICATE_KEY.
+            Nothing was written.
     """
     operations = yield from decide(view, transaction)
+    written: set[bytes] = set()
     for number, (kind, part) in enumerate(operations, 1):
-        if kind == PUT and (part.lease or part.ignore_value or part.ignore_lease):
-            kv.check_put(view, part, leases)
+        if kind == PUT:
+            if (key := part.key) in written:
+                raise errors.ERR_DUPLICATE_KEY
+            written.add(key)
+            if part.lease or part.ignore_value or part.ignore_lease:
+                kv.check_put(view, part, leases)
         if not number % _STEP_WORK:
             yield
     _check_ranges(view, operations)
