@@ -70,6 +70,8 @@ BAD_CONTEXTS: Final = (
     ConfChange(CONF_CHANGE_ADD_NODE, 7, b"[]"),
     ConfChange(CONF_CHANGE_UPDATE_NODE, 7, b"{"),
     ConfChange(CONF_CHANGE_ADD_NODE, 7, member(8).to_json()),
+    ConfChange(CONF_CHANGE_ADD_LEARNER_NODE, 7, member(7).to_json()),
+    ConfChange(CONF_CHANGE_ADD_NODE, 7, MemberInfo(7, ("http://a:1",), is_learner=True).to_json()),
     ConfChangeV2(changes=(ConfChangeSingle(CONF_CHANGE_ADD_NODE, 7),) * 2, context=b"[{}]"),
     ConfChangeV2(changes=(ConfChangeSingle(CONF_CHANGE_ADD_NODE, 7),), context=b"7"),
 )

@@ -156,6 +156,20 @@ def test_conf_change(change: ConfChange) -> None:
     assert codec.conf_change_of(Entry(1, 1, types.ENTRY_CONF_CHANGE, data)) == change
 
 
+@pytest.mark.parametrize(
+    ("kind", "data"),
+    [
+        (types.ENTRY_CONF_CHANGE, b"\x10\x09\x18\x07"),
+        (types.ENTRY_CONF_CHANGE_V2, b"\x12\x04\x08\x09\x10\x07"),
+        (types.ENTRY_CONF_CHANGE_V2, b"\x08\x09\x12\x04\x08\x01\x10\x07"),
+    ],
+)
+def test_an_unknown_kind_of_change_is_not_read_as_the_first(kind: int, data: bytes) -> None:
+    with pytest.raises(codec.CodecError, match="unknown"):
+        codec.conf_change_of(Entry(1, 1, kind, data))
+    assert codec.decode_conf_change(b"\x18\x07") == ConfChange(types.CONF_CHANGE_ADD_NODE, 7)
+
+
 @given(CONF_CHANGES_V2)
 def test_conf_change_v2(change: ConfChangeV2) -> None:
     data = codec.encode_conf_change_v2(change)

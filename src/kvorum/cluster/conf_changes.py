@@ -238,7 +238,10 @@ def _decode_step(kind: int, member_id: int, context: bytes) -> Change:
     is_promotion = kind == CONF_CHANGE_ADD_NODE and bool(fields.get("isPromote", False))
     if not member.peer_urls and not is_promotion:
         raise BadContextError(f"a membership change of {member_id:x} without peer URLs")
-    return Change(kind, member_id, member, is_promotion)
+    change = Change(kind, member_id, member, is_promotion)
+    if change.is_addition and member.is_learner != (kind == CONF_CHANGE_ADD_LEARNER_NODE):
+        raise BadContextError(f"an addition of {member_id:x} whose context has the other role")
+    return change
 
 
 def check(

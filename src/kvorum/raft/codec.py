@@ -9,7 +9,7 @@ Wire format: https://protobuf.dev/programming-guides/encoding/
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError as ProtobufDecodeError
 from google.protobuf.message import Message as ProtobufMessage
@@ -300,7 +300,7 @@ def decode_conf_change(data: Bytes) -> ConfChange:
         CodecError: the bytes are not a ConfChange.
     """
     message = _parse(raft_pb2.ConfChange(), data, "a membership change")
-    return ConfChange(int(message.type), message.node_id, message.context, message.id)
+    return ConfChange(_enum_of(message, "type"), message.node_id, message.context, message.id)
 
 
 def decode_conf_change_v2(data: Bytes) -> ConfChangeV2:
@@ -312,8 +312,21 @@ def decode_conf_change_v2(data: Bytes) -> ConfChangeV2:
     if has_more_fields(bytes(data), _MAX_CONF_CHANGE_STEPS):
         raise CodecError("a membership change has too many steps")
     message = _parse(raft_pb2.ConfChangeV2(), data, "a membership change")
-    changes = tuple(ConfChangeSingle(int(single.type), single.node_id) for single in message.changes)
-    return ConfChangeV2(int(message.transition), changes, message.context)
+    changes = tuple(ConfChangeSingle(_enum_of(single, "type"), single.node_id) for single in message.changes)
+    return ConfChangeV2(_enum_of(message, "transition"), changes, message.context)
+
+
+def _enum_of(message: Any, name: str) -> int:
+    """Return an enum of a membership change. Raises CodecError for an unknown value.
+
+    Protobuf keeps such a value as an unknown field, and would return 0, which adds a voter.
+    """
+    if not message.HasField(name):
+        size = message.ByteSize()
+        message.DiscardUnknownFields()
+        if message.ByteSize() != size:
+            raise CodecError(f"a membership change has an unknown {name}")
+    return int(getattr(message, name))
 
 
 def conf_change_of(entry: Entry) -> ConfChange | ConfChangeV2:
