@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from kvorum import errors
+from kvorum import errors, limits
 from kvorum.keyset import group_keys, name_of, number_of
 from kvorum.lease.codec import encode
 from kvorum.lease.deadlines import Deadlines, Spread
@@ -149,6 +149,17 @@ def test_checkpoints_preserve_remaining_ttls_across_a_restart() -> None:
     restarted.promote(1.0, 10_000.0)
     assert restarted.time_to_live(1, 10_000.0) == TimeToLive(701, 1000)
     assert restarted.time_to_live(2, 10_000.0) == TimeToLive(301, 300)
+
+
+def test_a_checkpoint_cannot_exceed_the_longest_ttl() -> None:
+    """The time to live would not fit into a response."""
+    table = MemoryTable()
+    leases = lessor(table, primary=False)
+    leases.grant(1, 2, 0.0)
+    leases.checkpoint(1, 2**63 - 1, 0.0)
+    for each in (leases, lessor(table, primary=False)):
+        each.promote(0.0, 0.0)
+        assert each.time_to_live(1, 0.0).remaining == limits.MAX_LEASE_TTL_SECONDS
 
 
 def test_a_checkpoint_does_not_shorten_a_lease_after_an_election() -> None:

@@ -139,7 +139,7 @@ class Lessor:
             name = name_of(lease_id)
             self._ttl[name] = max(ttl, self._minimum_ttl)
             if remaining > 0:
-                self._remaining[name] = remaining
+                self._remaining[name] = min(remaining, MAX_LEASE_TTL_SECONDS)
 
     def restore(self, loaded: "Lessor") -> None:
         """Exchange the leases and their keys with a lessor that has loaded them from a snapshot.
@@ -224,7 +224,7 @@ class Lessor:
             self._expiry(name)  # a deadline counts from the old checkpoint
         self._proposed.discard(name)
         if remaining > 0:
-            self._remaining[name] = remaining
+            self._remaining[name] = min(remaining, MAX_LEASE_TTL_SECONDS)
         else:
             self._remaining.pop(name, None)
         self._table.put(name, codec.encode(lease_id, ttl, max(remaining, 0)))
