@@ -71,7 +71,7 @@ def test_the_cluster_version_is_the_smallest(servers: list[str | None], decided:
     [
         (None, None, "3.0.0"), (None, "3.5.1", "3.5.0"), ("3.0.0", "3.5.1", "3.5.0"),
         ("3.4.0", "3.5.0", "3.5.0"), ("3.5.0", "3.5.4", None), ("3.5.0", "3.4.9", None),
-        ("3.5.0", None, None), ("3.5.0", "4.0.0", None),
+        ("3.5.0", None, None), ("3.5.0", "4.0.0", None), ("2.0.0", "3.5.1", "3.5.0"),
     ],
 )  # fmt: skip
 def test_the_cluster_version_only_increases(

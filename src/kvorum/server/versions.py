@@ -139,7 +139,7 @@ def next_version(agreed: str | None, smallest: Version | None, target: str | Non
     if target is not None:
         wanted = parse_version(target)
         return wanted if wanted == present.previous and wanted >= OLDEST_TARGET else None
-    if smallest.major == present.major and smallest.of_cluster > present:
+    if smallest.major <= MIN_CLUSTER_VERSION.major and smallest.of_cluster > present:
         return smallest.of_cluster
     return None
 
