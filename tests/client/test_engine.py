@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from kvorum.client.http2 import ClientCall, ClientEngine, End
 from kvorum.client.limits import FRAME_BYTES, STREAM_WINDOW, UNSENT_CALLS
-from kvorum.errors import INTERNAL, OK, RESOURCE_EXHAUSTED, UNAVAILABLE, UNKNOWN
+from kvorum.errors import OK, RESOURCE_EXHAUSTED, UNAVAILABLE, UNKNOWN
 from kvorum.limits import RESET_CREDIT
 from kvorum.rpc import frames
 from kvorum.rpc.frames import encode_fields
@@ -334,7 +334,18 @@ def test_data_without_trailers_is_an_error() -> None:
     pair.server.send_headers(1, ANSWER)
     pair.server.send_data(1, prefixed(b"half")[:-1], end_stream=True)
     pair.exchange()
-    assert call.end == End(INTERNAL, "the member ended the call without a status")
+    assert call.end == End(UNAVAILABLE, "the member ended the call without a status")
+
+
+def test_the_empty_answer_of_a_stopping_etcd_means_unavailable() -> None:
+    """Reads and watches then continue at another member. A write may have happened."""
+    pair = Pair()
+    call = Recorded()
+    pair.engine.start(call, HEADERS, b"", last=True)
+    pair.exchange()
+    pair.server.send_headers(1, [(":status", "200"), ("content-length", "0")], end_stream=True)
+    pair.exchange()
+    assert call.end == End(UNAVAILABLE, "the member ended the call without a status", unprocessed=False)
 
 
 def any_frame() -> st.SearchStrategy[bytes]:

@@ -77,7 +77,8 @@ class End(NamedTuple):
 
 
 _SUCCESS: Final = End(OK, "")
-_NO_STATUS: Final = End(INTERNAL, "the member ended the call without a status")
+_NO_STATUS: Final = End(UNAVAILABLE, "the member ended the call without a status")
+"""etcd 3.4 and 3.5 do that on a port with TLS while they stop. They may have executed the call."""
 
 
 class ClientCall:
@@ -632,7 +633,7 @@ def _end_of(fields: list[Field]) -> End | None:
         return None
     if len(http_status) == 3 and http_status[0] == "1":  # the answer follows (RFC 9110 15.2)
         return None
-    if not http_status:
+    if not http_status or (http_status == "200" and "content-type" not in found):
         return _NO_STATUS
     code = _HTTP_CODES.get(int(http_status) if http_status.isdecimal() else 0, UNKNOWN)
     return End(code, f"the server does not speak gRPC: HTTP status {http_status}")
