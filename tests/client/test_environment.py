@@ -44,6 +44,10 @@ def test_a_name_keeps_its_colon_beside_a_password_of_its_own() -> None:
     assert from_environment(variables) == {"user": "system:backup", "password": "p"}
 
 
+def test_an_empty_password_and_a_timeout_of_zero_mean_none() -> None:
+    assert from_environment({"ETCDCTL_USER": "ann:", "ETCDCTL_COMMAND_TIMEOUT": "0"}) == {"timeout": None}
+
+
 def test_tls_without_files() -> None:
     assert from_environment({"ETCDCTL_INSECURE_TRANSPORT": "false"}) == {"tls": Tls()}
     assert from_environment({"ETCDCTL_INSECURE_TRANSPORT": "true"}) == {}

@@ -48,6 +48,7 @@ def parse_address(endpoint: str) -> Address:
         scheme, rest = (
             ("unix", endpoint.strip()[5:]) if endpoint.startswith("unix:") else ("", endpoint.strip())
         )
+    scheme = scheme.lower()
     if scheme not in ("", "http", "https", "unix", "unixs"):
         raise ValueError(f"endpoint {endpoint!r}: the scheme must be http, https, unix or unixs")
     secured = scheme in ("https", "unixs") if scheme else None
@@ -55,8 +56,10 @@ def parse_address(endpoint: str) -> Address:
         return Address("", 0, rest, secured)
     if "@" in rest:
         raise ValueError("an endpoint cannot contain a user or a password")
-    rest = rest.rstrip("/")
-    if ":" not in rest.rpartition("]")[2]:
+    rest = rest.partition("/")[0] if scheme else rest.rstrip("/")
+    if rest.startswith(":"):  # as in Go, a port alone is one of this machine
+        rest = f"localhost{rest}"
+    elif ":" not in rest.rpartition("]")[2]:
         rest = f"{rest}:{DEFAULT_PORT}"
     host, port = split_host_port(rest)
     if not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 1 << 16:

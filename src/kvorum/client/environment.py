@@ -17,7 +17,7 @@ class Arguments(TypedDict):
     password: NotRequired[str]
     token: NotRequired[str]
     tls: NotRequired[Tls]
-    timeout: NotRequired[float]
+    timeout: NotRequired[float | None]
 
 
 def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
@@ -43,13 +43,14 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Arguments:
     elif user := variable("USER"):
         if not (password := variable("PASSWORD")):
             user, _, password = user.partition(":")
-        arguments["user"] = user
-        arguments["password"] = password
+        if password or not variable("USER").endswith(":"):  # for ``name:``, etcdctl uses the certificate
+            arguments["user"] = user
+            arguments["password"] = password
     files = variable("CACERT"), variable("CERT"), variable("KEY")
     skips_checks = variable("INSECURE_SKIP_TLS_VERIFY")
     verify = not (skips_checks and parse_bool(skips_checks))
     if any(files) or not verify or not parse_bool(variable("INSECURE_TRANSPORT") or "true"):
         arguments["tls"] = Tls(*files, verify=verify)
     if timeout := variable("COMMAND_TIMEOUT"):
-        arguments["timeout"] = parse_duration(timeout).seconds
+        arguments["timeout"] = parse_duration(timeout).seconds or None
     return arguments
