@@ -570,8 +570,8 @@ def test_concurrent_reads_of_a_transaction_show_one_revision() -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("watches", [False, True])
-def test_a_learner_among_the_endpoints_refuses_only_one_call(watches: bool) -> None:
+@pytest.mark.parametrize("call", ["get", "watch", "snapshot"])
+def test_a_learner_among_the_endpoints_refuses_only_one_call(call: str) -> None:
     def learning(served: Served, stream: int, path: str) -> None:
         refusal = ERR_NOT_SUPPORTED_FOR_LEARNER
         if path.endswith("Status"):
@@ -589,9 +589,11 @@ def test_a_learner_among_the_endpoints_refuses_only_one_call(watches: bool) -> N
                 await client.maintenance.status(endpoint)
             connections[-1].requests.clear()
             for _ in range(4):
-                if watches:
+                if call == "watch":
                     async with client.watch("a"):
                         pass
+                elif call == "snapshot":
+                    assert [piece async for piece in client.maintenance.snapshot()]
                 else:
                     await client.get("a")
             assert len(connections[-1].requests) == 1

@@ -7,11 +7,12 @@ import anyio
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from kvorum.client import AsyncClient, Tls
+from kvorum.client import AsyncClient, Client, Tls, UnavailableError
 from kvorum.client.address import parse_address
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
 from tests.support.certificates import Authority
+from tests.support.ports import free_port
 
 
 @pytest.mark.parametrize("seconds_to_connect", [0, 0.3])
@@ -94,6 +95,20 @@ def test_a_cancel_scope_of_anyio_closes_the_connections() -> None:
 def test_an_endpoint_is_named_with_its_scheme(text: str) -> None:
     """A call that names a member otherwise would open another connection, and perhaps without TLS."""
     assert parse_address(parse_address(text).endpoint) == parse_address(text)
+
+
+@pytest.mark.parametrize("text", ["http://:1", "HTTP://localhost:1", "http://localhost:1/v3"])
+def test_endpoints_that_etcdctl_accepts(text: str) -> None:
+    assert parse_address(text) == parse_address("http://localhost:1")
+
+
+def test_calls_without_a_timeout_do_not_wait_for_a_member_that_is_down() -> None:
+    endpoint = f"127.0.0.1:{free_port()}"
+    with Client(endpoint, timeout=0.5) as client:
+        with pytest.raises(UnavailableError, match="no member answers"):
+            client.maintenance.defragment(endpoint)
+        with pytest.raises(UnavailableError, match="no member answers"):
+            client.compact(1, physical=True)
 
 
 def test_an_encrypted_key_is_named(tmp_path: Path) -> None:

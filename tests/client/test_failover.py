@@ -232,7 +232,10 @@ def test_certificates(tmp_path: Path) -> None:
         member.close()
 
 
-def test_a_user_logs_in_once_the_user_of_its_certificate_is_refused(tmp_path: Path) -> None:
+@pytest.mark.parametrize("administers", [False, True])
+def test_a_user_logs_in_once_the_user_of_its_certificate_is_refused(
+    tmp_path: Path, administers: bool
+) -> None:
     authority = Authority(tmp_path / "ca")
     server, own = authority.issue("server"), authority.issue("client")
     flags = [
@@ -247,6 +250,8 @@ def test_a_user_logs_in_once_the_user_of_its_certificate_is_refused(tmp_path: Pa
         client.users.add("root", "secret")
         client.users.grant("root", "root")
         client.users.enable_auth()
+        if administers:  # the refusal has another text
+            assert client.users.list() == ["root"]
         client.put("as", "root")
 
 

@@ -8,8 +8,9 @@ from math import inf
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, final
 
 from kvorum.client import limits
+from kvorum.client.channel import is_from_learner
 from kvorum.client.deadlines import repeat_seconds
-from kvorum.client.errors import AuthenticationError, EtcdError, error_of
+from kvorum.client.errors import AuthenticationError, EtcdError, UnavailableError, error_of
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.operations import one_of
 from kvorum.errors import ERR_LEASE_NOT_FOUND
@@ -183,9 +184,9 @@ class AsyncMaintenance(_Service):
         )
 
     async def defragment(self, endpoint: str) -> None:
-        """Return freed space to the file system. This can take long, so it has no timeout."""
-        await self._session.call(
-            "Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse, None, endpoint=endpoint
+        """Return freed space to the file system. The timeout applies only to the connection."""
+        await self._session.call_slow(
+            "Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse, self._timeout, endpoint
         )
 
     async def move_leader(self, member_id: int) -> None:
@@ -243,6 +244,10 @@ class AsyncMaintenance(_Service):
             except AuthenticationError:  # a member of etcd may not have applied the login yet
                 if not logs_in or message is not None or repeats == limits.REPEATS:
                     raise
+            except UnavailableError as error:  # a learner of etcd 3.4 makes no backups
+                if endpoint or not is_from_learner(error.message) or repeats == limits.REPEATS:
+                    raise
+                self._session.channel.avoid(call.connection)
             finally:
                 call.cancel()
             await asyncio.sleep(repeat_seconds(repeats))

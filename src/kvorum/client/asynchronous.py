@@ -282,12 +282,11 @@ class AsyncClient:
 
         Args:
             revision: The oldest revision that stays readable.
-            physical: Return when the space is free. This can take long, so it has no timeout.
+            physical: Return when the space is free. The timeout then applies only to the connection.
         """
         request = pb.CompactionRequest(revision=revision, physical=physical)
-        await self._session.call(
-            "KV/Compact", request, pb.CompactionResponse, None if physical else self._timeout
-        )
+        call = self._session.call_slow if physical else self._session.call
+        await call("KV/Compact", request, pb.CompactionResponse, self._timeout)
 
     # -- watches and leases --------------------------------------------------------------------------------
 

@@ -257,11 +257,15 @@ class MemberPool:
         Raises:
             EtcdError: No member answers in time.
         """
-        deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
-        connection = (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
+        connection = await self.reach(endpoint, timeout_seconds)
         call = ClientStream(connection, self._max_message_bytes)
         connection.start(call, path, metadata, None, last=False)
         return call
+
+    async def reach(self, endpoint: str | None, timeout_seconds: float | None) -> MemberConnection:
+        """Return a connection to a member, or to any. Raises EtcdError if there is none in time."""
+        deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
+        return (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
 
     def avoid(self, connection: MemberConnection) -> None:
         """Prefer other members for some seconds, because this one cannot serve."""

@@ -85,6 +85,10 @@ _BY_MESSAGE: Final[dict[str, type[EtcdError]]] = {
     known.ERR_NOT_SUPPORTED_FOR_LEARNER.message: UnavailableError,
     known.ERR_AUTH_FAILED.message: AuthenticationError,
     known.ERR_USER_EMPTY.message: AuthenticationError,
+    # etcd 3.4 and 3.5.1 refuse calls for maintenance with these texts, and without a code.
+    "auth: invalid auth token": AuthenticationError,
+    "auth: user name is empty": AuthenticationError,
+    "auth: permission denied": PermissionDeniedError,
 }
 _BY_CODE: Final[dict[int, type[EtcdError]]] = {
     DEADLINE_EXCEEDED: DeadlineExceededError,

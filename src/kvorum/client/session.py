@@ -22,6 +22,7 @@ from kvorum.errors import (
     ERR_AUTH_OLD_REVISION,
     ERR_INVALID_AUTH_TOKEN,
     ERR_USER_EMPTY,
+    ERR_USER_NOT_FOUND,
     INTERNAL,
     PERMISSION_DENIED,
 )
@@ -43,6 +44,8 @@ _STALE_TOKEN: Final = frozenset(
     )
 )
 """Refusals after which a new login helps, also with the texts of etcd 3.5.1. The call was not executed."""
+_OTHER_USER: Final = (ERR_USER_NOT_FOUND.message, "auth: user not found", "auth: permission denied")
+"""Further refusals of a call for administrators if the certificate names another user."""
 
 
 @final
@@ -152,6 +155,23 @@ class ClientSession:
         if isinstance(answer, _WRITES):
             self.revision = max(self.revision, answer.header.revision)
         return answer
+
+    async def call_slow(
+        self,
+        method: str,
+        request: Message,
+        response: type[R],
+        timeout_seconds: float | None,
+        endpoint: str | None = None,
+    ) -> R:
+        """Make a call that may take any time. ``timeout_seconds`` is for the connection and the login.
+
+        Raises:
+            EtcdError: The call was refused, or no member has answered in time.
+        """
+        await self.login(self.channel, timeout_seconds)
+        await self.channel.reach(endpoint, timeout_seconds)
+        return await self.call(method, request, response, None, endpoint=endpoint)
 
     async def _call(
         self,
@@ -306,7 +326,7 @@ class ClientSession:
             # A user without a token is known by a certificate. The member only has to look at the user again.
             return self._token == b"" and error.message in _OLD_REVISION
         # Without a token, a member takes the user from the certificate. Users may be enabled by now.
-        was_other_user = token == b"" and error.code == PERMISSION_DENIED
+        was_other_user = token == b"" and (error.code == PERMISSION_DENIED or error.message in _OTHER_USER)
         if error.message not in _STALE_TOKEN and not was_other_user:
             return False
         if token is None or token == self._token:

@@ -54,7 +54,7 @@ class Maintenance(Blocking[AsyncMaintenance]):
         return self._portal.run(self._inner.status(endpoint))
 
     def defragment(self, endpoint: str) -> None:
-        """Return freed space to the file system. This can take long, so it has no timeout."""
+        """Return freed space to the file system. The timeout applies only to the connection."""
         self._portal.run(self._inner.defragment(endpoint))
 
     def move_leader(self, member_id: int) -> None:

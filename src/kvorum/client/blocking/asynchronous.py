@@ -231,7 +231,7 @@ class Client(Blocking[AsyncClient]):
 
         Args:
             revision: The oldest revision that stays readable.
-            physical: Return when the space is free. This can take long, so it has no timeout.
+            physical: Return when the space is free. The timeout then applies only to the connection.
         """
         self._portal.run(self._inner.compact(revision, physical=physical))
 
