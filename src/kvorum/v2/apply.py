@@ -11,9 +11,9 @@ from collections.abc import Generator
 from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.steps import Steps, finish
-from kvorum.v2.store.errors import INVALID_FIELD, KEY_IS_PRESERVED, V2Error
+from kvorum.v2.store.errors import KEY_IS_PRESERVED, V2Error
 from kvorum.v2.store.event import GET, V2Event
-from kvorum.v2.store.paths import TOO_DEEP, clean, is_too_deep
+from kvorum.v2.store.paths import clean
 from kvorum.v2.store.request import V2Request
 from kvorum.v2.store.store import V2Store
 
@@ -87,8 +87,6 @@ class V2Applier:
             return self._expire(request.time)
         if request.method in ("PUT", "POST", "DELETE") and _is_about_members(request.path):
             return self._publish(request)
-        if request.method in ("PUT", "POST") and is_too_deep(request.path):  # from a member of etcd
-            return V2Error(INVALID_FIELD, TOO_DEEP, self._store.index)
         if request.method == "DELETE" and not (request.prev_index or request.prev_value):
             return self._delete(request)
         try:

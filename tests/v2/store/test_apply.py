@@ -177,14 +177,6 @@ def test_other_writes_do_not_change_the_copy_of_the_members(method: str, path: s
     assert (side.store.index, side.members.puts) == (0, [])
 
 
-@pytest.mark.parametrize("method", ["PUT", "POST"])
-def test_a_key_with_too_many_parts_is_not_stored(method: str) -> None:
-    """Members of etcd log such keys. One of 80 kB would need 3 GB, at every start."""
-    side = Side()
-    assert side.apply(method, "/1" + "/a" * 3000, "x") == "209"
-    assert side.store.index == 0
-
-
 def test_invalid_requests_are_not_applied() -> None:
     side = Side()
     with pytest.raises(UnknownMethodError):

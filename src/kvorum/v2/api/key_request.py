@@ -7,6 +7,7 @@ method is checked all the same. Source: etcd 3.4.23 ``v2http/client.go`` ``parse
 import posixpath
 from typing import Final
 
+from kvorum import limits
 from kvorum.golang import MAX_INT64, MAX_UINT64, GoSyntaxError, parse_bool
 from kvorum.rpc.http1_types import HttpRequest
 from kvorum.v2.api.form_parser import Form, FormError, read_form
@@ -20,7 +21,6 @@ from kvorum.v2.store.errors import (
     TTL_NAN,
     V2Error,
 )
-from kvorum.v2.store.paths import TOO_DEEP, is_too_deep
 from kvorum.v2.store.request import V2Request
 
 PREFIX: Final = "/v2/keys"
@@ -29,6 +29,8 @@ STORE_PREFIX: Final = "/1"
 
 _NANOSECONDS: Final = 1_000_000_000
 _LONGEST_NUMBER: Final = len(str(MAX_UINT64))
+_LONG_PATH: Final = 1024
+_NOT_ASCII_FACTOR: Final = 8
 _ONLY_VALUE: Final = frozenset(("value",))
 
 
@@ -45,8 +47,8 @@ def parse_key_request(request: HttpRequest, now_ns: int) -> tuple[V2Request, boo
     except FormError as error:
         raise V2Error(INVALID_FORM, str(error)) from None
     path = store_path(request.path)
-    if is_too_deep(path):
-        raise V2Error(INVALID_FIELD, TOO_DEEP)
+    if len(path) > _LONG_PATH and _cost_of(path) > limits.V2_PATH_COST_BYTES:
+        raise V2Error(INVALID_FIELD, "the key has too many parts")
     parsed = V2Request(request.method, path, form.get("value", ""))
     if not form or form.keys() <= _ONLY_VALUE:
         return parsed, False
@@ -59,6 +61,11 @@ def store_path(path: str) -> str:
     if "//" in key or "/." in key:
         key = posixpath.normpath("/" + key.lstrip("/"))
     return STORE_PREFIX + key.rstrip("/")
+
+
+def _cost_of(path: str) -> int:
+    """Return the size of the paths of all directories. Characters beyond ASCII take much longer to store."""
+    return path.count("/") * len(path) * (1 if path.isascii() else _NOT_ASCII_FACTOR)
 
 
 def _take_parameters(parsed: V2Request, form: Form, now_ns: int) -> bool:

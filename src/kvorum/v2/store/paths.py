@@ -1,13 +1,5 @@
 """Functions for paths of the tree."""
 
-from typing import Final
-
-from kvorum import limits
-
-TOO_DEEP: Final = "the key has too many parts"
-_NOT_ASCII_FACTOR: Final = 8
-"""Characters beyond ASCII take much longer to store."""
-
 
 def clean(path: str) -> str:
     """Return an absolute path without empty, ``.`` and ``..`` parts (Go ``path.Clean``)."""
@@ -40,9 +32,3 @@ def is_hidden(watched: str, path: str) -> bool:
     isn't hidden.
     """
     return path.find("/_", len(watched) - 1) >= 0
-
-
-def is_too_deep(path: str) -> bool:
-    """Return whether the paths of a key's directories would together exceed ``V2_PATH_COST_BYTES``."""
-    cost = path.count("/") * len(path) * (1 if path.isascii() else _NOT_ASCII_FACTOR)
-    return cost > limits.V2_PATH_COST_BYTES
