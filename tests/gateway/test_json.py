@@ -78,6 +78,14 @@ def test_every_message_is_written_and_read_like_protobuf(monkeypatch: pytest.Mon
                 assert parse(type(message), first_value(text.encode())) == message
 
 
+@pytest.mark.parametrize("count", [1, to_json.STEP_BYTES])
+def test_a_list_may_have_names_that_are_not_utf_8(count: int) -> None:
+    """Members of etcd store such names."""
+    kind = POOL.FindMessageTypeByName("etcdserverpb.AuthRoleListResponse")
+    data = b"\x12\x02a\xff" * count
+    assert set(written(kind, data)["roles"]) == {"a\ufffd"}
+
+
 def test_very_many_keys_of_a_lease_are_written_in_small_pieces() -> None:
     response = rpc_pb2.LeaseTimeToLiveResponse(ID=7, keys=[b"%020d" % number for number in range(10_000)])
     pieces: list[bytes] = []

@@ -12,11 +12,11 @@ from functools import cache
 from typing import Any, Final, TypeAlias
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from kvorum.proto.descriptors import is_repeated, message_class
 from kvorum.proto.wire import delimited, field_views, varint
-from kvorum.steps import Steps
+from kvorum.steps import Steps, finish
 
 _ToText: TypeAlias = Callable[[Any], str]
 
@@ -54,6 +54,15 @@ def take(pieces: list[bytes]) -> bytes:
 
 def write_small(kind: Descriptor, data: bytes) -> bytes:
     """Return the JSON of a serialized message of at most STEP_BYTES."""
+    try:
+        return _write_parsed(kind, data)
+    except DecodeError:  # a list of users or roles, with a name that is not UTF-8
+        pieces: list[bytes] = []
+        finish(_write_large(kind, data, pieces))
+        return b"".join(pieces)
+
+
+def _write_parsed(kind: Descriptor, data: bytes) -> bytes:
     return _text(_class_of(kind).FromString(data)).encode()
 
 
@@ -117,7 +126,7 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
             large.setdefault(field, []).append(content if len(content) > _VIEW_BYTES else bytes(content))
         else:
             small.append(delimited(varint(number << 3 | 2), bytes(content)))
-    text = write_small(kind, b"".join(small))
+    text = _write_parsed(kind, b"".join(small))
     pieces.append(text[:-1])
     comma = b"," if len(text) > 2 else b""
     for field, contents in large.items():
@@ -146,7 +155,8 @@ def _write_values(
             pieces.append(b",")
         if kind is None:
             is_bytes = field.type == FieldDescriptor.TYPE_BYTES
-            pieces.append((_base64(bytes(content)) if is_bytes else _quoted(str(content, "utf-8"))).encode())
+            text = _base64(bytes(content)) if is_bytes else _quoted(str(content, "utf-8", "replace"))
+            pieces.append(text.encode())
         elif len(content) > STEP_BYTES:
             yield from _write_large(kind, content, pieces)
         else:
