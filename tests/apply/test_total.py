@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from kvorum import errors
 from kvorum.apply.applier import ERR_NOT_APPLIED, Result
-from kvorum.apply.txn import decode_txn
+from kvorum.apply.txn import PUT, check, decode_txn, parse_txn
 from kvorum.auth.store import AuthStore
 from kvorum.mvcc.backend import BackendError, ReadError
 from kvorum.mvcc.store import Store
@@ -236,6 +236,17 @@ def test_a_transaction_cannot_copy_a_value_again_and_again() -> None:
         assert (result.error, there.digest()) == (errors.ERR_DUPLICATE_KEY(), before)
 
 
+def test_a_logged_range_reads_no_keys() -> None:
+    """A hundred such entries, of 13 bytes each, could read the whole database a hundred times."""
+    everything = pb.RangeRequest(key=b"\0", range_end=b"\0").SerializeToString()
+    with replica() as there:
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01a\x12\x011"))])
+        before = there.store.ranges
+        result = there.apply([Entry(1, 2, ENTRY_NORMAL, data_of(requests.RANGE, everything))])
+        assert result is not None
+        assert (result.error, there.store.ranges) == (None, before)
+
+
 def test_a_put_that_keeps_a_lease_which_is_not_there() -> None:
     """etcd starts with a database that has such keys, but panics at the put."""
     with replica() as there:
@@ -306,3 +317,33 @@ def test_a_transaction_with_very_many_operations_is_read_in_steps() -> None:
     assert sum(1 for _ in decode_txn(body)) > 50
     parsed = finish(decode_txn(body))
     assert [[part.key for _, part in one.success] for _, one in parsed.success] == [[b"k"] * 100] * 200
+
+
+@pytest.mark.parametrize("unused", [10, 4000])
+def test_very_many_compares_that_never_run_cost_little(unused: int) -> None:
+    """Members of etcd log 65,000 of them, and answer at once."""
+
+    def choice(key: bytes, version: int, then: pb.RequestOp, otherwise: pb.RequestOp) -> pb.RequestOp:
+        compare = pb.Compare(key=key, range_end=b"\0", version=version)
+        return pb.RequestOp(request_txn=pb.TxnRequest(compare=[compare], success=[then], failure=[otherwise]))
+
+    wrong = put(b"wrong")
+    txn = pb.TxnRequest(
+        success=[choice(b"a", 1, put(b"first"), wrong), choice(b"a", 2, wrong, put(b"second"))],
+        failure=[choice(b"b%d" % number, 1, wrong, wrong) for number in range(unused)],
+    )
+    with replica() as there:
+        there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01z\x12\x011"))])
+        steps = check(there.store.read(), parse_txn(txn), set())
+        with pytest.raises(StopIteration) as end:
+            [next(steps) for _ in range(1100)]  # one group of compares, with a step for each
+        assert [part.key for kind, part in end.value.value if kind == PUT] == [b"first", b"second"]
+
+
+def test_very_many_compares_that_run_share_few_passes() -> None:
+    compare = pb.Compare(key=b"a", range_end=b"z")
+    txn = pb.TxnRequest(success=[pb.RequestOp(request_txn=pb.TxnRequest(compare=[compare]))] * 2000)
+    with replica() as there:
+        before = there.store.ranges
+        finish(check(there.store.read(), parse_txn(txn), set()))
+        assert there.store.ranges - before == 2

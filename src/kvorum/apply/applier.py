@@ -21,7 +21,6 @@ from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum import errors, failpoint
 from kvorum.apply import kv, txn
-from kvorum.apply import range as ranges
 from kvorum.apply.alarms import NOSPACE, Alarms
 from kvorum.apply.auth import AuthApplier
 from kvorum.lease.lessor import Lessor
@@ -51,7 +50,6 @@ from kvorum.proto.rpc_pb2 import (
     LeaseGrantResponse,
     LeaseRevokeRequest,
     PutRequest,
-    RangeRequest,
 )
 from kvorum.steps import Steps
 from kvorum.v2.apply import V2Applier, V2Outcome
@@ -491,9 +489,10 @@ class Applier:
             self._lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL, self._clock())
         return self._store.revision, b""
 
-    def _range(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+    def _range(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        """Read nothing: no client of this member waits for the keys. Kvorum logs only empty ranges."""
         self.alarms.refuse_corrupt()
-        return ranges.execute(self._store.read(), parse_from_go(RangeRequest, body))
+        return self._store.revision, b""
 
     def _compaction(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_corrupt()

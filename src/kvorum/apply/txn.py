@@ -36,6 +36,10 @@ _DELETE_RANGE_TAG: Final = b"\x1a"
 _TXN_TAG: Final = b"\x22"
 _EMPTY_HEADER: Final = b"\x0a\x00"
 
+_GROUP_COMPARES: Final = 1024
+"""Compares over ranges that share one pass: as many as a client may send by default. The cost of a pass grows
+with the square of their number, and a member of etcd may log 65,000 in branches that never run."""
+
 _OPEN_END: Final = b"\0"
 """The range end that stands for all keys from the first one on."""
 _STEP_WORK: Final = 256
@@ -278,7 +282,7 @@ def check(view: ReadView, transaction: ParsedTxn, leases: kv.LeaseSet) -> Steps[
                 kv.check_put(view, part, leases)
         if not number % _STEP_WORK:
             yield
-    _check_ranges(view, operations)
+    yield from _check_ranges(view, operations)
     return operations
 
 
@@ -383,7 +387,7 @@ def execute_read_only(
     """
     with view:
         operations = yield from decide(view, transaction)
-        _check_ranges(view, operations)
+        yield from _check_ranges(view, operations)
         pieces = yield from _run(view, operations, lambda: True, database_bytes)
     if not pieces:
         raise ERR_RESPONSE_TOO_LARGE
@@ -395,7 +399,7 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
     operations: list[Operation] = []
     waiting: list[Operation] = [(TXN, transaction)]
     work = 0
-    failing: set[bytes] | None = None
+    groups: dict[int, _CompareGroup] = {}
     while waiting:
         kind, part = waiting.pop()
         if kind == TXN:
@@ -405,10 +409,11 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
                     work = 0
                     yield
                 if compare.range_end:
-                    if failing is None:
-                        compares = [each for one in transaction.with_nested() for each in one.compares]
-                        failing = yield from failing_over_ranges(view, compares)
-                    succeeded = compare.SerializeToString() not in failing
+                    groups = groups or _group_compares(transaction)
+                    group = groups[id(part)]
+                    if group.failing is None:
+                        group.failing = yield from failing_over_ranges(view, group.compares)
+                    succeeded = compare.SerializeToString() not in group.failing
                     work += 1
                 else:
                     found = view.get(compare.key)
@@ -424,12 +429,38 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
     return operations
 
 
-def _check_ranges(view: ReadView, operations: list[Operation]) -> None:
+@final
+class _CompareGroup:
+    """Compares over ranges that share one pass over the keys, and those that have failed in it."""
+
+    __slots__ = ("compares", "failing")
+
+    def __init__(self) -> None:
+        self.compares: Final[list[Compare]] = []
+        self.failing: set[bytes] | None = None
+
+
+def _group_compares(transaction: ParsedTxn) -> dict[int, _CompareGroup]:
+    """Return the group of each nested transaction with compares over ranges, by the transaction's ``id``."""
+    groups: dict[int, _CompareGroup] = {}
+    group = _CompareGroup()
+    for one in transaction.with_nested():
+        if compares := [compare for compare in one.compares if compare.range_end]:
+            if len(group.compares) >= _GROUP_COMPARES:
+                group = _CompareGroup()
+            group.compares.extend(compares)
+            groups[id(one)] = group
+    return groups
+
+
+def _check_ranges(view: ReadView, operations: list[Operation]) -> Steps[None]:
     """Check that the revision of each range is readable, before anything is written.
 
     As in etcd, -1 stands for the current revision until the first compaction.
     """
-    for kind, part in operations:
+    for number, (kind, part) in enumerate(operations, 1):
+        if not number % _STEP_WORK:
+            yield
         if kind == RANGE and part.revision:
             if part.revision < min(view.compact_revision, 0):
                 raise errors.ERR_COMPACTED
