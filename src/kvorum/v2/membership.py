@@ -34,7 +34,7 @@ class V2Members:
     """Implements ``Mirror`` of the membership for the v2 tree.
 
     A snapshot from etcd 3.6 or later contains no v2 tree. Then ``restore`` writes the members again. A tree
-    from etcd may have anything below ``/0``. No method raises then, because Kvorum does not need this copy.
+    from etcd may have anything below ``/0``. No method raises then, because an entry must not fail.
     """
 
     __slots__ = ("_store",)
