@@ -340,10 +340,10 @@ def test_very_many_compares_that_never_run_cost_little(unused: int) -> None:
         assert [part.key for kind, part in end.value.value if kind == PUT] == [b"first", b"second"]
 
 
-def test_very_many_compares_that_run_share_few_passes() -> None:
+def test_very_many_equal_compares_share_one_pass() -> None:
     compare = pb.Compare(key=b"a", range_end=b"z")
     txn = pb.TxnRequest(success=[pb.RequestOp(request_txn=pb.TxnRequest(compare=[compare]))] * 2000)
     with replica() as there:
         before = there.store.ranges
         finish(check(there.store.read(), parse_txn(txn), set()))
-        assert there.store.ranges - before == 2
+        assert there.store.ranges - before == 1

@@ -399,7 +399,7 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
     operations: list[Operation] = []
     waiting: list[Operation] = [(TXN, transaction)]
     work = 0
-    groups: dict[int, _CompareGroup] = {}
+    groups: dict[bytes, _CompareGroup] = {}
     while waiting:
         kind, part = waiting.pop()
         if kind == TXN:
@@ -409,11 +409,11 @@ def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
                     work = 0
                     yield
                 if compare.range_end:
-                    groups = groups or _group_compares(transaction)
-                    group = groups[id(part)]
+                    groups = groups or (yield from _group_compares(transaction))
+                    group = groups[name := compare.SerializeToString()]
                     if group.failing is None:
                         group.failing = yield from failing_over_ranges(view, group.compares)
-                    succeeded = compare.SerializeToString() not in group.failing
+                    succeeded = name not in group.failing
                     work += 1
                 else:
                     found = view.get(compare.key)
@@ -440,16 +440,19 @@ class _CompareGroup:
         self.failing: set[bytes] | None = None
 
 
-def _group_compares(transaction: ParsedTxn) -> dict[int, _CompareGroup]:
-    """Return the group of each nested transaction with compares over ranges, by the transaction's ``id``."""
-    groups: dict[int, _CompareGroup] = {}
+def _group_compares(transaction: ParsedTxn) -> Steps[dict[bytes, _CompareGroup]]:
+    """Return the group of each serialized compare over a range, in all branches. Equal ones count once."""
+    groups: dict[bytes, _CompareGroup] = {}
     group = _CompareGroup()
-    for one in transaction.with_nested():
-        if compares := [compare for compare in one.compares if compare.range_end]:
-            if len(group.compares) >= _GROUP_COMPARES:
+    compares = (compare for one in transaction.with_nested() for compare in one.compares if compare.range_end)
+    for number, compare in enumerate(compares, 1):
+        if (name := compare.SerializeToString()) not in groups:
+            if len(group.compares) == _GROUP_COMPARES:
                 group = _CompareGroup()
-            group.compares.extend(compares)
-            groups[id(one)] = group
+            group.compares.append(compare)
+            groups[name] = group
+        if not number % _GROUP_COMPARES:
+            yield
     return groups
 
 
