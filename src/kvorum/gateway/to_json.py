@@ -56,8 +56,10 @@ def write_small(kind: Descriptor, data: bytes) -> bytes:
     """Return the JSON of a serialized message of at most STEP_BYTES."""
     try:
         return _write_parsed(kind, data)
-    except DecodeError:  # a list of users or roles, with a name that is not UTF-8
-        pieces: list[bytes] = []
+    except DecodeError:
+        if not any(is_repeated(field) and field.type == field.TYPE_STRING for field in kind.fields):
+            raise
+        pieces: list[bytes] = []  # a list of users or roles, with a name that is not UTF-8
         finish(_write_large(kind, data, pieces))
         return b"".join(pieces)
 
