@@ -15,6 +15,7 @@ FIRST_SEEDS = {
     "hash-what-is-newer": 3,
     "ignore-term": 6,
     "keep-ignored-snapshots": 4,
+    "keep-unfinished-revision": 10,
     "late-end-of-a-lock-call": 5,
     "late-lock-call-elsewhere": 10,
     "lose-a-callback": 3,

@@ -478,7 +478,7 @@ BUGS: Final[dict[str, Bug]] = {
     "keep-unfinished-revision": Bug(
         "a start keeps the committed parts of an unfinished entry",
         ((store, "remove_unfinished", bug_patches.do_nothing),),
-        ("linearizability",), 5,
+        ("linearizability",), 20,
         {**_BUSY_CRASHES, "faults": ("kill",), "mixed_share": 0.6, "small_steps": True},
     ),
     "begin-term-again": Bug(
