@@ -263,7 +263,11 @@ class MemberPool:
         return call
 
     async def reach(self, endpoint: str | None, timeout_seconds: float | None) -> MemberConnection:
-        """Return a connection to a member, or to any. Raises EtcdError if there is none in time."""
+        """Return a connection to ``endpoint``. If that is None, the pool chooses the member.
+
+        Raises:
+            EtcdError: No member answers in time.
+        """
         deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
         return (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
 
