@@ -8,6 +8,7 @@ and buckets come from ``catalogue.py``. Only bound metrics are exposed.
 
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
+from functools import cache
 from typing import Final, TypeAlias, final
 
 from kvorum.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
@@ -117,12 +118,15 @@ def _add_histogram(lines: list[str], name: str, prefix: str, observed: Histogram
     lead = prefix + "," if prefix else ""
     braces = f"{{{prefix}}}" if prefix else ""
     seen = 0
-    for bound, count in zip(observed.bounds, observed.counts, strict=False):
+    for bound, count in zip(_bound_texts(*observed.bounds), observed.counts, strict=True):
         seen += count
-        lines.append(f'{name}_bucket{{{lead}le="{number(bound)}"}} {seen}\n')
-    seen += observed.counts[-1]
-    lines.append(f'{name}_bucket{{{lead}le="+Inf"}} {seen}\n')
+        lines.append(f'{name}_bucket{{{lead}le="{bound}"}} {seen}\n')
     lines.append(f"{name}_sum{braces} {number(observed.total)}\n{name}_count{braces} {seen}\n")
+
+
+@cache  # the catalogue has few lists of bounds, and formatting them would take a fifth of a scrape
+def _bound_texts(*bounds: float) -> tuple[str, ...]:
+    return (*map(number, bounds), "+Inf")
 
 
 def escape(value: str) -> str:
