@@ -1,5 +1,6 @@
 """Expensive requests and slow clients of the v2 API neither block other clients nor fill the memory."""
 
+import asyncio
 import json
 import re
 import socket
@@ -254,7 +255,7 @@ def test_many_clients_that_continue_to_read_a_long_value_take_turns(
 def test_a_long_listing_is_refused_if_its_user_loses_the_permission(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.v2.store.listing.STEP_NODES", 1)  # so that it takes a second
+    monkeypatch.setattr("kvorum.v2.store.listing.STEP_NODES", 1)  # so that it takes many turns
     store = inside.node.v2.store
 
     def allow_guests(pattern: str) -> None:
@@ -267,13 +268,17 @@ def test_a_long_listing_is_refused_if_its_user_loses_the_permission(
         allow_guests("/secret*")
         store.set("/2/enabled", False, "true", 0)
 
+    async def revoke_during_listing(client: socket.socket) -> None:
+        client.sendall(b"GET /v2/keys/secret" + HOST + b"\r\n")
+        while not store.listings:  # noqa: ASYNC110  # it may end within a few milliseconds
+            await asyncio.sleep(0)
+        allow_guests("/public*")
+
     inside.call(prepare)
     host, _, port = inside.endpoint.partition(":")
     try:
         with socket.create_connection((host, int(port)), 30) as client:
-            client.sendall(b"GET /v2/keys/secret" + HOST + b"\r\n")
-            wait_until(lambda: inside.call(lambda: bool(store.listings)), "the listing")
-            inside.call(lambda: allow_guests("/public*"))
+            inside.run(revoke_during_listing(client))
             assert client.recv(12) == b"HTTP/1.1 401"
     finally:
         inside.call(lambda: store.set("/2/enabled", False, "false", 0))
