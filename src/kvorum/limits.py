@@ -558,8 +558,8 @@ V2_PARSED_ROLES: Final = 512
 V2_USER_LIST_BYTES: Final = 64 * 1024 * 1024
 """A list of users or roles, as JSON. It repeats a role for each of its users (etcd: no bound)."""
 V2_PATH_COST_BYTES: Final = 8 * 1024 * 1024
-"""Number of a path's parts times its length. Each parent directory stores its own path, so a request of 40 kB
-could otherwise create 20,000 directories with 400 MB of paths (etcd: no bound)."""
+"""Number of a path's parts times its length. A snapshot has the path of each directory, so a request of 40 kB
+could otherwise add 20,000 directories with 400 MB of paths (etcd: no bound)."""
 
 # --- peers (peer) -------------------------------------------------------------------------------------------
 PEER_READ_SECONDS: Final = 5.0

@@ -319,7 +319,7 @@ def test_a_v2_tree_that_no_member_accepts_is_not_exported(
     assert export_bbolt.main(["json", str(path), *map(str, (MAP_BYTES, *FileIdentity.of(str(path))))]) == 1
     output, error = capsys.readouterr()
     assert not output
-    assert "more than the 1000 that a snapshot can carry; delete v2 keys" in error
+    assert "more than the 1000 bytes that a snapshot can carry; delete v2 keys" in error
 
 
 def test_a_replaced_database_is_detected(tmp_path: Path) -> None:

@@ -7,8 +7,7 @@ import pytest
 
 from kvorum.mvcc.lmdb_files import BulkWriter
 from kvorum.snapshot.import_members import adopt_members
-from kvorum.v2.store.node import TreeNode
-from kvorum.v2.store.tables import Records
+from kvorum.v2.store.store import V2Store
 
 STALE = b'{"id":171,"peerURLs":["http://old"],"isLearner":true,"name":"a"}'
 UNPUBLISHED = b'{"id":205,"peerURLs":["http://learner"],"isLearner":true,"name":"c"}'
@@ -30,9 +29,9 @@ def members_after(path: Path, tree: dict[str, str | None]) -> tuple[dict[bytes, 
     writer = BulkWriter(str(path), 0)
     writer.append(b"members", [(b"ab", STALE), (b"cd", UNPUBLISHED), (b"ef", b'{"id":239,"peerURLs":[]}')])
     writer.append(b"members_removed", [(b"1", b"removed")])
-    records = Records(writer)
-    for number, (name, value) in enumerate(tree.items(), 1):
-        records.put_node(TreeNode(number, name, 1, value or "", is_dir=value is None))
+    store = V2Store(writer, lambda: 0)
+    for key, value in tree.items():
+        store.set(key, value is None, value or "")
     adopt_members(writer)
     members = dict(writer.records(b"members"))
     removed = {key for key, _ in writer.records(b"members_removed")}

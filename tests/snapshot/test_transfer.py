@@ -189,7 +189,7 @@ def test_the_v2_tree_is_loaded_before_it_is_installed(members: Callable[[], Snap
 
     run(test())
     assert "reload" in calls
-    assert "unpack_node" not in calls
+    assert "_unpack_node" not in calls
     assert (tree.peek("/1" + "/d" * 300), tree.peek("/1/own")) == ("sent", None)
     assert tree.hub.history.events[-1].node.ttl == 5
     tree.set("/1/later")

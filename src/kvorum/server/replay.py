@@ -31,7 +31,7 @@ from kvorum.server.passwords import hash_in_steps
 from kvorum.v2.apply import V2Applier
 from kvorum.v2.membership import V2Members
 from kvorum.v2.store.store import V2Store
-from kvorum.v2.store.tables import NODE_TABLE
+from kvorum.v2.store.tables import NODE_TABLE, StoredTree
 
 
 def _no_time() -> float:
@@ -192,8 +192,7 @@ def digest(store: Store) -> dict[str, str]:
     digests = {"key": f"{store.revision}:{store.hash_kv().hash:x}"}
     for name in sorted(store.backend.table_names()):
         if name not in (KEY_TABLE, META_TABLE):
-            records = list(store.table(name).iterate())
-            if name == NODE_TABLE:  # the numbers of the nodes differ between members
-                records = sorted((b"", value) for _, value in records)
+            stored = store.table(name).iterate()
+            records = StoredTree(stored).fingerprints() if name == NODE_TABLE else list(stored)
             digests[name.decode()] = sha256(repr(records).encode()).hexdigest()[:16]
     return digests

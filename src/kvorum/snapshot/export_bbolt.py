@@ -19,7 +19,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from typing import BinaryIO, Final
 
-from kvorum import limits
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
@@ -34,7 +33,7 @@ from kvorum.snapshot.schema import (
     to_etcd,
     with_storage_version,
 )
-from kvorum.v2.store.dump import pack_records, save_json
+from kvorum.v2.store.dump import check_size, pack_records, save_json
 
 DATABASE_REPLACED: Final = 3
 V2_FORMS: Final[dict[str, Callable[[CommittedReader], bytes]]] = {
@@ -90,21 +89,6 @@ def export(view: CommittedReader, file: BinaryIO) -> int:
     return writer.finish()
 
 
-def _v2_tree(view: CommittedReader, form: str) -> bytes:
-    """Return the v2 tree in one of V2_FORMS.
-
-    Raises:
-        OSError: no member would accept a tree of this size. Members of etcd do not limit its growth.
-    """
-    v2 = V2_FORMS[form](view)
-    if len(v2) > limits.PEER_SNAPSHOT_MESSAGE_BYTES:
-        raise OSError(
-            f"the v2 tree has {len(v2)} bytes, more than the {limits.PEER_SNAPSHOT_MESSAGE_BYTES} that a"
-            " snapshot can carry; delete v2 keys"
-        )
-    return v2
-
-
 def main(argv: Sequence[str]) -> int:
     """Export a database.
 
@@ -115,7 +99,8 @@ def main(argv: Sequence[str]) -> int:
     map_bytes, data, lock, *descriptors = map(int, numbers)
     try:
         with CommittedReader(path, map_bytes, FileIdentity(data, lock)) as view:
-            v2 = _v2_tree(view, v2_form)
+            v2 = V2_FORMS[v2_form](view)
+            check_size(len(v2))
             size = 0
             for descriptor in descriptors:
                 with os.fdopen(descriptor, "wb", 1 << 20) as file:

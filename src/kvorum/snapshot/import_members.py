@@ -15,12 +15,10 @@ from typing import Final
 from kvorum.golang import json_text
 from kvorum.logging import hex_id
 from kvorum.tables import BackendTables
-from kvorum.v2.store.tables import Records
+from kvorum.v2.store.tables import members_in
 
 MEMBERS: Final = b"members"
 REMOVED: Final = b"members_removed"
-_MEMBERS_PATH: Final = "/0/members/"
-_REMOVED_PATH: Final = "/0/removed_members/"
 _PARTS: Final = ("raftAttributes", "attributes")
 """The nodes of a member, in the order of their fields in the bucket's records."""
 _PUBLISHED: Final = ("name", "clientURLs")
@@ -37,15 +35,10 @@ def adopt_members(tables: BackendTables, configured: Collection[int] = ()) -> No
         ValueError: the tree's members do not have etcd's format.
     """
     parts: dict[int, dict[str, dict[str, object]]] = {}
-    removed: list[int] = []
-    for node in Records(tables).nodes():
-        if node.path.startswith(_REMOVED_PATH):
-            removed.append(int(node.path.removeprefix(_REMOVED_PATH), 16))
-        elif node.path.startswith(_MEMBERS_PATH):
-            name, _, part = node.path.removeprefix(_MEMBERS_PATH).partition("/")
-            member = parts.setdefault(int(name, 16), {})
-            if part in _PARTS:
-                member[part] = json.loads(node.value)
+    for name, member in members_in(tables, "members").items():
+        nodes = member.children or {}
+        parts[int(name, 16)] = {part: json.loads(nodes[part].value) for part in _PARTS if part in nodes}
+    removed = [int(name, 16) for name in members_in(tables, "removed_members")]
     known = {*removed, *(number for number, member in parts.items() if _PARTS[0] in member)}
     in_bucket = (int(key, 16) for key, _ in tables.table(MEMBERS).iterate())
     if parts and known.issuperset(parts) and (parts.keys() == {*configured} or known.issuperset(in_bucket)):

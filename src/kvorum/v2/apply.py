@@ -127,7 +127,7 @@ class V2Applier:
         if method == "QGET":
             # Only a member of etcd proposes this, and no client of this member waits for the content.
             node, now = store.read(request.path, request.recursive)
-            return V2Event(GET, node.view(now), None, store.index)
+            return V2Event(GET, node.view(clean(request.path), now), None, store.index)
         raise UnknownMethodError(f"the log holds a v2 request of method {method!r}")
 
     def _put(self, request: V2Request) -> V2Event | None:

@@ -132,6 +132,7 @@ def test_a_stream_that_begins_in_the_history_during_a_deletion_gets_it() -> None
     for number in range(2000):
         side.apply("PUT", f"/1/dir/{number}", "x")
     since = side.store.index
+    side.store.watch("/1/dir/0")  # so the watchers of all values are looked up, in further steps
     request = V2Request("DELETE", "/1/dir")
     request.recursive = True
     steps = side.applier.begin(request.encode())

@@ -215,3 +215,22 @@ def test_snapshots_for_etcd_3_6_have_no_v2_keys(tmp_path: Path) -> None:
         cluster.check_equal()
         joined.restart()
         cluster.check_equal()
+
+
+def test_a_deep_key_of_etcd_takes_little_memory(tmp_path: Path) -> None:
+    """The paths of its directories have 100 MB, which only etcd keeps."""
+    deep = "/a" * 10_000
+    with forming(tmp_path, [etcd(), kvorum()], FLAGS) as cluster:
+        member = cluster.members[1]
+        before = member.rss_bytes()
+        with keys_of(cluster.members) as (theirs, ours):
+            for key in ("/first", deep):  # etcd closes a connection whose first line is long
+                assert theirs.ask("PUT", key, value="x")[0] == 201
+            assert ours.ask("GET", "/a/a", quorum="true") == theirs.ask("GET", "/a/a")
+        assert member.rss_bytes() < before + 50_000_000
+        member.restart()
+        cluster.wait_leader()
+        assert member.rss_bytes() < before + 50_000_000
+        with keys_of(cluster.members) as clients:
+            assert clients[1].ask("DELETE", "/a", recursive="true")[0] == 200
+            same_everywhere(clients)

@@ -20,6 +20,7 @@ from kvorum.v2.store.dump import pack_records, recover_json, save_json, unpack_r
 from kvorum.v2.store.errors import EVENT_INDEX_CLEARED, V2Error
 from kvorum.v2.store.event import V2Event
 from kvorum.v2.store.store import V2Store
+from kvorum.v2.store.tables import StoredTree
 from tests.support.examples import examples
 from tests.support.process import Member, Program, etcd, etcd34
 from tests.support.tables import MemoryTables
@@ -151,7 +152,7 @@ def test_bytes_that_are_not_utf8_are_kept(depth: int) -> None:
         store.set(f"/1/{text}/{text}", value=text + bytes(range(256)).decode("utf-8", "surrogateescape"))
     recover_json(save_json(tables), copy)
     assert list(copy.records(b"v2_event")) == list(tables.records(b"v2_event"))
-    ours, theirs = (sorted(record for _, record in each.records(b"v2_node")) for each in (tables, copy))
+    ours, theirs = (StoredTree(each.records(b"v2_node")).fingerprints() for each in (tables, copy))
     assert theirs == ours
 
 
@@ -259,7 +260,7 @@ def test_a_node_without_its_directory_is_refused() -> None:
     store = V2Store(tables, Clock())
     store.set("/1/a/b", value="x")
     rows = tables.table(b"v2_node").records
-    lost = next(key for key, record in rows.items() if b"/1/a" in record and b"/1/a/b" not in record)
+    lost = next(key for key, record in rows.items() if record.endswith(b"a"))
     del rows[lost]
     with pytest.raises(AssertionError, match="not the directory it is in"):
         V2Store(tables, Clock())

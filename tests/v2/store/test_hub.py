@@ -223,7 +223,7 @@ def test_a_snapshot_during_a_deletion_does_not_repeat_its_event() -> None:
         for number in range(2000):
             store.set(f"/1/dir/{number}", value="")
     finish(leader.delete_in_steps("/1/dir", True, True))
-    first, last = (follower.watch(f"/1/dir/{number}", stream=True) for number in (1999, 0))
+    first, last = (follower.watch(f"/1/dir/{number}", stream=True) for number in (0, 1999))
     assert any(first.events for _ in follower.delete_in_steps("/1/dir", True, True))
     assert not last.events
     follower.reload(ahead, LoadedTree(ahead))

@@ -12,7 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from kvorum.v2.store.dump import recover_json, save_json
 from kvorum.v2.store.errors import V2Error
 from kvorum.v2.store.event import V2Event
-from kvorum.v2.store.node import TreeNode
+from kvorum.v2.store.node import TreeNode, new_root
 from kvorum.v2.store.store import V2Store
 from kvorum.v2.store.times import parse_time
 from kvorum.v2.store.ttl import TtlQueue
@@ -268,9 +268,9 @@ def test_counters_count_as_etcds_do() -> None:
 def test_nodes_expire_in_groups_of_bounded_size(changes: list[tuple[int, int]], count: int, now: int) -> None:
     queue, nodes = TtlQueue(), dict[int, TreeNode]()
     for node_id, expires in changes:
-        node = nodes[node_id] = TreeNode(node_id, f"/1/{node_id}", 1, "", expires)
+        node = nodes[node_id] = TreeNode(node_id, new_root(), str(node_id), 1, "", expires)
         if expires:
-            queue.put(node)
+            queue.put(node, f"/{node.name}")
         else:
             queue.discard(node)
     while cutoff := queue.cutoff(now, count):
@@ -293,9 +293,9 @@ def test_each_deep_key_expires_in_a_step_of_its_own() -> None:
 def test_the_queue_keeps_nothing_of_removed_nodes() -> None:
     """Otherwise the next search would drop all of their entries at once."""
     queue = TtlQueue()
-    nodes = [TreeNode(number, f"/1/{number}", 1, "", START + number) for number in range(20_000)]
+    nodes = [TreeNode(number, new_root(), str(number), 1, "", START + number) for number in range(20_000)]
     for node in nodes:
-        queue.put(node)
+        queue.put(node, f"/{node.name}")
     for node in nodes[:-1]:
         queue.discard(node)
     blocks = sys.getallocatedblocks()

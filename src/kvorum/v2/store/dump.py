@@ -24,8 +24,7 @@ from kvorum.tables import BackendTables, MemoryTables
 from kvorum.v2.store.deep_json import parse
 from kvorum.v2.store.event import NodeView, V2Event
 from kvorum.v2.store.hub import EventHistory
-from kvorum.v2.store.node import TreeNode
-from kvorum.v2.store.paths import join, name_of
+from kvorum.v2.store.node import TreeNode, new_root
 from kvorum.v2.store.stats import NOTHING_DONE, Stats
 from kvorum.v2.store.store import NAMESPACES
 from kvorum.v2.store.tables import (
@@ -35,10 +34,11 @@ from kvorum.v2.store.tables import (
     STATE_KEY,
     STATE_TABLE,
     Records,
+    StoredTree,
     pack_log_index,
+    select_nodes,
     sorted_events,
     unpack_log_index,
-    unpack_node,
 )
 from kvorum.v2.store.times import ZERO_TIME, format_time, parse_time
 
@@ -74,75 +74,59 @@ def save_json(view: View, *, members_only: bool = False) -> bytes:
     """Return the store in the tables as JSON, as etcd's ``Save``. Without records, return a new store's.
 
     With ``members_only``, leave out the history and clients' keys.
+
+    Raises:
+        OSError: as ``check_size``.
     """
-    nodes = (unpack_node(key, record) for key, record in view.records(NODE_TABLE))
-    root = _tree(node for node in nodes if not members_only or node.path.startswith("/0"))
+    nodes = view.records(NODE_TABLE)
+    tree = StoredTree(select_nodes(nodes, members=True) if members_only else nodes)
+    tree.add_missing(NAMESPACES)
     events = () if members_only else view.records(EVENT_TABLE)
     history = sorted_events(record for _, record in events)
     stats = Stats()
     state = dict(view.records(STATE_TABLE))
     index = stats.unpack(state.get(STATE_KEY, NOTHING_DONE))
-    parts = ['{"Root":']
-    _write_tree(root, parts)
-    parts.append(',"WatcherHub":{"EventHistory":')
+    parts = [',"WatcherHub":{"EventHistory":']
     _write_history(history, parts)
     parts.append(f'}},"CurrentIndex":{index},"Stats":{stats.to_json(0)},"CurrentVersion":{_VERSION}')
     lacks = unpack_log_index(state.get(LACKS_KEY))
     parts.append("}" if lacks is None else f',"{_LACKS_AFTER}":{lacks}}}')
-    return "".join(parts).encode()
+    return b"".join((b'{"Root":', _tree_json(tree.root), "".join(parts).encode()))
 
 
-def _tree(nodes: Iterator[TreeNode]) -> TreeNode:
-    """Build a tree from nodes. Returns its root."""
-    root = TreeNode(0, "/", 0, is_dir=True)
-    by_path = {namespace: TreeNode(0, namespace, 0, is_dir=True) for namespace in NAMESPACES}
-    by_path.update((node.path, node) for node in nodes)
-    for node in by_path.values():
-        at = node.path.rindex("/")
-        parent = by_path[node.path[:at]] if at else root
-        assert parent.children is not None, "what holds nodes is a directory"
-        parent.children[node.path[at + 1 :]] = node
-    return root
+def check_size(size: int) -> None:
+    """Raise OSError if no member would accept a tree of this size. Members of etcd do not limit it."""
+    if size > limits.PEER_SNAPSHOT_MESSAGE_BYTES:
+        raise OSError(
+            f"the v2 tree has more than the {limits.PEER_SNAPSHOT_MESSAGE_BYTES} bytes that a snapshot can"
+            " carry; delete v2 keys"
+        )
 
 
-def _write_tree(root: TreeNode, parts: list[str]) -> None:
-    """Append the JSON of a node and everything below it. Children are sorted by name, as Go sorts maps."""
-    parts.append(_json_up_to_children(root))
-    levels = [iter(_sorted_children(root))]
-    first = True
-    while levels:
-        child = next(levels[-1], None)
-        if child is None:
-            levels.pop()
-            parts.append("}}")
-            first = False
-            continue
-        name = lossless_json_string(name_of(child.path))
-        parts.append(f"{'' if first else ','}{name}:{_json_up_to_children(child)}")
-        first = child.children is not None
-        if child.children is None:
-            parts.append("null}")
-        else:
-            levels.append(iter(_sorted_children(child)))
+def _tree_json(root: TreeNode) -> bytearray:
+    """Return the JSON of all nodes. It has the path of each, so it may be far larger than the tree."""
+    text = bytearray()
+    before = -1
+    for level, path, node in root.walk("/", ordered=True):
+        if level <= before:
+            text += b"}}" * (before - level) + b","
+        name = f"{lossless_json_string(node.name)}:" if level else ""
+        children = "null}" if node.children is None else "{" if node.children else "{}}"
+        text += (name + _json_up_to_children(path, node) + children).encode()
+        check_size(len(text))
+        before = level
+    text += b"}}" * before
+    return text
 
 
-def _json_up_to_children(node: TreeNode) -> str:
+def _json_up_to_children(path: str, node: TreeNode) -> str:
     """Return a node's JSON up to its children."""
     expires = format_time(node.expires) if node.expires else ZERO_TIME
     return (
-        f'{{"Path":{lossless_json_string(node.path)},"CreatedIndex":{node.created_index},'
+        f'{{"Path":{lossless_json_string(path)},"CreatedIndex":{node.created_index},'
         f'"ModifiedIndex":{node.modified_index},"ExpireTime":"{expires}",'
-        f'"Value":{lossless_json_string(node.value)},"Children":{"" if node.children is None else "{"}'
+        f'"Value":{lossless_json_string(node.value)},"Children":'
     )
-
-
-def _sorted_children(node: TreeNode) -> list[TreeNode]:
-    assert node.children is not None
-    return [child for _, child in sorted(node.children.items(), key=_bytes_of_name)]
-
-
-def _bytes_of_name(item: tuple[str, TreeNode]) -> bytes:
-    return item[0].encode("utf-8", "surrogateescape")
 
 
 def _write_history(history: list[V2Event], parts: list[str]) -> None:
@@ -275,33 +259,32 @@ def copy_v2(view: View, writer: EmptyTables, complete_to: int) -> None:
     state = {**dict(view.records(STATE_TABLE)), LACKS_KEY: pack_log_index(complete_to)}
     writer.append(STATE_TABLE, sorted(state.items()))
     writer.append(EVENT_TABLE, view.records(EVENT_TABLE))
-    nodes = view.records(NODE_TABLE)
-    writer.append(
-        NODE_TABLE, ((key, node) for key, node in nodes if not unpack_node(key, node).path.startswith("/0/"))
-    )
+    writer.append(NODE_TABLE, select_nodes(view.records(NODE_TABLE), members=False))
 
 
 def _read_tree(root: dict[str, Any]) -> Iterator[TreeNode]:
     """Yield the nodes below the root, each directory before its content."""
-    node_id = 0
-    waiting = [("/", root)]
-    while waiting:
-        path, fields = waiting.pop()
-        children = fields["Children"]
-        if path != "/":
-            node_id += 1
-            node = TreeNode(
-                node_id,
-                path,
-                int(fields["CreatedIndex"]),
-                str(fields["Value"]),
-                parse_time(fields["ExpireTime"]),
-                is_dir=children is not None,
-            )
-            node.modified_index = int(fields["ModifiedIndex"])
-            yield node
-        if children:
-            waiting += [(join(path, name), child) for name, child in reversed(children.items())]
+    node, fields = new_root(), root
+    waiting: list[tuple[TreeNode, str, dict[str, Any]]] = []
+    while True:
+        if children := fields["Children"]:
+            waiting += [(node, name, child) for name, child in reversed(children.items())]
+        if not waiting:
+            return
+        parent, name, fields = waiting.pop()
+        if not name or "/" in name:
+            raise ValueError(f"not a name in a store of etcd's v2 API: {name[:100]!r}")
+        node = TreeNode(
+            node.id + 1,
+            parent,
+            name,
+            int(fields["CreatedIndex"]),
+            str(fields["Value"]),
+            parse_time(fields["ExpireTime"]),
+            is_dir=fields["Children"] is not None,
+        )
+        node.modified_index = int(fields["ModifiedIndex"])
+        yield node
 
 
 def _read_history(fields: dict[str, Any], index: int) -> list[V2Event]:

@@ -185,15 +185,16 @@ class WatcherHub:
     """All watchers by key, in order of creation, and the history.
 
     Invariants: every key in ``_watchers`` has a watcher, and ``count`` is their total number. ``long_keys``
-    is the length of their long keys.
+    is the length of their long keys. No key has more than ``most_parts`` parts.
     """
 
-    __slots__ = ("_watchers", "count", "deletion", "history", "long_keys", "requests_total")
+    __slots__ = ("_watchers", "count", "deletion", "history", "long_keys", "most_parts", "requests_total")
 
     def __init__(self) -> None:
         self.history = EventHistory()
         self.count = 0
         self.long_keys = 0
+        self.most_parts = 0
         self.deletion: V2Event | None = None
         """A deletion whose watchers are being notified in steps. It is not in the history yet."""
         self.requests_total = 0
@@ -220,6 +221,7 @@ class WatcherHub:
             if not stream:
                 watcher.closed = True
                 return watcher
+        self.most_parts = max(self.most_parts if self.count else 0, key.count("/"))
         self._watchers.setdefault(key, {})[watcher] = None
         self.count += 1
         self.long_keys += long_key
@@ -242,10 +244,12 @@ class WatcherHub:
             return
         self.notify_at("/", event, False)
         key = event.node.key
-        end = key.find("/", 1)
-        while end > 0:
-            self.notify_at(key[:end], event, False)
+        end = 0
+        for _ in range(self.most_parts):  # all paths above a very deep key would have gigabytes
             end = key.find("/", end + 1)
+            if end < 0:
+                break
+            self.notify_at(key[:end], event, False)
         self.notify_at(key, event, False)
 
     def notify_at(self, path: str, event: V2Event, deleted: bool) -> None:

@@ -14,11 +14,12 @@ from heapq import merge
 from itertools import chain, islice
 from typing import Final, Protocol, final
 
+from kvorum import limits
 from kvorum.steps import Steps
-from kvorum.v2.store.errors import V2Error
+from kvorum.v2.store.errors import RAFT_INTERNAL, V2Error
 from kvorum.v2.store.event import LONG_VALUE, NodeView
 from kvorum.v2.store.node import TreeNode
-from kvorum.v2.store.paths import clean, join
+from kvorum.v2.store.paths import clean
 
 STEP_NODES: Final = 500
 """Nodes in one step, which takes a millisecond."""
@@ -28,6 +29,8 @@ _RUN_NODES: Final = 2048
 """Nodes that are sorted in one step."""
 _VISIT_CHARACTERS: Final = 16
 """The characters that are written in the time of visiting a hidden node."""
+TOO_LARGE: Final = "the listing is too large; list a part of the directory"
+"""The cause of the error for JSON above V2_TREE_BYTES. Only members of etcd can write such a tree."""
 
 
 class Tree(Protocol):
@@ -63,7 +66,7 @@ def is_long(tree: Tree, path: str, recursive: bool) -> bool:
         if nodes > STEP_NODES:
             return True
         for child in children.values():
-            characters += len(child.path) + len(child.value)
+            characters += child.path_bytes + len(child.value)
             if recursive and child.children:
                 waiting.append(child)
     return characters > STEP_CHARACTERS
@@ -82,7 +85,7 @@ def list_in_steps(
     listing = Listing(now, recursive, ordered, trim)
     tree.listings[listing] = None
     try:
-        yield from listing.write(node)
+        yield from listing.write(clean(path), node)
     finally:
         tree.listings.pop(listing, None)
     return listing.pieces, index
@@ -95,7 +98,7 @@ class Listing:
     ``pieces`` is the JSON so far.
     """
 
-    __slots__ = ("_now", "_ordered", "_parts", "_recursive", "_saved", "_trim", "_work", "pieces")
+    __slots__ = ("_now", "_ordered", "_parts", "_recursive", "_saved", "_size", "_trim", "_work", "pieces")
 
     def __init__(self, now: int, recursive: bool, ordered: bool, trim: str) -> None:
         self.pieces: Final[deque[bytes]] = deque()
@@ -104,32 +107,38 @@ class Listing:
         self._ordered: Final = ordered
         self._trim: Final = trim
         self._saved: Final[dict[int, dict[str, TreeNode | None]]] = {}
-        """By a directory's ID and a child's path: the child when the listing began, or None without one."""
+        """By a directory's ID and a child's name: the child when the listing began, or None without one."""
         self._parts: Final[list[str]] = []
+        self._size = 0
         self._work = 0
         """The characters written and children visited in this step."""
 
-    def save(self, directory: TreeNode, path: str, child: TreeNode | None) -> None:
+    def save(self, directory: TreeNode, name: str, child: TreeNode | None) -> None:
         """Keep a child that the store is about to replace or remove; None if it adds a new one."""
-        self._saved.setdefault(directory.id, {}).setdefault(path, child)
+        self._saved.setdefault(directory.id, {}).setdefault(name, child)
 
-    def write(self, top: TreeNode) -> Steps[None]:
-        """Write the JSON of a node and its content."""
-        # A level is the end of a directory's JSON, and the nodes that are still to be written.
-        levels: list[tuple[str, Iterator[TreeNode]]] = [("", iter((top,)))]
+    def write(self, path: str, top: TreeNode) -> Steps[None]:
+        """Write the JSON of the node at a clean path, and of its content."""
+        # A level is the end of a directory's JSON, the length of its prefix, and its remaining nodes.
+        # ``path`` is that of the last directory or value, so it begins with the prefix of each level.
+        levels: list[tuple[str, int, Iterator[TreeNode]]] = [("", path.rindex("/") + 1, iter((top,)))]
         separator = ""
         while levels:
-            closing, rest = levels[-1]
-            node, separator = self._add_plain_values(rest, separator)
+            closing, length, rest = levels[-1]
+            prefix = path[: length - 1] + "/"
+            node, separator = self._add_plain_values(prefix, rest, separator)
             if node is None:
                 levels.pop()
                 self._add(closing)
+                self._work += length // _VISIT_CHARACTERS  # the prefix was copied
                 separator = ","
+                yield from self._pause_if_full()
                 continue
             shown: Iterator[TreeNode] | None = None
             if node.children is not None and (self._recursive or node is top):
                 shown = yield from self._shown(node)
-            view = node.view(self._now)
+            path = prefix + node.name
+            view = node.view(path, self._now)
             if shown is None:
                 if len(node.value) < LONG_VALUE:
                     self._add(separator + view.to_json(self._trim))
@@ -139,27 +148,32 @@ class Listing:
                 separator = ","
             else:
                 self._add(separator + view.opening(self._trim))
-                levels.append((view.closing(), shown))
+                levels.append((view.closing(), len(path) + bool(node.name), shown))
                 separator = ""
-            if len(self._parts) >= STEP_NODES or self._work >= STEP_CHARACTERS:
-                self._end_piece()
-                yield
+            yield from self._pause_if_full()
         self._end_piece()
 
-    def _add_plain_values(self, nodes: Iterator[TreeNode], separator: str) -> tuple[TreeNode | None, str]:
+    def _pause_if_full(self) -> Steps[None]:
+        if len(self._parts) >= STEP_NODES or self._work >= STEP_CHARACTERS:
+            self._end_piece()
+            yield
+
+    def _add_plain_values(
+        self, prefix: str, nodes: Iterator[TreeNode], separator: str
+    ) -> tuple[TreeNode | None, str]:
         """Write values without escapes and expiry, until the step is full. Their views take twice as long.
 
         Returns:
             The next node, which the caller must write, or None at the end; and the separator before it.
         """
-        parts, trim = self._parts, self._trim
+        parts, prefix = self._parts, prefix.removeprefix(self._trim)
         for node in islice(nodes, max(0, STEP_NODES - 1 - len(parts))):
             work = self._work + node.json_bytes
             if work >= STEP_CHARACTERS or not node.is_plain or node.children is not None or node.expires:
                 return node, separator
             self._work = work
             parts.append(
-                f'{separator}{{"key":"{node.path.removeprefix(trim)}","value":"{node.value}",'
+                f'{separator}{{"key":"{prefix}{node.name}","value":"{node.value}",'
                 f'"modifiedIndex":{node.modified_index},"createdIndex":{node.created_index}}}'
             )
             separator = ","
@@ -178,6 +192,10 @@ class Listing:
 
     def _end_piece(self) -> None:
         self.pieces.append("".join(self._parts).encode())
+        self._size += len(self.pieces[-1])
+        if self._size > limits.V2_TREE_BYTES:
+            self.pieces.clear()
+            raise V2Error(RAFT_INTERNAL, TOO_LARGE)
         self._parts.clear()
         self._work = 0
 
@@ -187,11 +205,6 @@ class Listing:
         saved = self._saved.pop(directory.id, {})
         children += [child for child in saved.values() if child is not None]
         self._work += _VISIT_CHARACTERS * len(children)
-        name_at = len(join(directory.path, ""))
-
-        def name_of(child: TreeNode) -> str:  # comparing long paths would take long
-            return child.path[name_at:]
-
         runs: list[list[TreeNode]] = []
         for at in range(0, len(children), _RUN_NODES):
             if at:
@@ -199,12 +212,16 @@ class Listing:
             run = [
                 child
                 for child in children[at : at + _RUN_NODES]
-                if child.path[name_at] != "_" and (not saved or saved.get(child.path, child) is child)
+                if child.name[0] != "_" and (not saved or saved.get(child.name, child) is child)
             ]
             if self._ordered:
-                run.sort(key=name_of)
+                run.sort(key=_name_of)
             if run:
                 runs.append(run)
         if not runs:
             return None
-        return merge(*runs, key=name_of) if self._ordered else chain.from_iterable(runs)
+        return merge(*runs, key=_name_of) if self._ordered else chain.from_iterable(runs)
+
+
+def _name_of(node: TreeNode) -> str:
+    return node.name

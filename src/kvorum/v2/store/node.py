@@ -1,12 +1,18 @@
 """A node of the tree: a value, or a directory of nodes by name.
 
+A node has its name, but not its path. The directories of one key with 40,000 parts would need 1.6 GB for
+their paths, and a member of etcd logs such keys. So callers pass the path by which they have found a node.
+
 Source: etcd 3.4.23 ``v2store/node.go``.
 """
 
+import sys
+from collections.abc import Iterator
 from typing import Final, final
 
 from kvorum.v2.store.errors import NOT_FILE, TEST_FAILED, V2Error
 from kvorum.v2.store.event import NodeView
+from kvorum.v2.store.paths import join, name_of
 from kvorum.v2.store.times import NANOSECONDS
 
 _FIELDS_BYTES: Final = 168
@@ -17,14 +23,13 @@ _PLAIN: Final = bytes(code for code in range(0x20, 0x80) if code not in b'"\\<>&
 
 def json_bytes_of(path: str, value: str) -> int:
     """Return how many bytes a node takes in a snapshot's JSON, at most. An escaped character takes six."""
-    return _measure(path, value)[0]
+    return _FIELDS_BYTES + _measure(path + name_of(path) + value)
 
 
-def _measure(path: str, value: str) -> tuple[int, bool]:
-    """Return ``json_bytes_of``, and whether all characters are plain."""
-    text = (path + path[path.rfind("/") + 1 :] + value).encode("ascii", "replace")
-    escaped = len(text.translate(None, _PLAIN))
-    return _FIELDS_BYTES + len(text) + 5 * escaped, not escaped
+def _measure(text: str) -> int:
+    """Return how many bytes a text takes in JSON, at most."""
+    raw = text.encode("ascii", "replace")
+    return len(raw) + 5 * len(raw.translate(None, _PLAIN))
 
 
 def seconds_until(expires: int, now: int) -> int:
@@ -37,7 +42,9 @@ class TreeNode:
     """A value, or a directory if ``children`` is not None.
 
     ``expires`` is in nanoseconds since 1970, or 0. ``id`` is the key of the node's record in the backend.
-    ``is_plain`` means that path and value can be written as JSON without escapes.
+    The node keeps only the ID of its ``parent``, so there are no cycles. The root has no parent.
+    ``path_bytes`` is the size of the path in JSON, at most. ``is_plain`` means that path and value can be
+    written as JSON without escapes.
     Once a node is in the store's tree, only the content of ``children`` changes.
     """
 
@@ -49,37 +56,50 @@ class TreeNode:
         "is_plain",
         "json_bytes",
         "modified_index",
-        "path",
+        "name",
+        "parent_id",
+        "path_bytes",
         "value",
     )
 
     def __init__(
-        self, node_id: int, path: str, index: int, value: str = "", expires: int = 0, *, is_dir: bool = False
+        self,
+        node_id: int,
+        parent: "TreeNode | None",
+        name: str,
+        index: int,
+        value: str = "",
+        expires: int = 0,
+        *,
+        is_dir: bool = False,
     ) -> None:
+        name_bytes, value_bytes = _measure(name), _measure(value)
+        is_plain = name_bytes + value_bytes == len(name) + len(value)
         self.id: Final = node_id
-        self.path: Final = path
+        self.parent_id: Final[int] = 0 if parent is None else parent.id
+        self.name: Final = name
         self.created_index = index
         self.modified_index = index
         self.value: Final = value
-        json_bytes, is_plain = _measure(path, value)
-        self.json_bytes: Final = json_bytes
-        self.is_plain: Final = is_plain
+        self.path_bytes: Final[int] = 0 if parent is None else parent.path_bytes + 1 + name_bytes
+        self.json_bytes: Final[int] = _FIELDS_BYTES + self.path_bytes + name_bytes + value_bytes
+        self.is_plain: Final[bool] = is_plain and (parent is None or parent.is_plain)
         self.expires = expires
         self.children: dict[str, TreeNode] | None = {} if is_dir else None
 
-    def changed(self, index: int, value: str, expires: int) -> "TreeNode":
+    def changed(self, parent: "TreeNode", index: int, value: str, expires: int) -> "TreeNode":
         """Return the node with a new value and expiry. ``index`` is that of the change."""
-        node = TreeNode(self.id, self.path, self.created_index, value, expires)
+        node = TreeNode(self.id, parent, self.name, self.created_index, value, expires)
         node.children = self.children
         node.modified_index = index if self.children is None else self.modified_index  # as in etcd
         return node
 
-    def view(self, now: int) -> NodeView:
+    def view(self, path: str, now: int) -> NodeView:
         """Return the node as events show it, without its content. Its TTL counts from ``now``."""
         expires = self.expires
         is_dir = self.children is not None
         return NodeView(
-            self.path,
+            path,
             self.modified_index,
             self.created_index,
             None if is_dir else self.value,
@@ -88,21 +108,22 @@ class TreeNode:
             seconds_until(expires, now) if expires else 0,
         )
 
-    def listing(self, now: int, recursive: bool, ordered: bool) -> NodeView:
+    def listing(self, path: str, now: int, recursive: bool, ordered: bool) -> NodeView:
         """Return the node as reads show it: with a directory's content, or its subtree if ``recursive``.
 
         Hidden nodes, whose name begins with ``_``, are left out. ``ordered`` sorts by key.
         """
-        top = self.view(now)
+        top = self.view(path, now)
         waiting = [(self, top)]
         while waiting:
             node, view = waiting.pop()
             if node.children is None:
                 continue
-            shown = [child for name, child in node.children.items() if name[0] != "_"]
+            names = [name for name in node.children if name[0] != "_"]
             if ordered:
-                shown.sort(key=_path_of)
-            nodes = [child.view(now) for child in shown]
+                names.sort()
+            prefix, shown = join(view.key, ""), [node.children[name] for name in names]
+            nodes = [child.view(prefix + child.name, now) for child in shown]
             view.nodes = nodes
             if recursive:
                 waiting += [pair for pair in zip(shown, nodes, strict=True) if pair[0].children is not None]
@@ -116,11 +137,41 @@ class TreeNode:
                 nodes.extend(node.children.values())
         return nodes
 
+    def walk(
+        self, path: str, *, levels: int = sys.maxsize, ordered: bool = False
+    ) -> "Iterator[tuple[int, str, TreeNode]]":
+        """Yield the level, path and node of this node (level 0) and of those below it, depth first.
 
-def compare(node: TreeNode, prev_value: str, prev_index: int, index: int) -> V2Error | None:
+        Nodes below ``levels`` are left out. ``ordered`` sorts by the bytes of the names, as Go sorts maps.
+        """
+        # For each open directory: the length of its path, and its remaining nodes.
+        directories: list[tuple[int, Iterator[TreeNode]]] = []
+        node = self
+        while True:
+            yield len(directories), path, node
+            if node.children and len(directories) < levels:
+                children = node.children.values()
+                content = iter(sorted(children, key=_bytes_of_name) if ordered else children)
+                directories.append((0 if path == "/" else len(path), content))
+            while directories:
+                length, content = directories[-1]
+                if (following := next(content, None)) is not None:
+                    node, path = following, f"{path[:length]}/{following.name}"
+                    break
+                directories.pop()
+            else:
+                return
+
+
+def new_root() -> TreeNode:
+    """Return the root of an empty tree. It has no record."""
+    return TreeNode(0, None, "", 0, is_dir=True)
+
+
+def compare(node: TreeNode, path: str, prev_value: str, prev_index: int, index: int) -> V2Error | None:
     """Return the error of a comparison with a node, or None. ``index`` is the store's index."""
     if node.children is not None:
-        return V2Error(NOT_FILE, node.path, index)
+        return V2Error(NOT_FILE, path, index)
     value_differs = bool(prev_value) and node.value != prev_value
     index_differs = bool(prev_index) and node.modified_index != prev_index
     if not value_differs and not index_differs:
@@ -133,5 +184,5 @@ def compare(node: TreeNode, prev_value: str, prev_index: int, index: int) -> V2E
     return V2Error(TEST_FAILED, " ".join(causes), index)
 
 
-def _path_of(node: TreeNode) -> str:
-    return node.path
+def _bytes_of_name(node: TreeNode) -> bytes:
+    return node.name.encode("utf-8", "surrogateescape")

@@ -17,7 +17,7 @@ def clean(path: str) -> str:
 
 def name_of(path: str) -> str:
     """Return the last part of a path."""
-    return path[path.rindex("/") + 1 :]
+    return path[path.rfind("/") + 1 :]
 
 
 def join(parent: str, name: str) -> str:

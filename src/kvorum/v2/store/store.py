@@ -36,11 +36,11 @@ from kvorum.v2.store.errors import (
 )
 from kvorum.v2.store.event import NodeView, V2Event
 from kvorum.v2.store.hub import EventHistory, V2Watcher, WatcherHub
-from kvorum.v2.store.listing import Listing
-from kvorum.v2.store.node import TreeNode, compare, seconds_until
-from kvorum.v2.store.paths import clean, join
+from kvorum.v2.store.listing import TOO_LARGE, Listing, is_long
+from kvorum.v2.store.node import TreeNode, compare, new_root, seconds_until
+from kvorum.v2.store.paths import clean
 from kvorum.v2.store.stats import Stats
-from kvorum.v2.store.tables import Records
+from kvorum.v2.store.tables import Records, StoredTree
 from kvorum.v2.store.times import NANOSECONDS
 from kvorum.v2.store.ttl import TtlQueue
 
@@ -71,8 +71,8 @@ class V2Store:
     Paths are cleaned where necessary. Times (``expires``, ``cutoff``) are in nanoseconds since 1970;
     ``expires`` is 0 for no expiry.
 
-    Invariants (``check_invariants``): a node is in its parent's children under the last part of its path; the
-    queue contains exactly the nodes that expire; the newest event has the store's index; the tables have the
+    Invariants (``check_invariants``): a node is in its parent's children under its name; the queue
+    contains exactly the nodes that expire; the newest event has the store's index; the tables have the
     same content as the tree.
     """
 
@@ -119,7 +119,7 @@ class V2Store:
         self.lacks_after: int | None = None
         """The log index after which the tree lacks writes of other members; None if it is complete."""
         self._next_id = 1
-        self._root = TreeNode(0, "/", 0, is_dir=True)
+        self._root = new_root()
         self._ttl = TtlQueue()
         self.hub.history = self._take(LoadedTree(tables, namespaces))
 
@@ -129,10 +129,13 @@ class V2Store:
         """Read a node, with a directory's content (everything below if ``recursive``), without hidden nodes.
 
         Raises:
-            V2Error: KEY_NOT_FOUND, NOT_DIR.
+            V2Error: KEY_NOT_FOUND, NOT_DIR; RAFT_INTERNAL: the paths may not fit into memory.
         """
+        path = clean(path)
+        if recursive and self.json_bytes > limits.V2_TREE_BYTES and is_long(self, path, recursive):
+            raise V2Error(RAFT_INTERNAL, TOO_LARGE)  # it has grown since the caller asked ``is_long``
         node, now = self.read(path, recursive)
-        view = node.view(now) if node.children is None else node.listing(now, recursive, ordered)
+        view = node.view(path, now) if node.children is None else node.listing(path, now, recursive, ordered)
         return V2Event(actions.GET, view, None, self.index)
 
     def read(self, path: str, recursive: bool) -> tuple[TreeNode, int]:
@@ -263,7 +266,7 @@ class V2Store:
         if node.children is not None and only_files:
             self._count(counters.UPDATE_SUCCESS)  # as etcd does
             raise V2Error(RAFT_INTERNAL, f"nodePath {path} : {V2Error(NOT_FILE)}")
-        event = self._write(actions.UPDATE, node, node.value if refresh else value, expires)
+        event = self._write(actions.UPDATE, path, node, node.value if refresh else value, expires)
         self._count(counters.UPDATE_SUCCESS)
         return self._publish(event, refresh)
 
@@ -286,11 +289,11 @@ class V2Store:
             self._count(counters.COMPARE_AND_SWAP_SUCCESS)  # as etcd does
             raise V2Error(ROOT_READ_ONLY, "/", self.index)
         node = self._find_or_count(path, counters.COMPARE_AND_SWAP_FAIL)
-        error = compare(node, prev_value, prev_index, self.index)
+        error = compare(node, path, prev_value, prev_index, self.index)
         if error is not None:
             self._count(counters.COMPARE_AND_SWAP_FAIL)
             raise error
-        event = self._write(actions.COMPARE_AND_SWAP, node, node.value if refresh else value, expires)
+        event = self._write(actions.COMPARE_AND_SWAP, path, node, node.value if refresh else value, expires)
         self._count(counters.COMPARE_AND_SWAP_SUCCESS)
         return self._publish(event, refresh)
 
@@ -323,7 +326,7 @@ class V2Store:
         """
         path = clean(path)
         node = self._find_or_count(path, counters.COMPARE_AND_DELETE_FAIL)
-        error = compare(node, prev_value, prev_index, self.index)
+        error = compare(node, path, prev_value, prev_index, self.index)
         if error is not None:
             self._count(counters.COMPARE_AND_DELETE_SUCCESS)  # as etcd does
             raise error
@@ -341,7 +344,7 @@ class V2Store:
         self.expired_to = max(self.expired_to, cutoff)
         expired = cost = 0
         while (node := self._ttl.first()) is not None and node.expires <= cutoff:
-            path, before = node.path, self.json_bytes
+            path, before = self._ttl.path_of(node), self.json_bytes
             del node  # it would keep all nodes below it until the last step
             yield from self._remove(actions.EXPIRE, path, counters.EXPIRE_COUNT)
             expired += 1
@@ -358,13 +361,14 @@ class V2Store:
         node = self._root
         if path == "/":
             return node
-        for name in path[1:].split("/"):
+        names = path.split("/")
+        for at in range(1, len(names)):
             children = node.children
             if children is None:
-                raise V2Error(NOT_DIR, node.path, self.index)
-            child = children.get(name)
+                raise V2Error(NOT_DIR, "/".join(names[:at]), self.index)
+            child = children.get(names[at])
             if child is None:
-                raise V2Error(KEY_NOT_FOUND, join(node.path, name), self.index)
+                raise V2Error(KEY_NOT_FOUND, "/".join(names[: at + 1]), self.index)
             node = child
         return node
 
@@ -396,13 +400,14 @@ class V2Store:
         now = self._now() if expires or (old is not None and old.expires) else 0
         prev = None
         if old is not None:
-            prev = old.view(now)
+            prev = old.view(path, now)
             self._ttl.discard(old)
         self.index += 1
         # A node that replaces another one keeps its ID and record.
         node = TreeNode(
             self._new_id() if old is None else old.id,
-            path,
+            directory,
+            name,
             self.index,
             "" if is_dir else value,
             expires,
@@ -410,9 +415,9 @@ class V2Store:
         )
         self._put(directory, name, node)
         if expires:
-            self._ttl.put(node)
+            self._ttl.put(node, path)
         self._records.put_node(node)
-        return V2Event(action, node.view(now), prev, self.index)
+        return V2Event(action, node.view(path, now), prev, self.index)
 
     def _directory_at(self, path: str, replace: bool) -> TreeNode:
         """Return the directory at ``path``. Missing directories are created."""
@@ -426,7 +431,7 @@ class V2Store:
             assert directory.children is not None
             node = directory.children.get(name)
             if node is None:
-                node = TreeNode(self._new_id(), path[:end], self.index + 1, is_dir=True)
+                node = TreeNode(self._new_id(), directory, name, self.index + 1, is_dir=True)
                 self._put(directory, name, node)
                 self._records.put_node(node)
             if node.children is None:
@@ -434,7 +439,7 @@ class V2Store:
                     self.stats.counts[counters.SET_FAIL] += (
                         1  # as in etcd, in addition to the action's own counter
                     )
-                raise V2Error(NOT_DIR, node.path, self.index)
+                raise V2Error(NOT_DIR, path[:end], self.index)
             directory = node
             at = end
         return directory
@@ -444,10 +449,8 @@ class V2Store:
         children = directory.children
         assert children is not None
         old = children.get(name)
-        if self.listings:
-            path = join(directory.path, name)
-            for listing in self.listings:
-                listing.save(directory, path, old)
+        for listing in self.listings:
+            listing.save(directory, name, old)
         if node is None:
             del children[name]
         else:
@@ -459,34 +462,34 @@ class V2Store:
         self._next_id = node_id + 1
         return node_id
 
-    def _write(self, action: str, old: TreeNode, value: str, expires: int) -> V2Event:
+    def _write(self, action: str, path: str, old: TreeNode, value: str, expires: int) -> V2Event:
         """Change an existing node."""
         now = self._now() if expires or old.expires else 0
         self.index += 1
-        node = old.changed(self.index, value, expires)
-        self._put(*self._place_of(old), node)
+        directory = self._parent_of(path)
+        node = old.changed(directory, self.index, value, expires)
+        self._put(directory, node.name, node)
         if expires:
-            self._ttl.put(node)
+            self._ttl.put(node, path)
         else:
             self._ttl.discard(node)
         self._records.put_node(node)
-        view = node.view(now)
+        view = node.view(path, now)
         view.modified_index = self.index
-        return V2Event(action, view, old.view(now), self.index)
+        return V2Event(action, view, old.view(path, now), self.index)
 
-    def _place_of(self, node: TreeNode) -> tuple[TreeNode, str]:
-        """Return a node's directory, and its name there."""
-        directory, _, name = node.path.rpartition("/")
-        return self.find(directory or "/"), name
+    def _parent_of(self, path: str) -> TreeNode:
+        """Return the directory of an existing node."""
+        return self.find(path.rpartition("/")[0] or "/")
 
     def _remove(self, action: str, path: str, counter: int) -> Steps[V2Event]:
         """Remove a node and everything below it, and notify all their watchers."""
         node = self.find(path)
         self.index += 1
-        prev = node.view(self._now() if node.expires else 0)
+        prev = node.view(path, self._now() if node.expires else 0)
         view = NodeView(path, self.index, node.created_index, None, node.children is not None)
         event = V2Event(action, view, prev, self.index)
-        self._put(*self._place_of(node), None)
+        self._put(self._parent_of(path), node.name, None)
         removed = [node]
         del node
         for number, each in enumerate(removed, 1):
@@ -500,16 +503,23 @@ class V2Store:
                 yield
         self._count(counter)
         if self.hub.count:
-            self.hub.deletion = event
-            for number, each in enumerate(reversed(removed), 1):
-                self.hub.notify_at(each.path, event, True)
-                if not number % _STEP_REMOVED:
-                    yield
-            self.hub.deletion = None
+            yield from self._notify_removed(path, removed[0], event)
         self._publish(event)
         del each
         yield from _free_in_steps(removed)
         return event
+
+    def _notify_removed(self, path: str, top: TreeNode, event: V2Event) -> Steps[None]:
+        """Notify the watchers of a removed node, and of the nodes below it."""
+        hub, work = self.hub, 0
+        hub.deletion = event
+        for _, below, _ in top.walk(path, levels=hub.most_parts - path.count("/")):
+            hub.notify_at(below, event, True)
+            work += 1 + len(below) // _BYTES_PER_EVENT
+            if work >= _STEP_REMOVED:
+                work = 0
+                yield
+        hub.deletion = None
 
     def _count(self, counter: int) -> None:
         """Increment a counter, and store the counters with the index."""
@@ -605,17 +615,17 @@ class V2Store:
     def check_invariants(self) -> None:
         """Raise AssertionError if an invariant of the class is violated."""
         nodes = self._root.subtree()[1:]
-        for node in nodes:
-            at = node.path.rindex("/")
-            siblings = self.find(node.path[:at] or "/").children
-            assert siblings is not None
-            assert siblings[node.path[at + 1 :]] is node
-            assert (node in self._ttl) == bool(node.expires)
+        for parent in (self._root, *nodes):
+            for name, node in (parent.children or {}).items():
+                assert (node.parent_id, node.name) == (parent.id, name)
+                assert (node in self._ttl) == bool(node.expires)
+                assert not node.expires or self.find(self._ttl.path_of(node)) is node
         assert len(self._ttl) == sum(bool(node.expires) for node in nodes)
         assert self.json_bytes == sum(node.json_bytes for node in (self._root, *nodes))
         assert not self.hub.history.events or self.hub.history.last_index == self.index
         assert self._records.load_state(Stats()) == self.index
-        assert sorted(map(_plain, self._records.nodes())) == sorted(map(_plain, nodes))
+        stored = StoredTree(self._records.nodes()).nodes
+        assert list(map(_plain, stored)) == sorted(map(_plain, nodes))
 
 
 def _free_in_steps(nodes: list[TreeNode]) -> Steps[None]:
@@ -628,8 +638,9 @@ def _free_in_steps(nodes: list[TreeNode]) -> Steps[None]:
 
 def _plain(node: TreeNode) -> tuple[object, ...]:
     return (
-        node.path,
         node.id,
+        node.parent_id,
+        node.name,
         node.created_index,
         node.modified_index,
         node.value,
@@ -649,14 +660,18 @@ class LoadedTree:
 
     def __init__(self, tables: BackendTables, namespaces: Sequence[str] = NAMESPACES) -> None:
         records = Records(tables)
-        self.root = TreeNode(0, "/", 0, is_dir=True)
-        self.json_bytes = self.root.json_bytes
+        tree = StoredTree(records.nodes())
+        for node in tree.add_missing(namespaces):
+            records.put_node(node)
+        self.root = tree.root
+        self.next_id = tree.next_id
+        self.json_bytes = tree.root.json_bytes
         self.ttl = TtlQueue()
+        for node in tree.nodes:
+            self.json_bytes += node.json_bytes
+            if node.expires:
+                self.ttl.put(node, tree.path_of(node))
         self.history: Final = EventHistory()
-        nodes = list(records.nodes())
-        self.next_id = max([node.id for node in nodes], default=0) + 1
-        missing = sorted({*namespaces} - {node.path for node in nodes if node.path in namespaces})
-        self._connect([self._new_directory(records, path) for path in missing] + nodes)
         for event in records.events():
             for dropped in self.history.add(event):
                 records.delete_event(dropped)
@@ -669,27 +684,6 @@ class LoadedTree:
         The nodes do not change, because a listing may still read them.
         """
         self.ttl.clear_gradually()
-        waiting, self.root = [self.root], TreeNode(0, "/", 0, is_dir=True)
+        waiting, self.root = [self.root], new_root()
         while waiting:
             waiting.extend((waiting.pop().children or {}).values())
-
-    def _new_directory(self, records: Records, path: str) -> TreeNode:
-        node = TreeNode(self.next_id, path, 0, is_dir=True)
-        self.next_id += 1
-        records.put_node(node)
-        return node
-
-    def _connect(self, nodes: list[TreeNode]) -> None:
-        """Add every node to its directory, and those that expire to the queue."""
-        by_path = {"": self.root}
-        by_path.update((node.path, node) for node in nodes)
-        assert len(by_path) == 1 + len(nodes), "the v2 tree has two nodes with the same path"
-        for node in nodes:
-            at = node.path.rindex("/")
-            parent = by_path.get(node.path[:at])
-            assert parent is not None, f"the v2 tree has {node.path!r}, but not the directory it is in"
-            assert parent.children is not None, f"the v2 tree has {node.path!r} below a value"
-            parent.children[node.path[at + 1 :]] = node
-            self.json_bytes += node.json_bytes
-            if node.expires:
-                self.ttl.put(node)

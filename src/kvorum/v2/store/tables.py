@@ -6,22 +6,26 @@ Three tables are written while an entry is applied, in the transaction that also
 |---|---|---|
 | ``v2`` | ``state`` | the index and the counts of writes (``stats.py``) |
 | ``v2`` | ``lacksAfter`` | the log index after which the tree lacks writes; missing if it is complete |
-| ``v2_node`` | a node's ID, 8 bytes | created and modified index, expiry, whether a directory, path, value |
+| ``v2_node`` | a node's ID, 8 bytes | created and modified index, expiry, flags, parent's ID, name, value |
 | ``v2_event`` | the event's position in the ring, 2 bytes | action, and the two nodes that it shows |
 
-Nodes have numbers as keys, because paths may be longer than LMDB's keys. No record depends on this member's
-clock: the ``ttl`` in events is not stored, but computed from the expiry.
+Nodes have numbers as keys, because names may be longer than LMDB's keys. A directory has a lower number than
+its content, so one pass over the table builds the tree. The first versions of Kvorum wrote a node's path
+instead of its parent and name. Such records are still read.
+
+No record depends on this member's clock: the ``ttl`` in events is not stored, but computed from the expiry.
 """
 
 import struct
 from collections.abc import Iterable, Iterator
+from hashlib import sha256
 from typing import Final, final
 
 from kvorum import limits
 from kvorum.tables import BackendTables
 from kvorum.v2.store import event as events
 from kvorum.v2.store.event import NodeView, V2Event
-from kvorum.v2.store.node import TreeNode
+from kvorum.v2.store.node import TreeNode, new_root
 from kvorum.v2.store.stats import NOTHING_DONE, Stats
 
 STATE_TABLE: Final = b"v2"
@@ -51,6 +55,10 @@ _REFRESH: Final = 1
 _HAS_PREV: Final = 2
 _DIR: Final = 1
 _HAS_VALUE: Final = 2
+_HAS_PARENT: Final = 4
+"""A node's record has its parent and name, and not its path."""
+_MEMBERS: Final = "0"
+"""The name of the top directory with the cluster's members."""
 
 
 @final
@@ -85,20 +93,18 @@ class Records:
 
     def put_node(self, node: TreeNode) -> None:
         """Store a node."""
-        path = node.path.encode("utf-8", "surrogateescape")
-        head = _NODE.pack(
-            node.created_index, node.modified_index, node.expires, node.children is not None, len(path)
-        )
-        self._node.put(_NODE_KEY.pack(node.id), head + path + node.value.encode("utf-8", "surrogateescape"))
+        place = _NODE_KEY.pack(node.parent_id) + node.name.encode("utf-8", "surrogateescape")
+        flags = _HAS_PARENT if node.children is None else _HAS_PARENT | _DIR
+        head = _NODE.pack(node.created_index, node.modified_index, node.expires, flags, len(place))
+        self._node.put(_NODE_KEY.pack(node.id), head + place + node.value.encode("utf-8", "surrogateescape"))
 
     def delete_node(self, node: TreeNode) -> None:
         """Delete a node."""
         self._node.delete(_NODE_KEY.pack(node.id))
 
-    def nodes(self) -> Iterator[TreeNode]:
-        """Yield all nodes in no particular order. They are not connected to each other."""
-        for key, record in self._node.iterate():
-            yield unpack_node(key, record)
+    def nodes(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the keys and records of all nodes, for a ``StoredTree``."""
+        return self._node.iterate()
 
     def put_event(self, event: V2Event) -> None:
         """Store an event. It replaces the oldest one if the ring is full."""
@@ -135,15 +141,106 @@ def unpack_log_index(record: bytes | None) -> int | None:
     return None if record is None else int.from_bytes(record, "big")
 
 
-def unpack_node(key: bytes, record: bytes) -> TreeNode:
-    """Parse a record of the table of nodes."""
-    created, modified, expires, is_dir, size = _NODE.unpack_from(record)
-    end = _NODE.size + size
-    path = record[_NODE.size : end].decode("utf-8", "surrogateescape")
-    value = record[end:].decode("utf-8", "surrogateescape")
-    node = TreeNode(_NODE_KEY.unpack(key)[0], path, created, value, expires, is_dir=bool(is_dir))
-    node.modified_index = modified
-    return node
+@final
+class StoredTree:
+    """The tree that the records of nodes describe. ``nodes`` has all but the root, in the order of their IDs.
+
+    Raises:
+        AssertionError: the records are not a tree.
+    """
+
+    __slots__ = ("_directories", "nodes", "root")
+
+    def __init__(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        self.root: Final = new_root()
+        self.nodes: Final[list[TreeNode]] = []
+        self._directories: Final = {0: self.root}
+        for key, record in records:
+            self._add(self._unpack_node(key, record))
+
+    def add_missing(self, namespaces: Iterable[str]) -> list[TreeNode]:
+        """Create the top directories with these paths, unless they exist. Returns the new ones."""
+        known = len(self.nodes)
+        for name in sorted({path[1:] for path in namespaces}.difference(self.root.children or ())):
+            self._add(TreeNode(self.next_id, self.root, name, 0, is_dir=True))
+        return self.nodes[known:]
+
+    @property
+    def next_id(self) -> int:
+        """The ID for a new node."""
+        return self.nodes[-1].id + 1 if self.nodes else 1
+
+    def path_of(self, node: TreeNode) -> str:
+        """Return the path of a node below the root."""
+        names = [node.name]
+        while node is not self.root:
+            node = self._directories[node.parent_id]
+            names.append(node.name)
+        return "/".join(reversed(names))
+
+    def fingerprints(self) -> list[bytes]:
+        """Return a checksum of each node, sorted. It leaves out the IDs, which differ between members."""
+        checksums = {0: b""}
+        for node in self.nodes:
+            fields = (node.name, node.value, node.created_index, node.modified_index, node.expires)
+            text = repr((*fields, node.children is None))
+            checksums[node.id] = sha256(checksums[node.parent_id] + text.encode()).digest()
+        return sorted(checksums.values())
+
+    def _add(self, node: TreeNode) -> None:
+        siblings = self._directories[node.parent_id].children
+        assert siblings is not None
+        assert node.name not in siblings, "the v2 tree has two nodes with the same path"
+        siblings[node.name] = node
+        self.nodes.append(node)
+        if node.children is not None:
+            self._directories[node.id] = node
+
+    def _unpack_node(self, key: bytes, record: bytes) -> TreeNode:
+        created, modified, expires, flags, size = _NODE.unpack_from(record)
+        parent_id, path = _place_in(record)
+        parent = self._directories.get(parent_id)
+        *above, name = path.split("/")
+        for part in above:
+            parent = None if parent is None else (parent.children or {}).get(part)
+        is_placed = parent is not None and parent.children is not None
+        assert is_placed, f"the v2 tree has {path!r}, but not the directory it is in"
+        value = record[_NODE.size + size :].decode("utf-8", "surrogateescape")
+        (node_id,) = _NODE_KEY.unpack(key)
+        node = TreeNode(node_id, parent, name, created, value, expires, is_dir=bool(flags & _DIR))
+        node.modified_index = modified
+        return node
+
+
+def _place_in(record: bytes) -> tuple[int, str]:
+    """Return the ID of a directory, and a node's path from there. Except in old records, that is its name."""
+    _, _, _, flags, size = _NODE.unpack_from(record)
+    if flags & _HAS_PARENT:
+        parent_id, start = _NODE_KEY.unpack_from(record, _NODE.size)[0], _NODE.size + _NODE_KEY.size
+    else:
+        parent_id, start = 0, _NODE.size + len("/")
+    return parent_id, record[start : _NODE.size + size].decode("utf-8", "surrogateescape")
+
+
+def select_nodes(records: Iterable[tuple[bytes, bytes]], *, members: bool) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the record of ``/0``, and either those below it (``members``) or all others."""
+    inside: set[int] = set()
+    for key, record in records:
+        parent_id, path = _place_in(record)
+        is_top = not parent_id and path == _MEMBERS
+        is_below = parent_id in inside or (not parent_id and path.startswith(f"{_MEMBERS}/"))
+        if is_top or is_below:
+            inside.update(_NODE_KEY.unpack(key))
+        if is_top or is_below == members:
+            yield key, record
+
+
+def members_in(tables: BackendTables, directory: str) -> dict[str, TreeNode]:
+    """Return the content of a directory below ``/0``, by name. It is empty if the directory is missing."""
+    content = StoredTree(select_nodes(Records(tables).nodes(), members=True)).root.children or {}
+    for name in (_MEMBERS, directory):
+        content = (content[name].children or {}) if name in content else {}
+    return content
 
 
 def sorted_events(records: Iterable[bytes]) -> list[V2Event]:

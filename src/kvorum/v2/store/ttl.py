@@ -12,6 +12,7 @@ from kvorum.v2.store.node import TreeNode
 
 _OFFSET: Final = 1 << 64
 """Added to a time, so that the bytes of negative times sort first."""
+_TIME_BYTES: Final = 9
 
 
 @final
@@ -37,11 +38,11 @@ class TtlQueue:
     def __contains__(self, node: TreeNode) -> bool:
         return self._nodes.get(self._key_of.get(node.id, b"")) is node
 
-    def put(self, node: TreeNode) -> None:
+    def put(self, node: TreeNode, path: str) -> None:
         """Add a node, or update its time."""
         assert node.expires
         self.discard(node)
-        key = (node.expires + _OFFSET).to_bytes(9) + node.path.encode("utf-8", "surrogatepass")
+        key = (node.expires + _OFFSET).to_bytes(_TIME_BYTES) + path.encode("utf-8", "surrogatepass")
         self._keys.add(key)
         self._nodes[key] = node
         self._key_of[node.id] = key
@@ -52,6 +53,10 @@ class TtlQueue:
         if key is not None:
             self._keys.remove(key)
             del self._nodes[key]
+
+    def path_of(self, node: TreeNode) -> str:
+        """Return the path of a node in the queue."""
+        return self._key_of[node.id][_TIME_BYTES:].decode("utf-8", "surrogatepass")
 
     def clear_gradually(self) -> None:
         """Remove all nodes one by one, so that other threads can run meanwhile."""
