@@ -9,12 +9,14 @@ from typing import Any
 import pytest
 
 from kvorum import failpoint, limits
-from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_TIMEOUT
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_TIMEOUT, EtcdError
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
+from kvorum.sim.member import SimulatedMember
 from kvorum.v2.server import FULL, Outcome
 from kvorum.v2.store.errors import V2Error
+from kvorum.v2.store.event import V2Event
 from kvorum.v2.store.request import V2Request
 from tests.support.client import Client, op_put, refused_with
 from tests.support.inside import Inside, running_inside
@@ -135,5 +137,33 @@ def test_a_slow_member_takes_no_more_entries_than_may_wait(
         assert not any(result.error for result in await asyncio.gather(*puts))
         await slow.process.result_of(slow.node.linearizable_read)
         assert slow.node.revision == 31
+
+    simulate(scenario, tmp_path)
+
+
+def test_a_follower_that_gets_no_entries_keeps_counting_its_proposals(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The other members have applied them. Once it has caught up, it counts only what its tree has."""
+    monkeypatch.setattr(limits, "V2_TREE_JSON_BYTES", 350_000)
+
+    async def send(member: SimulatedMember, request: V2Request) -> Outcome:
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        member.require().node.v2.propose(request, outcome.set_result)
+        return await outcome
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        follower = next(member for member in cluster.members if member is not leader)
+        first, second = (V2Request("PUT", key, "v" * 100_000) for key in ("/1/first", "/1/second"))
+        await follower.require().process.result_of(follower.require().node.linearizable_read)
+        cluster.network.cuts.add((leader.id, follower.id))
+        assert isinstance(await send(follower, first), EtcdError)
+        assert leader.require().node.v2.peek("/1/first")
+        assert await send(follower, second) == ERR_REQUEST_TOO_MANY_REQUESTS()
+        cluster.network.cuts.clear()
+        assert isinstance(await send(leader, V2Request("DELETE", "/1/first")), V2Event)
+        await asyncio.sleep(5)  # simulated time
+        assert isinstance(await send(follower, second), V2Event)
 
     simulate(scenario, tmp_path)

@@ -3,11 +3,12 @@
 Some limits count what this member has proposed and not yet applied. An entry may wait behind slow ones for
 much longer than its call. Without this count, a client could exceed the limit again after each timeout.
 
-A follower that gets no entries for longer than a timeout cannot see its proposals in the log. It stops
-counting them, so its clients can add as much again after each timeout.
+A follower that gets no entries cannot see its proposals in the log, although the others apply them. So it
+first catches up, as for a linearizable read.
 """
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, Protocol, final
 
 from kvorum import errors
@@ -27,6 +28,13 @@ def is_timeout(error: errors.EtcdError | None) -> bool:
     return error is not None and error.message in _TIMEOUTS
 
 
+class ReadQueue(Protocol):
+    """Reads that wait until the store is current (``server/reads.py``)."""
+
+    def wait(self, read: Callable[[errors.EtcdError | None], None], request_bytes: int) -> None:
+        """Call ``read`` once: without an error when the store is current. Meanwhile it keeps a request."""
+
+
 class LogPositions(Protocol):
     """How far a member has got in the log (``node.Node``)."""
 
@@ -36,6 +44,10 @@ class LogPositions(Protocol):
     def log_end(self) -> tuple[int, int]:
         """The current term, and the index of the last entry in the log."""
 
+    @property
+    def reads(self) -> ReadQueue:
+        """Linearizable reads."""
+
 
 @final
 class TimedOutProposals:
@@ -44,18 +56,39 @@ class TimedOutProposals:
     def __init__(self, member: LogPositions) -> None:
         self._member: Final = member
         self._waiting: Final[deque[tuple[int, int]]] = deque()
-        """The last index at each timeout, and the amount. The caller's limit bounds their number."""
+        """The last index after each catch-up, and the amount. The caller's limit bounds their number."""
+        self._unseen = 0
+        """The amount of proposals that this member's log may lack."""
+        self._is_catching_up = False
         self._total = 0
 
     def add(self, amount: int) -> None:
-        """Count a proposal until all entries that are in the log now are applied."""
-        if amount:
-            self._waiting.append((self._member.log_end[1], amount))
-            self._total += amount
+        """Count a proposal until this member has caught up, and has applied all entries that it has then."""
+        self._unseen += amount
+        self._total += amount
+        self._catch_up()
+
+    def _catch_up(self) -> None:
+        """Wait for the entries that are committed now. If too many reads wait, ``total`` tries again."""
+        amount = self._unseen
+        if not amount or self._is_catching_up:
+            return
+
+        def caught_up(error: errors.EtcdError | None) -> None:
+            self._is_catching_up = False
+            if error is None:
+                self._unseen -= amount
+                self._waiting.append((self._member.log_end[1], amount))
+            if error is None or is_timeout(error) or error == errors.ERR_LEADER_CHANGED():
+                self._catch_up()
+
+        self._is_catching_up = True
+        self._member.reads.wait(caught_up, 0)
 
     @property
     def total(self) -> int:
         """The sum of the amounts. A new leader may have shortened the log."""
+        self._catch_up()
         member, waiting = self._member, self._waiting
         while waiting and min(waiting[0][0], member.log_end[1]) <= member.applied_index:
             self._total -= waiting.popleft()[1]

@@ -53,13 +53,6 @@ _UNIQUE_NAME: Final = "/" + "0" * 20
 """As long as what a POST appends to its path."""
 
 
-class ReadQueue(Protocol):
-    """Reads that wait until the store is current (``server/reads.py``)."""
-
-    def wait(self, read: Callable[[EtcdError | None], None], request_bytes: int) -> None:
-        """Call ``read`` once: without an error when the store is current. Meanwhile it keeps a request."""
-
-
 class BackgroundWork(Protocol):
     """Work that runs in steps (``server/background_jobs.py``)."""
 
@@ -81,10 +74,6 @@ class HostNode(LogPositions, Protocol):
 
     async def linearizable_read(self) -> None:
         """Wait until this member has applied everything that is committed now."""
-
-    @property
-    def reads(self) -> ReadQueue:
-        """Linearizable reads."""
 
     def propose(
         self, number: int, body: bytes, done: Callable[[Result], None], parsed: object = None
