@@ -7,6 +7,7 @@ ends. Time and order come from the ``SimulatedLoop`` that all members share.
 
 import asyncio
 import contextvars
+import io
 import signal
 from asyncio import events
 from collections import deque
@@ -250,6 +251,8 @@ class Process(asyncio.BaseEventLoop):
                 func(*args)
             done.cancel()
             return done
+        if isinstance(getattr(func, "__self__", None), io.IOBase) and func.__name__ == "close":
+            func(*args)  # the process may die before the job runs, and closing twice does no harm
         self._work_ends = max(self._work_ends, self.time()) + self._environment.work_seconds()
         self.call_at(self._work_ends, _do_work, done, func, args)
         return done
