@@ -8,7 +8,7 @@ import pytest
 
 from kvorum import limits
 from kvorum.steps import finish
-from kvorum.v2.store.dump import save_json
+from kvorum.v2.store.dump import recover_json, save_json
 from kvorum.v2.store.errors import V2Error
 from kvorum.v2.store.listing import TOO_LARGE, list_in_steps
 from kvorum.v2.store.store import V2Store
@@ -83,3 +83,14 @@ def test_records_of_the_first_versions_have_paths() -> None:
     for members, numbers in ((True, [1, 3, 7, 8]), (False, [1, 2, 4, 5, 6])):
         selected = select_nodes(tables.records(NODE_TABLE), members=members)
         assert [int.from_bytes(key) for key, _ in selected] == numbers
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [(b'"Path":"/1/a/b"', b'"Path":""'), (b'"b":{', b'"":{'), (b'"b":{', b'"/":{')]
+)
+def test_json_with_a_wrong_name_or_without_paths_is_refused(old: bytes, new: bytes) -> None:
+    """A megabyte of nested directories that expire, without their paths, would take gigabytes."""
+    tables = MemoryTables()
+    V2Store(tables, Clock()).set("/1/a/b", value="x")
+    with pytest.raises(ValueError, match="a wrong name or path"):
+        recover_json(save_json(tables).replace(old, new), MemoryTables())

@@ -263,17 +263,22 @@ def copy_v2(view: View, writer: EmptyTables, complete_to: int) -> None:
 
 
 def _read_tree(root: dict[str, Any]) -> Iterator[TreeNode]:
-    """Yield the nodes below the root, each directory before its content."""
+    """Yield the nodes below the root, each directory before its content.
+
+    The store keeps the path of a node that expires. So the JSON must be as long as all paths.
+    """
     node, fields = new_root(), root
-    waiting: list[tuple[TreeNode, str, dict[str, Any]]] = []
+    waiting: list[tuple[TreeNode, int, str, dict[str, Any]]] = []
     while True:
         if children := fields["Children"]:
-            waiting += [(node, name, child) for name, child in reversed(children.items())]
+            waiting += [
+                (node, len(fields["Path"]), name, child) for name, child in reversed(children.items())
+            ]
         if not waiting:
             return
-        parent, name, fields = waiting.pop()
-        if not name or "/" in name:
-            raise ValueError(f"not a name in a store of etcd's v2 API: {name[:100]!r}")
+        parent, parent_length, name, fields = waiting.pop()
+        if not name or "/" in name or len(fields["Path"]) < parent_length + len(name):
+            raise ValueError(f"not a store of etcd's v2 API: a wrong name or path at {name[:100]!r}")
         node = TreeNode(
             node.id + 1,
             parent,

@@ -11,7 +11,7 @@ Three tables are written while an entry is applied, in the transaction that also
 
 Nodes have numbers as keys, because names may be longer than LMDB's keys. A directory has a lower number than
 its content, so one pass over the table builds the tree. The first versions of Kvorum wrote a node's path
-instead of its parent and name. Such records are still read.
+instead of its parent and name. Such records are still read. Those versions cannot read the present ones.
 
 No record depends on this member's clock: the ``ttl`` in events is not stored, but computed from the expiry.
 """
@@ -149,12 +149,14 @@ class StoredTree:
         AssertionError: the records are not a tree.
     """
 
-    __slots__ = ("_directories", "nodes", "root")
+    __slots__ = ("_directories", "_paths", "nodes", "root")
 
     def __init__(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         self.root: Final = new_root()
         self.nodes: Final[list[TreeNode]] = []
         self._directories: Final = {0: self.root}
+        self._paths: Final[dict[int, str]] = {}
+        """The paths of the directories that ``path_of`` has needed, by ID."""
         for key, record in records:
             self._add(self._unpack_node(key, record))
 
@@ -172,11 +174,14 @@ class StoredTree:
 
     def path_of(self, node: TreeNode) -> str:
         """Return the path of a node below the root."""
-        names = [node.name]
-        while node is not self.root:
-            node = self._directories[node.parent_id]
-            names.append(node.name)
-        return "/".join(reversed(names))
+        above = self._paths.get(node.parent_id)
+        if above is None:
+            names, directory = [], node
+            while directory is not self.root:
+                directory = self._directories[directory.parent_id]
+                names.append(directory.name)
+            above = self._paths[node.parent_id] = "/".join(reversed(names))
+        return f"{above}/{node.name}"
 
     def fingerprints(self) -> list[bytes]:
         """Return a checksum of each node, sorted. It leaves out the IDs, which differ between members."""
