@@ -6,13 +6,16 @@ Where etcd does the same, it gets the same commands and is compared.
 import shutil
 import subprocess
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 
+from kvorum.layout import member_folder
 from kvorum.raft.types import Snapshot
 from kvorum.snapshot.snap_file import Snapshotter, read_snap_file
+from tests.cluster.test_releases import wait_version
 from tests.conftest import StartMember
 from tests.operating.support import ask, successor, v2_tree, wait_stored
 from tests.support import peers, process
@@ -20,6 +23,7 @@ from tests.support.client import Client
 from tests.support.cluster import LOOSE, forming
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, Program, clean_environment
+from tests.support.replaying import read_start
 from tests.support.waiting import wait_until
 from tests.support.workload import everything
 
@@ -130,6 +134,38 @@ def test_a_v2_backup_of_a_killed_member_has_its_last_write(start_member: StartMe
     with successor(old, process.etcd(), ["--force-new-cluster"], at=made) as new:
         found = ask(new, "/v2/keys/dir?sorted=true")["node"]["nodes"]
     assert [node["value"] for node in found] == ["0", "1", "2"]
+
+
+def test_a_v2_backup_of_a_killed_cluster_has_its_last_write(tmp_path: Path) -> None:
+    """No later entry carries the commit index to the disks, so the members write it alone."""
+    with forming(tmp_path, [process.kvorum_as("3.5.1")] * 3, FLAGS) as cluster:
+        wait_version(cluster, "3.5.0")
+        ask(cluster.members[0], "/v2/keys/last", b"value=acknowledged", "PUT")
+        index = cluster.client(cluster.members[0]).status().raftIndex
+        for old in cluster.members:
+            wait_until(partial(is_committed_on_disk, old, index, tmp_path), "the commit index", 10)
+        cluster.kill_all()
+        for old in cluster.members:
+            made = tmp_path / f"backup of {old.name}"
+            backup(["etcdctl"], old, made, {"ETCDCTL_API": "2"})
+            with successor(old, process.etcd(), ["--force-new-cluster"], at=made) as new:
+                assert ask(new, "/v2/keys/last")["node"]["value"] == "acknowledged"
+
+
+def is_committed_on_disk(member: Member, index: int, scratch: Path) -> bool:
+    return read_start(member_folder(member.data_dir) / "wal", scratch).state.commit >= index
+
+
+@pytest.mark.parametrize("flags", [[], ["--force-new-cluster"]], ids=["as it is", "as a new cluster"])
+def test_etcd_takes_over_the_last_write_of_a_killed_member(
+    flags: list[str], start_member: StartMember
+) -> None:
+    old = start_member(process.kvorum_as("3.5.1"))
+    with Client(old.endpoint) as client:
+        client.put(b"last", b"acknowledged")
+    old.kill()
+    with successor(old, process.etcd(), flags) as new, Client(new.endpoint) as client:
+        assert client.get(b"last") == b"acknowledged"
 
 
 def test_a_directory_from_before_v3(start_member: StartMember, tmp_path: Path) -> None:

@@ -9,9 +9,9 @@ from kvorum.layout import DATABASE_FILE, member_folder
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.types import Entry
 from kvorum.server.replay import Replica
 from kvorum.wal.errors import WalError
+from kvorum.wal.reader import LogReader
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.recovery import read_log
 from tests.support.logs import silent_log
@@ -46,7 +46,8 @@ def _replay(log: Path, database: Path, max_learners: int) -> bool:
         there = Store.open(str(path), clock=lambda: 0.0)
         again = Store.open(f"{path}.again", clock=lambda: 0.0)
         try:
-            metadata, entries = _read(log, Path(directory))
+            found = read_start(log, Path(directory))
+            metadata, entries = Metadata.FromString(found.metadata or b""), found.entries
             if not entries or entries[0].index != 1 or entries[-1].index < there.consistent_index:
                 return False
             ids = {
@@ -63,10 +64,9 @@ def _replay(log: Path, database: Path, max_learners: int) -> bool:
     return True
 
 
-def _read(log: Path, copies: Path) -> tuple[Metadata, list[Entry]]:
+def read_start(log: Path, copies: Path) -> LogReader:
     """Read the first part of a log from copies of its segments, which have 64 MB each."""
     for segment in log.glob("*.wal"):
         with segment.open("rb") as file:
             (copies / segment.name).write_bytes(file.read(_MAX_LOG_BYTES))
-    reader = read_log(str(copies), start=WalSnapshot(0, 0))
-    return Metadata.FromString(reader.metadata or b""), reader.entries
+    return read_log(str(copies), start=WalSnapshot(0, 0))

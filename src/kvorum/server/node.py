@@ -503,7 +503,7 @@ class Node:
         self.v2.tick(now)
         self._check_disk()
         self.store.commit_if_due(now)
-        self._loop.schedule_round()
+        self._loop.tick()
 
     def _check_heartbeat(self, now: float) -> None:
         """Count and log heartbeats that the leader sends too late, because other work blocked the loop."""

@@ -96,6 +96,9 @@ class DurableLog(Protocol):
     def prepare_snapshot(self, marker: WalSnapshot) -> Batch:
         """Encode the marker of the member's own snapshot."""
 
+    def prepare_deferred(self) -> Batch:
+        """Return the records that wait for the next batch."""
+
 
 @final
 class ReadyLoop:
@@ -133,6 +136,7 @@ class ReadyLoop:
         self._persisting: Ready | None = None
         self._snap_file_started_at: float | None = None
         self._unsaved: HardState | None = None
+        self._unsaved_at_tick: HardState | None = None
         self._idle: Callable[[], None] | None = None
         self._markers: Final[deque[tuple[WalSnapshot, Callable[[], None]]]] = deque()
 
@@ -147,6 +151,18 @@ class ReadyLoop:
         if not self._scheduled and not self._stopped:
             self._scheduled = True
             self._call_soon(self._run)
+
+    def tick(self) -> None:
+        """Write a commit index that has waited for a batch since the last tick, and schedule a round.
+
+        etcd discards the entries after the commit index if it starts a new cluster from this member's files.
+        """
+        waits = self._unsaved is not None and self._unsaved is self._unsaved_at_tick
+        self._unsaved_at_tick = self._unsaved
+        if waits and not self._writer.busy and self._persisting is None and not self._stopped:
+            self._defer_hard_state()
+            self._write_between_readies(self._wal.prepare_deferred(), lambda: None)
+        self.schedule_round()
 
     def write_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
         """Write a snapshot's marker to the log between two Readies, and call ``done`` once it is durable."""
@@ -236,8 +252,8 @@ class ReadyLoop:
             self._snap_file_started_at = self._clock()
             self._machine.save_snapshot(ready.snapshot, lambda: self._continue(lambda: self._persist(ready)))
         elif ready.must_sync or (failpoint.enabled and failpoint.status("raftBeforeSave") is not None):
-            # A new commit index alone is only a hint, and is written with the next batch. The failpoint stops
-            # every round, as in etcd.
+            # A new commit index alone is only a hint, and is written with the next batch or by ``tick``. The
+            # failpoint stops every round, as in etcd.
             self._persist(ready)
         # 4
         for read_state in ready.read_states:
@@ -272,14 +288,17 @@ class ReadyLoop:
         self._continue(lambda: self._finish_durable(ready), fsync_seconds)
 
     def _start_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
+        self._defer_hard_state()  # the commit index that covers the marker must precede it in the log
+        self._write_between_readies(self._wal.prepare_snapshot(marker), done)
+
+    def _write_between_readies(self, batch: Batch, done: Callable[[], None]) -> None:
         def written(error: BaseException | None, fsync_seconds: float) -> None:
             if error is not None:
                 self._fail(error)
             else:
                 self._continue(done, fsync_seconds)
 
-        self._defer_hard_state()  # the commit index that covers the marker must precede it in the log
-        self._writer.submit(self._wal.prepare_snapshot(marker), written)
+        self._writer.submit(batch, written)
 
     def _defer_hard_state(self) -> None:
         """Hand the newest commit index to the WAL, which writes it with the next batch or when it closes."""

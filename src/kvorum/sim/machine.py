@@ -195,6 +195,10 @@ class RecordingWal:
         """Prepare the marker of the member's own snapshot. It replaces no entries, so it is not recorded."""
         return self._wal.prepare_snapshot(marker)
 
+    def prepare_deferred(self) -> Batch:
+        """Prepare the records that ``prepare`` has recorded and deferred."""
+        return self._wal.prepare_deferred()
+
 
 @final
 class SimulatedWriter:

@@ -286,7 +286,7 @@ class Run:
                 raise ViolationError("quota", f"{member.name} holds {size} bytes")
 
     async def _settle(self) -> None:
-        """Wait until all members have come back and applied everything."""
+        """Wait until all members have come back, applied everything, and stored the commit index."""
         syncs = SETTLE_SYNCS
         if self._profile.tiny_raft:  # a new member may get each entry of the log by itself
             syncs += max(held.last for held in self._cluster.raft_checker.held.values())
@@ -310,6 +310,9 @@ class Run:
         """Describe what has not settled, for the failure message."""
         cluster = self._cluster
         parts = [f"{member.name} {member.describe()}" for member in cluster.members if member.starts]
+        parts += [
+            f"{one:x} has stored commit {held.commit}" for one, held in cluster.raft_checker.held.items()
+        ]
         parts += [f"lease {lease} is there" for lease in cluster.oracle.model.leases]
         parts += [f"{watcher.name} waits" for watcher in cluster.watchers if not watcher.is_complete]
         parts += ["a client waits" for task in self._tasks if not task.done()]
@@ -328,7 +331,7 @@ class Run:
             running = member.running
             if running is None or member.stopping or running.node.applied_index != last:
                 return False
-            if running.unfinished_work():
+            if running.unfinished_work() or cluster.raft_checker.held[member.id].commit < last:
                 return False
             if member.id not in running.node.cluster.members:
                 return False  # it was removed, and stops in a moment

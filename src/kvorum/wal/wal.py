@@ -359,6 +359,11 @@ class Wal:
         self._check_usable()
         return self._place(self._encode_marker(marker), True)
 
+    def prepare_deferred(self) -> Batch:
+        """Return a batch of the records that need no sync, and wait for others. Raises WalFailedError."""
+        self._check_usable()
+        return self._place(b"", True)
+
     def save_snapshot(self, marker: WalSnapshot) -> None:
         """Write the marker of a snapshot and sync.
 
