@@ -3,12 +3,14 @@
 ``injected_bugs.py`` names and describes the bugs.
 """
 
+import asyncio
 from collections.abc import Callable, Iterator
 from typing import Any, TypeAlias
 
 from kvorum.apply.applier import Result
 from kvorum.apply.txn import parse_txn
 from kvorum.cluster.forward import UnknownOutcomeError
+from kvorum.cluster.reconfigure import _Waiter
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.revision import after_main
 from kvorum.mvcc.store import Store
@@ -591,6 +593,11 @@ def drop_uncommitted_entries(original: Callable[..., Any]) -> Function:
     return remove_other_members
 
 
+def only_schedule_round(_original: Function) -> Function:
+    """Write a commit index only together with later entries."""
+    return lambda loop: loop.schedule_round()
+
+
 def accept_negative_start(original: Function) -> Function:
     """Start a watch from a negative revision at the beginning of the history."""
 
@@ -652,6 +659,46 @@ def call_back_unguarded(_original: Function) -> Function:
         return True
 
     return call_back
+
+
+def queue_before_encoding(original: Function) -> Function:
+    """Keep a change of members that cannot be encoded, so that the next tick tries again."""
+
+    def propose(changes: Any, change: Any, done: Function, check: Any = None) -> Any:
+        try:
+            return original(changes, change, done, check)
+        except UnicodeEncodeError:
+            changes._waiting[0] = _Waiter(change, change, check, changes._timers.time(), done)
+            raise
+
+    return propose
+
+
+def answer_cancelled_hash(original: Function) -> Function:
+    """Set the result of a cancelled hash inside the member's own work."""
+
+    async def run(hashes: Any, *arguments: Any, **options: Any) -> Any:
+        try:
+            return await original(hashes, *arguments, **options)
+        except asyncio.CancelledError:
+            result = asyncio.get_running_loop().create_future()
+            result.cancel()
+            hashes._run_or_stop_member(lambda: result.set_result(None))
+            raise
+
+    return run
+
+
+def raise_for_dropped_line(original: Function) -> Function:
+    """Let the error of a log's output reach the code that logs."""
+
+    def write(log: Any, *arguments: Any) -> None:
+        dropped = log._sink.dropped
+        original(log, *arguments)
+        if log._sink.dropped > dropped:
+            raise ValueError("I/O operation on closed file")
+
+    return write
 
 
 # --- permissions ------------------------------------------------------------------------------------------

@@ -20,6 +20,7 @@ from kvorum.apply import alarms, applier, auth, txn
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.lease.lessor import Lessor
+from kvorum.logging import Logger
 from kvorum.member import bootstrap
 from kvorum.migrate import force_new_cluster
 from kvorum.mvcc import index, store
@@ -33,7 +34,7 @@ from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
 from kvorum.request_ids import RequestIdGenerator
 from kvorum.server import propose, publish, reads
-from kvorum.server.background_jobs import BackgroundJobs
+from kvorum.server.background_jobs import BackgroundJobs, Hashes
 from kvorum.server.leases import Leases
 from kvorum.server.node import Node
 from kvorum.server.propose import Proposals
@@ -542,6 +543,26 @@ BUGS: Final[dict[str, Bug]] = {
         "an exception in the callback of a request ends the member",
         tuple((each, "call_back", bug_patches.call_back_unguarded) for each in (propose, reads, reconfigure)),
         ("program",), 5, _UNUSUAL,
+    ),
+    "surrogate-ends-member": Bug(
+        "a change of members whose URL has a lone surrogate ends the member",
+        ((reconfigure.Reconfigure, "propose", bug_patches.queue_before_encoding),),
+        ("program",), 5, _UNUSUAL,
+    ),
+    "hang-up-ends-member": Bug(
+        "a client that hangs up while its hash is computed ends the member",
+        ((Hashes, "_run", bug_patches.answer_cancelled_hash),),
+        ("program", "liveness"), 10, {**_CALM, "maintainers": 3, "small_steps": True},
+    ),
+    "log-ends-member": Bug(
+        "a closed stderr ends the member",
+        ((Logger, "_write", bug_patches.raise_for_dropped_line),),
+        ("program",), 5, _UNUSUAL,
+    ),
+    "commit-index-stays-behind": Bug(
+        "the commit index of the last write never reaches the disk, so a backup lacks that write",
+        ((ReadyLoop, "tick", bug_patches.only_schedule_round),),
+        ("liveness",), 5, _CALM,
     ),
     "members-by-old-users": Bug(
         "a follower that is behind allows a change of members by the users that it has applied",

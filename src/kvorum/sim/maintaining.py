@@ -29,6 +29,8 @@ CORRUPT: Final = 2
 DEFRAGMENT_SECONDS: Final = 3.0
 HASH_SECONDS: Final = 2.0
 """How long a member may take to hash its few keys. A missing response is no violation."""
+HANG_UP_SECONDS: Final = 0.02
+"""Some operators cancel the call within this time, while the member computes the hash."""
 
 
 @final
@@ -113,7 +115,7 @@ class Maintainer:
                 member,
                 "/etcdserverpb.Maintenance/HashKV",
                 HashKVRequest(revision=revision).SerializeToString(),
-                HASH_SECONDS,
+                self._dice.choice((HASH_SECONDS, HASH_SECONDS, self._dice.random() * HANG_UP_SECONDS)),
             )
             if outcome.decided and not outcome.refused and not outcome.error and revision >= 0:
                 self._hashed(member.name, revision, HashKVResponse.FromString(outcome.body))

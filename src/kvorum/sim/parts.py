@@ -43,10 +43,14 @@ class FaultOutput:
     """The output of a member's log. Lines that report a fault of the program end the run."""
 
     def write(self, level: int, line: bytes) -> None:
-        """Check a line and drop it. Raise a fault in the loop, because a logger continues after errors."""
+        """Check a line, and then fail as a closed stderr does.
+
+        A fault is raised in the loop, because a logger continues after errors.
+        """
         is_deliberate = DELIBERATE_FAULT.encode() in line or InjectedMemoryError.__name__.encode() in line
         if not is_deliberate and any(text in line for text in FAULT_LINES):
             asyncio.get_running_loop().call_soon(_fail, line.decode("utf-8", "replace"))
+        raise OSError(errno.EBADF, os.strerror(errno.EBADF))
 
 
 def _fail(line: str) -> None:

@@ -87,6 +87,12 @@ def _put_with_wrong_wire_type(at: Running) -> None:
     at.services.call(Call(METHODS["put"], "", "unusual", lambda _error, _response: None), body)
 
 
+def _update_with_a_lone_surrogate(at: Running) -> None:
+    """Propose a change of members that cannot be encoded."""
+    with suppress(UnicodeEncodeError):
+        at.node.reconfigure.propose(updating(MemberInfo(1, ("http://\ud800:2380",))), lambda _error: None)
+
+
 def _fail(_outcome: object) -> None:
     raise RuntimeError(DELIBERATE_FAULT)
 
@@ -103,5 +109,6 @@ _REQUESTS: Final = (
     _keep_a_deleted_value,
     _add_names_that_are_not_text,
     _put_with_wrong_wire_type,
+    _update_with_a_lone_surrogate,
     _fail_in_callbacks,
 )
