@@ -296,3 +296,21 @@ def test_entries_of_any_size_are_read() -> None:
     torn.close()
     again.set_content(last_path(again), disk.content(path)[: 11 << 20])
     assert reopen(again).entries == entries
+
+
+def test_the_copy_of_a_torn_segment_needs_room_only_for_its_records() -> None:
+    disk = MemoryDisk()
+    wal = create(disk)
+    entries = fill(wal, 2, each=1, size=150)
+    wal.close()
+    path = last_path(disk)
+    records = disk.content(path).rstrip(b"\0")[:-1]
+    disk.set_content(path, records + bytes(8 << 20))
+    disk.capacity_bytes = 8 << 20
+    with pytest.raises(OSError, match="No space left") as refused:
+        reopen(disk)
+    assert refused.value.filename == path + ".broken"
+    assert not disk.exists(path + ".broken")
+    disk.capacity_bytes = 10 << 20
+    assert reopen(disk).entries == entries
+    assert disk.content(path + ".broken").rstrip(b"\0") == records

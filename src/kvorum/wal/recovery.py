@@ -7,6 +7,7 @@ A torn tail is cut off once, and the original is kept as ``<segment>.broken`` (e
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kvorum import failpoint
@@ -109,14 +110,20 @@ def repair(directory: str, torn: TornTailError, *, disk: Disk | None = None) -> 
 
 
 def _copy(disk: Disk, segment: Segment, path: str) -> None:
+    """Copy a segment without its unused space, because the disk may be nearly full."""
     copy = disk.open(path, write=True, create=True)
     try:
         disk.truncate(copy, 0)
         offset = 0
         while data := disk.pread(segment.handle, _COPY_BYTES, offset):
-            disk.pwrite(copy, data, offset)
+            if data != bytes(len(data)):
+                disk.pwrite(copy, data, offset)
             offset += len(data)
         disk.fdatasync(copy)
+    except OSError as error:
+        with suppress(OSError):
+            disk.unlink(path)
+        raise OSError(error.errno, error.strerror, path) from error
     finally:
         disk.close(copy)
 
