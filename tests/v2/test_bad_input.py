@@ -176,6 +176,7 @@ def test_long_and_deep_keys(client: Connection) -> None:
     assert client.ask("DELETE", b"/v2/keys/d?recursive=true", (), b"").status == 200
     refused = put(client, "/".join("d" * 20_000), b"value=x")
     assert (refused.status, json.loads(refused.body)["errorCode"]) == (400, 209)
+    assert client.ask("GET", b"/v2/keys/", (("X-Long", "x" * 120_000),), b"").status == 200
     assert client.ask("GET", b"/v2/keys/" + b"k" * 200_000, (), b"").status == 431
 
 

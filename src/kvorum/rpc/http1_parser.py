@@ -73,6 +73,7 @@ class RequestParser:
         "_owner",
         "_parser",
         "_reader",
+        "_seen_bytes",
         "_server",
         "_trailer_bytes",
         "_upgrading",
@@ -90,6 +91,8 @@ class RequestParser:
         self._reader: BodyReader | None = None
         self._in_head = False
         self._head_bytes = 0
+        self._seen_bytes = 0
+        """The size of the head with its unfinished header, which ``_head_bytes`` lacks."""
         self._host_headers = 0
         self._body_bytes = 0
         self._trailer_bytes = 0
@@ -116,7 +119,7 @@ class RequestParser:
             return
         if self.request is None and not data.isascii():
             data = _with_escaped_target(data)
-        before, counted = self.request, self._head_bytes
+        before, counted = self.request, max(self._head_bytes, self._seen_bytes)
         if before is not None and not self._in_head:
             self._trailer_bytes += len(data)  # until a piece of the body, or its end, resets the count
         self._feed(data)
@@ -124,11 +127,11 @@ class RequestParser:
             self._refuse(wire.BAD_REQUEST)
         if self._in_head and self.request is before:
             # httptools reports only complete headers, so an unfinished one is counted here.
-            self._head_bytes = max(self._head_bytes, counted + len(data))
-            if self._head_bytes > self._server.header_bytes:
+            self._seen_bytes = counted + len(data)
+            if self._seen_bytes > self._server.header_bytes:
                 self._refuse(wire.HEADERS_TOO_LARGE)
         if self._in_head:
-            more = self._head_bytes - self._buffered
+            more = max(self._head_bytes, self._seen_bytes) - self._buffered
             self._buffered += more
             self._server.buffered_bytes += more
 
@@ -169,7 +172,7 @@ class RequestParser:
         """Start a request at its first byte."""
         self.request = HttpRequest(self._owner)
         self._in_head = True
-        self._head_bytes = self._host_headers = self._body_bytes = 0
+        self._head_bytes = self._seen_bytes = self._host_headers = self._body_bytes = 0
         self._owner.start_request_timer()
 
     def on_url(self, piece: bytes) -> None:
