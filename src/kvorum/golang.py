@@ -49,7 +49,7 @@ def quote(text: str | bytes) -> str:
     """
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogateescape")
-    return '"' + "".join(_quoted(char) for char in text) + '"'
+    return '"' + text.translate({ord(char): _quoted(char) for char in set(text)}) + '"'
 
 
 def _quoted(char: str) -> str:
