@@ -1,5 +1,6 @@
 """An exception in a request's callback fails only that request; the member and other requests continue."""
 
+import asyncio
 import http.client
 import json
 import os
@@ -16,7 +17,7 @@ import pytest
 from kvorum.cluster import conf_changes
 from kvorum.errors import EtcdError
 from tests.auth.users import http_ask, http_call
-from tests.support.client import Client
+from tests.support.client import Client, op_put
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
@@ -127,10 +128,23 @@ def test_a_lone_surrogate_in_the_path(inside: Inside, where: str) -> None:
 
 
 def test_a_client_disconnects_while_its_hash_is_computed(inside: Inside) -> None:
-    for _ in range(20):
+    """The hash stops, and the member continues."""
+    with Client(inside.endpoint) as client:
+        for _ in range(400):  # the hash takes dozens of turns
+            client.txn(success=[op_put(b"%d" % number, b"") for number in range(128)])
+    store, finished = inside.node.store, inside.node.background_jobs.hashes.revision_seconds
+
+    async def hang_up() -> None:
         connection = http.client.HTTPConnection(inside.member._ports.peer_urls[0].address, timeout=20)
         connection.request("GET", "/members/hashkv", b'{"revision":0}')
+        while not store.pinned_revisions:  # noqa: ASYNC110  # it may end within a few milliseconds
+            await asyncio.sleep(0)
         connection.close()
+
+    before = finished.count
+    inside.run(hang_up())
+    wait_until(lambda: not inside.call(lambda: bool(store.pinned_revisions)), "the end of the hash")
+    assert finished.count == before
     serves(inside)
 
 

@@ -74,7 +74,10 @@ class PeerApi:
     def install(self, http: HttpServer) -> None:
         """Register all routes except Raft's own and ``/version``."""
         http.route("GET", "/members", self.members)
-        http.route("GET", "/members/hashkv", self.hash_kv, max_body_bytes=limits.PEER_PROBE_BYTES)
+        # As a long poll, the hash stops when its client closes the connection.
+        http.route(
+            "GET", "/members/hashkv", self.hash_kv, max_body_bytes=limits.PEER_PROBE_BYTES, long_poll=True
+        )
         http.route("POST", PROMOTE_PATH, self.promote)
         http.route("GET", "/downgrade/enabled", self.downgrade_enabled)
         for path, handler in (
