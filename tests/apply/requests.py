@@ -20,6 +20,8 @@ from kvorum.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, ConfChange
 from kvorum.server import requests
 from kvorum.v2.store.request import V2Request
 
+PRESENT_KEYS: Final = (b"a", b"c")
+"""Keys that a test should put before the generated entries."""
 KEYS: Final = st.sampled_from([b"a", b"b", b"ab", b"c", b"\xff"]) | st.binary(max_size=2)
 ENDS: Final = st.sampled_from([b"", b"\0", b"b", b"c", b"\xff"])
 VALUES: Final = st.sampled_from([b"", b"1", b"2" * 200])
@@ -68,6 +70,19 @@ TXNS: Final = _transactions(
     )
 )
 
+_LOST_KEYS: Final = st.builds(
+    lambda before, key: pb.TxnRequest(
+        success=[
+            *before,
+            pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key, range_end=b"\0")),
+            pb.RequestOp(request_put=pb.PutRequest(key=key, ignore_value=True)),
+        ]
+    ),
+    st.lists(_PLAIN, max_size=2),
+    st.sampled_from(PRESENT_KEYS),
+)
+"""Transactions that pass all checks, and fail after they have written."""
+
 
 def _field(number: int, messages: st.SearchStrategy[Any]) -> st.SearchStrategy[tuple[int, bytes]]:
     return st.tuples(st.just(number), messages.map(lambda message: message.SerializeToString()))
@@ -92,6 +107,7 @@ REQUESTS: Final = st.one_of(
     _field(requests.DELETE_RANGE, DELETES),
     _field(requests.TXN, TXNS),
     _field(requests.TXN, TXNS),
+    _field(requests.TXN, _LOST_KEYS),
     _field(requests.COMPACTION, made(pb.CompactionRequest, revision=NUMBERS, physical=FLAGS)),
     _field(requests.LEASE_GRANT, _GRANTS),
     _field(requests.LEASE_REVOKE, made(pb.LeaseRevokeRequest, ID=LEASES)),

@@ -26,7 +26,7 @@ from kvorum.server.replay import Replica
 from kvorum.steps import finish
 from kvorum.v2.store.errors import V2Error
 from kvorum.v2.store.event import V2Event
-from tests.apply.requests import ENTRIES
+from tests.apply.requests import ENTRIES, PRESENT_KEYS, REQUESTS
 from tests.support.examples import examples
 from tests.support.logs import silent_log
 
@@ -68,6 +68,29 @@ def test_any_entries_have_the_same_results_and_keep_the_invariants(log: list[tup
             if result is not None and result.error is not None:
                 assert first.store.revision == before
         assert first.digest() == second.digest()
+
+
+@settings(max_examples=examples(300))
+@given(st.lists(REQUESTS, min_size=4, max_size=12))
+def test_a_request_that_can_be_decoded_is_executed_or_changes_nothing(log: list[tuple[int, bytes]]) -> None:
+    """Its error is one of etcd's, and not the result of an exception that the applier has caught."""
+    present = [(requests.PUT, pb.PutRequest(key=key).SerializeToString()) for key in PRESENT_KEYS]
+    with replica() as there:
+        for index, (number, body) in enumerate(present + log, 1):
+            before = there.digest()
+            result = there.apply([Entry(1, index, ENTRY_NORMAL, data_of(number, body))])
+            assert result is not None
+            if result.error is not None:
+                assert there.digest() == before
+            assert result.error != ERR_NOT_APPLIED() or may_be_made_up(number, body)
+
+
+def may_be_made_up(number: int, body: bytes) -> bool:
+    """Return whether a request has an empty operation, or a version, which may be invalid."""
+    if number in (requests.CLUSTER_VERSION_SET, requests.DOWNGRADE_INFO_SET):
+        return True
+    nested = finish(decode_txn(body)).with_nested() if number == requests.TXN else ()
+    return any(kind is None for one in nested for kind, _ in (*one.success, *one.failure))
 
 
 def put(key: bytes, **more: Any) -> pb.RequestOp:
