@@ -1,8 +1,7 @@
 """Programs that some tests need and that are not on PyPI: releases of etcd, curl, node and others.
 
 A test requests such a program where it uses it. If the machine does not have it, the test is left out, and
-the summary of the run shows how many were (``tests/conftest.py``). With ``CI=true`` the test fails instead,
-unless it needs etcd 3.6 or 3.7 and the machine lacks Go, which builds them.
+the summary of the run shows how many were (``tests/conftest.py``). With ``CI=true`` the test fails instead.
 """
 
 import os
@@ -31,8 +30,6 @@ def program(name: str) -> str:
     """Return the path of a program, given its name or path. Leaves out the running test if it is missing."""
     path = shutil.which(name)
     if path is None:
-        if name.startswith(str(_BUILT)) and shutil.which("go") is None:
-            pytest.skip("no Go to build etcd with")
         leave_out(f"no {name}")
     if name in _VERSIONS and f"Version: {_VERSIONS[name]}." not in _version_text(path):
         leave_out(f"no {name} {_VERSIONS[name]}")
