@@ -230,7 +230,7 @@ READS: Final = (
     Big("v2-all", "recursive v2 GET of a fifth as many nodes", _list_v2, prepare=_load_v2),
 )
 WRITES: Final = (
-    Big("compares", "transaction with 3 compares of all values", _txn(_compares(3)), writes=True),
+    Big("compares", "transaction with 10 compares of all values", _txn(_compares(10)), writes=True),
     Big(
         "delete",
         "deletion of all keys",
