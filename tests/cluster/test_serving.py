@@ -1,8 +1,13 @@
 """A healthy cluster: writes and reads through every member, and its status as etcdctl prints it."""
 
 import re
+from contextlib import suppress
 from typing import Any
 
+import grpc
+import pytest
+
+from bench import generator, messages
 from kvorum.proto import rpc_pb2 as pb
 from tests.cluster.conftest import Form
 from tests.support.cluster import Cluster
@@ -127,3 +132,19 @@ def test_hashes_of_the_cluster(trio: Cluster) -> None:
     hashes = trio.etcdctl(trio.members[0]).json("endpoint", "hashkv", "--cluster")
     assert len({entry["HashKV"]["hash"] for entry in hashes}) == 1
     assert len(hashes) == 3
+
+
+@pytest.mark.slow
+def test_the_deletion_of_a_million_keys_costs_no_election(form: Form) -> None:
+    cluster = form(3, ["--heartbeat-interval=100", "--election-timeout=1000"])
+    leader = cluster.wait_leader()
+    bodies = messages.txns(messages.scattered(1_000_000), b"v")
+    generator.run(leader.endpoint, messages.TXN_PATH, bodies, connections=2, in_flight=2)
+    cluster.wait_level()
+    client = cluster.client(leader)
+    term = client.status().raftTerm
+    with suppress(grpc.RpcError):  # on a slow machine the call times out, and the members continue
+        client.delete(b"\0", b"\0")
+    cluster.wait_level()
+    assert client.range(b"\0", b"\0", count_only=True).count == 0
+    assert {status.raftTerm for status in cluster.statuses().values()} == {term}

@@ -52,6 +52,7 @@ def test_a_foreign_page_cannot_change_anything(inside: Inside, headers: dict[str
         ("POST", "/v2/keys/page"), ("PUT", "/v2/keys/page"), ("DELETE", "/v2/keys/page"),
         ("OPTIONS", "/v2/keys/page"),
         ("POST", "/v2/members"), ("PUT", "/v2/auth/enable"), ("POST", "/new"),
+        ("POST", "/v3/kv/put"), ("POST", "/v3/cluster/member/add"),
     ):  # fmt: skip
         assert ask(inside.endpoint, method, path, {**PAGE, **FORM, **headers}, "value=x") == 403, (
             method,

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from typing import Any, Final
 
 import pytest
@@ -360,5 +360,33 @@ def test_the_number_of_remotes_is_bounded(run: Run) -> None:
             assert len(added) == limits.PEER_REMOTES + 2  # all except the removed member and ourselves
             a.transport.send([vote(2, A), vote(limits.PEER_REMOTES + 4, A)])
             assert len(a.logged("unknown remote peer target")) == 1  # the first one was dropped
+
+    run(talk())
+
+
+@pytest.mark.parametrize(("kind", "copies"), [(MSG_PROP, 1), (MSG_VOTE, 2)])
+def test_only_a_proposal_is_not_posted_again(run: Run, kind: int, copies: int) -> None:
+    """The peer reads the post on a connection that was kept, and resets it. A proposal may be in its log."""
+    posts: list[bytes] = []
+    message = Message(kind, to=B, from_=A, entries=[Entry(0, 0, 0, b"second")])
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(asyncio.IncompleteReadError):
+            while (head := await reader.readuntil(b"\r\n\r\n")).startswith(b"POST"):
+                size = head.lower().partition(b"content-length:")[2].split()[0]
+                posts.append(await reader.readexactly(int(size)))
+                if b"second" in posts[-1]:
+                    return
+                writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+
+    async def talk() -> None:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as peer, FakeMember(A) as a:
+            a.transport.add_peer(B, [f"http://127.0.0.1:{peer.sockets[0].getsockname()[1]}"])
+            a.transport.send([vote(B, A)])
+            await a.until(lambda: bool(a.logged("peer became active")))
+            a.transport.send([message])
+            await a.until(lambda: bool(a.lost))
+            assert sum(b"second" in post for post in posts) == copies
+            assert not a.unsent
 
     run(talk())

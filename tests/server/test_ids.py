@@ -1,10 +1,16 @@
 """Member, cluster and request IDs are computed as in etcd."""
 
-import secrets
+from pathlib import Path
 
 from kvorum import request_ids
+from kvorum.layout import member_folder
 from kvorum.logging import hex_id
 from kvorum.proto.wire import varint
+from kvorum.raft.types import ENTRY_NORMAL
+from kvorum.server import requests
+from tests.support.client import Client
+from tests.support.inside import running_inside
+from tests.support.replaying import read_start
 
 
 def test_the_default_member_and_cluster_have_etcds_well_known_ids() -> None:
@@ -23,10 +29,14 @@ def test_a_member_added_later_gets_another_id() -> None:
     assert request_ids.member_id(["http://a:2380"], "", 1) != request_ids.member_id(["http://a:2380"], "", 2)
 
 
-def test_request_ids_are_unique_across_members_and_restarts() -> None:
-    generators = [request_ids.RequestIdGenerator(secrets.randbits(63)) for _ in range(4)]
-    given = [generator.next() for generator in generators for _ in range(1000)]
-    assert len(set(given)) == len(given)
+def test_request_ids_are_unique_across_restarts(tmp_path: Path) -> None:
+    for _ in range(2):
+        with running_inside(tmp_path / "data") as inside, Client(inside.endpoint) as client:
+            for _ in range(10):
+                client.put(b"k", b"v")
+    entries = read_start(member_folder(tmp_path / "data") / "wal", tmp_path).entries
+    decoded = [requests.decode(entry.data) for entry in entries if entry.type == ENTRY_NORMAL and entry.data]
+    assert len({request_id for request_id, number, _, _ in decoded if number == requests.PUT}) == 20
 
 
 def test_the_varint_of_an_id_is_the_ids_varint_beyond_every_carry() -> None:
