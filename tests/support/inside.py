@@ -16,6 +16,7 @@ from kvorum.logging import ERROR, Logger
 from kvorum.member.member import Member
 from kvorum.server.node import Node
 from tests.support.ports import free_port
+from tests.support.replaying import check_replay
 
 T = TypeVar("T")
 WAIT_SECONDS: Final = 30.0
@@ -112,3 +113,4 @@ def running_inside(data_dir: Path, flags: Sequence[str] = ()) -> Iterator[Inside
             inside.run(inside.member.stop())  # an open socket would fail a later test
     finally:
         inside.end()
+    check_replay(data_dir, compare=False)  # tests write to such a member's store without the log

@@ -20,11 +20,12 @@ _MAX_LOG_BYTES: Final = 1 << 20
 """Longer logs take too much time."""
 
 
-def check_replay(data_dir: Path, max_learners: int = 1) -> bool:
+def check_replay(data_dir: Path, max_learners: int = 1, *, compare: bool = True) -> bool:
     """Replay the log of a stopped member, and compare the result with its database.
 
     Returns False if the database has other sources than this log, or if a test has damaged one of them.
-    Entries after the database's index are ignored, because a kill can lose the last commit.
+    Entries after the database's index are ignored, because a kill can lose the last commit. Without
+    ``compare``, only the invariants of the result are checked.
 
     Raises:
         AssertionError: The keys, or another table, differ.
@@ -34,12 +35,12 @@ def check_replay(data_dir: Path, max_learners: int = 1) -> bool:
     if not database.exists() or any(database.parent.glob("*.snap")):
         return False  # the database may come from another member, or from a backup
     try:
-        return _replay(folder / "wal", database, max_learners)
+        return _replay(folder / "wal", database, max_learners, compare)
     except (WalError, BackendError):
         return False
 
 
-def _replay(log: Path, database: Path, max_learners: int) -> bool:
+def _replay(log: Path, database: Path, max_learners: int, compare: bool) -> bool:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "db"
         shutil.copy(database, path)
@@ -57,7 +58,8 @@ def _replay(log: Path, database: Path, max_learners: int) -> bool:
             }
             replica = Replica(again, silent_log(), **ids)
             replica.apply(entry for entry in entries if entry.index <= there.consistent_index)
-            assert replica.digest() == Replica(there, silent_log(), **ids).digest()
+            replica.check_invariants()
+            assert not compare or replica.digest() == Replica(there, silent_log(), **ids).digest()
         finally:
             there.close()
             again.close()
