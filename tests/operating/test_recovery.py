@@ -6,6 +6,7 @@ Where etcd does the same, it gets the same commands and is compared.
 import shutil
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -150,6 +151,20 @@ def test_a_v2_backup_of_a_killed_cluster_has_its_last_write(tmp_path: Path) -> N
             backup(["etcdctl"], old, made, {"ETCDCTL_API": "2"})
             with successor(old, process.etcd(), ["--force-new-cluster"], at=made) as new:
                 assert ask(new, "/v2/keys/last")["node"]["value"] == "acknowledged"
+
+
+def test_a_v2_backup_without_the_tree_is_refused(start_member: StartMember, tmp_path: Path) -> None:
+    """A ``.snap`` file of Kvorum has no v2 tree, so the backup has neither members nor older keys."""
+    old = start_member(process.kvorum_as("3.5.1"), flags=["--snapshot-count=5"])
+    for number in range(10):
+        ask(old, f"/v2/keys/{number}", b"value=x", "PUT")
+    old.wait_log("saved snapshot")
+    old.stop()
+    backup(["etcdctl"], old, tmp_path / "backup.etcd", {"ETCDCTL_API": "2"})
+    new = successor(old, process.kvorum(), ["--force-new-cluster"], at=tmp_path / "backup.etcd")
+    with closing(new.start(wait=False)):
+        assert new.wait_exit() == 1
+        assert "has no members" in new.log_tail()
 
 
 def is_committed_on_disk(member: Member, index: int, scratch: Path) -> bool:

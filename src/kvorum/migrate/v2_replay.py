@@ -76,7 +76,7 @@ def replay(
         member_id: this member's ID.
 
     Raises:
-        ReplayError: an entry can't be applied.
+        ReplayError: an entry can't be applied, or neither the snapshot nor the database has members.
     """
     _Replay(store, snapshot, cluster_id, member_id).run(entries)
 
@@ -92,6 +92,11 @@ class _Replay:
         """The members and removed members as the database has them."""
         if self._tree_has_members:
             self._reset_members()
+        elif not self._final.members:
+            raise ReplayError(
+                "it has no members. `etcdctl backup` writes such a directory from a member of Kvorum: use a"
+                " copy of that member's directory instead"
+            )
         self._cluster: Final = Cluster(cluster_id, member_id, store)
         if self._tree_has_members:
             self._cluster.mirror = V2Members(self._v2)
