@@ -17,7 +17,7 @@ FIRST_SEEDS = {
     "keep-ignored-snapshots": 4,
     "keep-unfinished-revision": 10,
     "late-end-of-a-lock-call": 5,
-    "late-lock-call-elsewhere": 14,
+    "late-lock-call-elsewhere": 10,
     "lose-a-callback": 3,
     "old-leader-renews": 5,
     "old-leader-revokes": 8,

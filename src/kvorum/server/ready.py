@@ -96,8 +96,8 @@ class DurableLog(Protocol):
     def prepare_snapshot(self, marker: WalSnapshot) -> Batch:
         """Encode the marker of the member's own snapshot."""
 
-    def prepare_deferred(self) -> Batch:
-        """Return the records that wait for the next batch."""
+    def write_deferred(self) -> None:
+        """Write the records that wait for the next batch, without a sync."""
 
 
 @final
@@ -136,7 +136,6 @@ class ReadyLoop:
         self._persisting: Ready | None = None
         self._snap_file_started_at: float | None = None
         self._unsaved: HardState | None = None
-        self._unsaved_at_tick: HardState | None = None
         self._idle: Callable[[], None] | None = None
         self._markers: Final[deque[tuple[WalSnapshot, Callable[[], None]]]] = deque()
 
@@ -153,15 +152,18 @@ class ReadyLoop:
             self._call_soon(self._run)
 
     def tick(self) -> None:
-        """Write a commit index that has waited for a batch since the last tick, and schedule a round.
+        """Write a commit index that no batch has taken, and schedule a round.
 
-        etcd discards the entries after the commit index if it starts a new cluster from this member's files.
+        etcd discards the entries after the commit index if it starts a new cluster from this member's log.
+        There is no sync, because heartbeats and reads would wait for it.
         """
-        waits = self._unsaved is not None and self._unsaved is self._unsaved_at_tick
-        self._unsaved_at_tick = self._unsaved
-        if waits and not self._writer.busy and self._persisting is None and not self._stopped:
-            self._defer_hard_state()
-            self._write_between_readies(self._wal.prepare_deferred(), lambda: None)
+        if self._unsaved is not None and not (self._writer.busy or self._persisting or self._stopped):
+            batch = self._wal.prepare(self._unsaved, ())
+            self._unsaved = None
+            if batch.must_sync:  # too many records have waited
+                self._write_between_readies(batch, lambda: None)
+            else:
+                self._wal.write_deferred()
         self.schedule_round()
 
     def write_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:

@@ -195,9 +195,9 @@ class RecordingWal:
         """Prepare the marker of the member's own snapshot. It replaces no entries, so it is not recorded."""
         return self._wal.prepare_snapshot(marker)
 
-    def prepare_deferred(self) -> Batch:
-        """Prepare the records that ``prepare`` has recorded and deferred."""
-        return self._wal.prepare_deferred()
+    def write_deferred(self) -> None:
+        """Write the deferred records. That makes nothing durable."""
+        self._wal.write_deferred()
 
 
 @final

@@ -39,6 +39,7 @@ from kvorum.sim.peers import MemberPeers, MessagePeers, StreamPeers
 from kvorum.sim.process import Process
 from kvorum.sim.services import ObservedIds, Services
 from kvorum.sim.trace import Trace, ViolationError
+from kvorum.wal.recovery import read_log
 from kvorum.watch.stream import WatchStream
 
 if TYPE_CHECKING:
@@ -119,6 +120,10 @@ class SimulatedMember:
         """Return the current run. The member must be up."""
         assert self.running is not None, f"{self.name} is down"
         return self.running
+
+    def commit_in_files(self) -> int:
+        """Return the commit index that a program finds in the log's files now."""
+        return read_log(str(self.config.wal_path), disk=self.machine.disk).state.commit
 
     # --- starting -----------------------------------------------------------------------------------------
 

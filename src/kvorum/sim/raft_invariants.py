@@ -65,12 +65,11 @@ def _is_idle(running: "Running") -> bool:
 class SyncedLog:
     """The synced part of a member's log: what its disk certainly holds."""
 
-    __slots__ = ("base", "base_term", "commit", "reached", "term", "terms", "vote")
+    __slots__ = ("base", "base_term", "reached", "term", "terms", "vote")
 
     def __init__(self) -> None:
         self.term = 0
         self.vote = NONE
-        self.commit = 0
         self.base = 0
         self.base_term = 0
         self.terms: list[int] = []
@@ -104,7 +103,6 @@ class SyncedLog:
             self.terms += [entry.term for entry in written.entries if entry.index > self.base]
         if written.hard_state is not None:
             self.term, self.vote = written.hard_state.term, written.hard_state.vote
-            self.commit = written.hard_state.commit
         self.note_reached()
 
     def note_reached(self) -> None:
@@ -348,7 +346,7 @@ class RaftChecker:
         log = raft.log
         on_disk = running.parts.raft._hard_state
         found = SyncedLog()
-        found.term, found.vote, found.commit = on_disk.term, on_disk.vote, on_disk.commit
+        found.term, found.vote = on_disk.term, on_disk.vote
         found.base, found.base_term = log.offset, log.offset_term
         found.terms = [log.term(index) for index in range(log.offset + 1, log.stable + 1)]
         found.note_reached()

@@ -286,7 +286,7 @@ class Run:
                 raise ViolationError("quota", f"{member.name} holds {size} bytes")
 
     async def _settle(self) -> None:
-        """Wait until all members have come back, applied everything, and stored the commit index."""
+        """Wait until all members have come back, applied everything, and written the commit index."""
         syncs = SETTLE_SYNCS
         if self._profile.tiny_raft:  # a new member may get each entry of the log by itself
             syncs += max(held.last for held in self._cluster.raft_checker.held.values())
@@ -310,12 +310,10 @@ class Run:
         """Describe what has not settled, for the failure message."""
         cluster = self._cluster
         parts = [f"{member.name} {member.describe()}" for member in cluster.members if member.starts]
-        parts += [
-            f"{one:x} has stored commit {held.commit}" for one, held in cluster.raft_checker.held.items()
-        ]
         parts += [f"lease {lease} is there" for lease in cluster.oracle.model.leases]
         parts += [f"{watcher.name} waits" for watcher in cluster.watchers if not watcher.is_complete]
         parts += ["a client waits" for task in self._tasks if not task.done()]
+        parts += [f"{member.name} has written commit {member.commit_in_files()}" for member in cluster.up]
         return "; ".join(parts)
 
     def _current_members(self) -> list[SimulatedMember]:
@@ -331,13 +329,15 @@ class Run:
             running = member.running
             if running is None or member.stopping or running.node.applied_index != last:
                 return False
-            if running.unfinished_work() or cluster.raft_checker.held[member.id].commit < last:
+            if running.unfinished_work():
                 return False
             if member.id not in running.node.cluster.members:
                 return False  # it was removed, and stops in a moment
         if raft_of(leader.require()).log.last_index != last:
             return False
-        return not cluster.oracle.model.leases and all(watcher.is_complete for watcher in cluster.watchers)
+        if cluster.oracle.model.leases or not all(watcher.is_complete for watcher in cluster.watchers):
+            return False
+        return all(member.commit_in_files() == last for member in self._current_members())
 
     async def _final_requests(self) -> None:
         """Check that every member except learners accepts a write and answers a read."""

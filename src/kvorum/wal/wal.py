@@ -9,7 +9,7 @@ only for cuts.
 
 A change of only the commit index need not be saved (etcd ``raft.MustSync``): a member that lost it receives
 it again. Such a batch has ``must_sync`` False. It stays in memory until the next batch that must be synced,
-so there is nothing to flush or to wait for.
+so there is nothing to flush or to wait for. ``write_deferred`` puts it into the file earlier, without a sync.
 
 When a segment is full, the last batch also carries the head of the next segment. ``flush`` writes this head
 into a preallocated file, renames the file and syncs the directory (etcd ``wal.cut``).
@@ -359,11 +359,6 @@ class Wal:
         self._check_usable()
         return self._place(self._encode_marker(marker), True)
 
-    def prepare_deferred(self) -> Batch:
-        """Return a batch of the records that need no sync, and wait for others. Raises WalFailedError."""
-        self._check_usable()
-        return self._place(b"", True)
-
     def save_snapshot(self, marker: WalSnapshot) -> None:
         """Write the marker of a snapshot and sync.
 
@@ -467,6 +462,13 @@ class Wal:
             raise
         self.bytes_written += len(batch.data)
         return tail.handle
+
+    def write_deferred(self) -> None:
+        """Write the deferred records without a sync, so that they outlive the process. No flush may run.
+
+        They stay deferred: the next batch writes the same bytes again, and syncs them. Raises as ``flush``.
+        """
+        self.write_unsynced(Batch(b"".join(self._deferred), self._offset, False))
 
     def fail(self, error: BaseException) -> None:
         """Make the log unusable after a failed write, or after a failed sync by the caller.
