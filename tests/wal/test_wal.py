@@ -120,6 +120,22 @@ def test_deferred_records_are_bounded() -> None:
     )
 
 
+def test_commit_indexes_are_in_the_file_at_once_and_leave_room_for_another() -> None:
+    """The member defers one more before a snapshot's marker, and expects no batch for it."""
+    disk = MemoryDisk()
+    wal = create(disk, segment_bytes=1 << 20)
+    entries = [entry(index, 1) for index in range(1, 5000)]
+    wal.flush(wal.prepare(HardState(2, VOTE, 0), entries))
+    commit = 0
+    while wal.write_commit(HardState(2, VOTE, commit + 1)):
+        commit += 1
+    assert reopen(disk.copy()).state.commit == commit > 1000
+    assert not wal.prepare(HardState(2, VOTE, commit + 1), []).must_sync
+    wal.flush(wal.prepare(None, [entry(5000)]))
+    log = reopen(disk.copy())
+    assert (log.state.commit, log.entries) == (commit + 1, [*entries, entry(5000)])
+
+
 def test_only_changes_of_term_and_vote_must_be_synced() -> None:
     wal = create(MemoryDisk())
     for state in (HardState(1, 0, 0), HardState(1, VOTE, 0), HardState(2, VOTE, 0)):

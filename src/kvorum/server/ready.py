@@ -96,8 +96,8 @@ class DurableLog(Protocol):
     def prepare_snapshot(self, marker: WalSnapshot) -> Batch:
         """Encode the marker of the member's own snapshot."""
 
-    def write_deferred(self) -> None:
-        """Write the records that wait for the next batch, without a sync."""
+    def write_commit(self, hard_state: HardState) -> bool:
+        """Write a new commit index without a sync. Returns False if it must wait for the next batch."""
 
 
 @final
@@ -157,13 +157,9 @@ class ReadyLoop:
         etcd discards the entries after the commit index if it starts a new cluster from this member's log.
         There is no sync, because heartbeats and reads would wait for it.
         """
-        if self._unsaved is not None and not (self._writer.busy or self._persisting or self._stopped):
-            batch = self._wal.prepare(self._unsaved, ())
+        is_idle = not self._writer.busy and self._persisting is None and not self._stopped
+        if is_idle and self._unsaved is not None and self._wal.write_commit(self._unsaved):
             self._unsaved = None
-            if batch.must_sync:  # too many records have waited
-                self._write_between_readies(batch, lambda: None)
-            else:
-                self._wal.write_deferred()
         self.schedule_round()
 
     def write_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
@@ -290,17 +286,14 @@ class ReadyLoop:
         self._continue(lambda: self._finish_durable(ready), fsync_seconds)
 
     def _start_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
-        self._defer_hard_state()  # the commit index that covers the marker must precede it in the log
-        self._write_between_readies(self._wal.prepare_snapshot(marker), done)
-
-    def _write_between_readies(self, batch: Batch, done: Callable[[], None]) -> None:
         def written(error: BaseException | None, fsync_seconds: float) -> None:
             if error is not None:
                 self._fail(error)
             else:
                 self._continue(done, fsync_seconds)
 
-        self._writer.submit(batch, written)
+        self._defer_hard_state()  # the commit index that covers the marker must precede it in the log
+        self._writer.submit(self._wal.prepare_snapshot(marker), written)
 
     def _defer_hard_state(self) -> None:
         """Hand the newest commit index to the WAL, which writes it with the next batch or when it closes."""

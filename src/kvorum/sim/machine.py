@@ -195,9 +195,9 @@ class RecordingWal:
         """Prepare the marker of the member's own snapshot. It replaces no entries, so it is not recorded."""
         return self._wal.prepare_snapshot(marker)
 
-    def write_deferred(self) -> None:
-        """Write the deferred records. That makes nothing durable."""
-        self._wal.write_deferred()
+    def write_commit(self, hard_state: HardState) -> bool:
+        """Write a commit index. It is not recorded, because that makes nothing durable."""
+        return self._wal.write_commit(hard_state)
 
 
 @final

@@ -9,7 +9,7 @@ only for cuts.
 
 A change of only the commit index need not be saved (etcd ``raft.MustSync``): a member that lost it receives
 it again. Such a batch has ``must_sync`` False. It stays in memory until the next batch that must be synced,
-so there is nothing to flush or to wait for. ``write_deferred`` puts it into the file earlier, without a sync.
+so there is nothing to flush or to wait for. ``write_commit`` puts it into the file earlier, without a sync.
 
 When a segment is full, the last batch also carries the head of the next segment. ``flush`` writes this head
 into a preallocated file, renames the file and syncs the directory (etcd ``wal.cut``).
@@ -463,12 +463,20 @@ class Wal:
         self.bytes_written += len(batch.data)
         return tail.handle
 
-    def write_deferred(self) -> None:
-        """Write the deferred records without a sync, so that they outlive the process. No flush may run.
+    def write_commit(self, hard_state: HardState) -> bool:
+        """Write a change of only the commit index without a sync, so that it outlives the process.
 
-        They stay deferred: the next batch writes the same bytes again, and syncs them. Raises as ``flush``.
+        Call it on the event loop's thread, while no batch is in progress. The record stays deferred: the next
+        batch writes the same bytes again, and syncs them. Raises as ``flush``.
+
+        Returns False, and does nothing, if many records are deferred. So ``prepare`` can still defer one.
         """
+        if self._deferred_bytes >= MAX_DEFERRED_WAL_BYTES // 2:
+            return False
+        batch = self.prepare(hard_state, ())
+        assert not batch.must_sync, "only the commit index has changed"
         self.write_unsynced(Batch(b"".join(self._deferred), self._offset, False))
+        return True
 
     def fail(self, error: BaseException) -> None:
         """Make the log unusable after a failed write, or after a failed sync by the caller.
