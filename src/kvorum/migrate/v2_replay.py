@@ -5,8 +5,8 @@ newer. When etcd restarts, it applies the entries between the two again, and ski
 This module does the same once, when an etcd member is converted.
 
 If the snapshot contains members, or the log starts with its first entry, the v2 tree has the valid member
-list (``snapshot/import_members.py``). Snapshots of etcd 3.7 and later contain none; then the database's list
-is valid.
+list (``snapshot/import_members.py``). If a snapshot of a later release contains none, the database's list is
+valid.
 
 etcd may have had a higher limit on learners, and older releases do not count a learner after its update. So
 the database decides whether a further learner was added. These releases also store an updated learner as a
