@@ -298,7 +298,8 @@ class ReadyLoop:
     def _defer_hard_state(self) -> None:
         """Hand the newest commit index to the WAL, which writes it with the next batch or when it closes."""
         if self._unsaved is not None:
-            self._wal.prepare(self._unsaved, ())
+            batch = self._wal.prepare(self._unsaved, ())
+            assert not batch.must_sync, "the log would have a hole where this batch belongs"
             self._unsaved = None
 
     def _continue(self, finish: Callable[[], None], write_seconds: float = 0.0) -> None:
