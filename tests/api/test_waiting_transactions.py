@@ -29,7 +29,7 @@ def inside(tmp_path: Path) -> Iterator[Inside]:
 
 
 def start(client: Client, request: TxnRequest, count: int) -> list[grpc.Future]:
-    """Make calls that are not answered soon."""
+    """Make calls that are not answered soon. Keep the result: grpcio cancels a call when it is freed."""
     stub = client.channel.unary_unary("/etcdserverpb.KV/Txn")
     return [stub.future(request.SerializeToString()) for _ in range(count)]
 
@@ -50,9 +50,11 @@ def test_writes_are_not_kept_in_parsed_form(inside: Inside) -> None:
         try:
             proposals = inside.node.proposals
             started = inside.call(lambda: proposals.pending + proposals.failed_total)
-            start(client, TxnRequest(compare=COMPARES, success=operations, failure=operations), 100)
+            calls = start(client, TxnRequest(compare=COMPARES, success=operations, failure=operations), 100)
             wait_until(
-                lambda: inside.call(lambda: proposals.pending + proposals.failed_total) >= started + 100
+                lambda: (
+                    inside.call(lambda: proposals.pending + proposals.failed_total) >= started + len(calls)
+                )
             )
             assert tracemalloc.get_traced_memory()[0] < 2_000_000
         finally:
