@@ -43,7 +43,7 @@ from kvorum.snapshot.import_members import MEMBERS, REMOVED, adopt_members
 from kvorum.v2.apply import UnknownMethodError, V2Applier
 from kvorum.v2.membership import V2Members
 from kvorum.v2.store.store import V2Store
-from kvorum.v2.store.tables import members_in
+from kvorum.v2.store.tables import cluster_directories
 
 _INVALID_ENTRY: Final = (
     ValueError,
@@ -87,7 +87,7 @@ class _Replay:
         self._store: Final = store
         self._term = snapshot.metadata.term
         self._v2: Final = V2Store(store, lambda: 0)
-        self._tree_has_members: Final = snapshot.is_empty() or bool(members_in(store, "members"))
+        self._tree_has_members: Final = snapshot.is_empty() or bool(cluster_directories(store).get("members"))
         self._final: Final = Cluster(cluster_id, member_id, store)
         """The members and removed members as the database has them."""
         if self._tree_has_members:

@@ -15,7 +15,7 @@ from typing import Final
 from kvorum.golang import json_text
 from kvorum.logging import hex_id
 from kvorum.tables import BackendTables
-from kvorum.v2.store.tables import members_in
+from kvorum.v2.store.tables import cluster_directories
 
 MEMBERS: Final = b"members"
 REMOVED: Final = b"members_removed"
@@ -35,10 +35,11 @@ def adopt_members(tables: BackendTables, configured: Collection[int] = ()) -> No
         ValueError: the tree's members do not have etcd's format.
     """
     parts: dict[int, dict[str, dict[str, object]]] = {}
-    for name, member in members_in(tables, "members").items():
+    directories = cluster_directories(tables)
+    for name, member in directories.get("members", {}).items():
         nodes = member.children or {}
         parts[int(name, 16)] = {part: json.loads(nodes[part].value) for part in _PARTS if part in nodes}
-    removed = [int(name, 16) for name in members_in(tables, "removed_members")]
+    removed = [int(name, 16) for name in directories.get("removed_members", {})]
     known = {*removed, *(number for number, member in parts.items() if _PARTS[0] in member)}
     in_bucket = (int(key, 16) for key, _ in tables.table(MEMBERS).iterate())
     if parts and known.issuperset(parts) and (parts.keys() == {*configured} or known.issuperset(in_bucket)):

@@ -240,12 +240,11 @@ def select_nodes(records: Iterable[tuple[bytes, bytes]], *, members: bool) -> It
             yield key, record
 
 
-def members_in(tables: BackendTables, directory: str) -> dict[str, TreeNode]:
-    """Return the content of a directory below ``/0``, by name. It is empty if the directory is missing."""
-    content = StoredTree(select_nodes(Records(tables).nodes(), members=True)).root.children or {}
-    for name in (_MEMBERS, directory):
-        content = (content[name].children or {}) if name in content else {}
-    return content
+def cluster_directories(tables: BackendTables) -> dict[str, dict[str, TreeNode]]:
+    """Return the content of each directory in ``/0``, such as ``members``. It reads the whole table."""
+    top = StoredTree(select_nodes(Records(tables).nodes(), members=True)).root.children or {}
+    directories = (top[_MEMBERS].children or {}) if top else {}
+    return {name: node.children or {} for name, node in directories.items()}
 
 
 def sorted_events(records: Iterable[bytes]) -> list[V2Event]:
