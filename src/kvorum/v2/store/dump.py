@@ -106,16 +106,16 @@ def check_size(size: int) -> None:
 def _tree_json(root: TreeNode) -> bytearray:
     """Return the JSON of all nodes. It has the path of each, so it may be far larger than the tree."""
     text = bytearray()
-    before = -1
+    last_level = -1
     for level, path, node in root.walk("/", ordered=True):
-        if level <= before:
-            text += b"}}" * (before - level) + b","
+        if level <= last_level:  # not the first node of its directory: close the deeper directories
+            text += b"}}" * (last_level - level) + b","
         name = f"{lossless_json_string(node.name)}:" if level else ""
         children = "null}" if node.children is None else "{" if node.children else "{}}"
         text += (name + _json_up_to_children(path, node) + children).encode()
         check_size(len(text))
-        before = level
-    text += b"}}" * before
+        last_level = level
+    text += b"}}" * last_level
     return text
 
 

@@ -19,7 +19,7 @@ from kvorum.steps import Steps
 from kvorum.v2.store.errors import RAFT_INTERNAL, V2Error
 from kvorum.v2.store.event import LONG_VALUE, NodeView
 from kvorum.v2.store.node import TreeNode
-from kvorum.v2.store.paths import clean
+from kvorum.v2.store.paths import clean, join
 
 STEP_NODES: Final = 500
 """Nodes in one step, which takes a millisecond."""
@@ -120,7 +120,8 @@ class Listing:
     def write(self, path: str, top: TreeNode) -> Steps[None]:
         """Write the JSON of the node at a clean path, and of its content."""
         # A level is the end of a directory's JSON, the length of its prefix, and its remaining nodes.
-        # ``path`` is that of the last directory or value, so it begins with the prefix of each level.
+        # The prefix is the directory's path and a slash. It is cut from ``path``, which belongs to the last
+        # node, because the prefixes of all levels could take gigabytes.
         levels: list[tuple[str, int, Iterator[TreeNode]]] = [("", path.rindex("/") + 1, iter((top,)))]
         separator = ""
         while levels:
@@ -148,7 +149,7 @@ class Listing:
                 separator = ","
             else:
                 self._add(separator + view.opening(self._trim))
-                levels.append((view.closing(), len(path) + bool(node.name), shown))
+                levels.append((view.closing(), len(join(path, "")), shown))
                 separator = ""
             yield from self._pause_if_full()
         self._end_piece()
