@@ -174,7 +174,7 @@ class ReadyLoop:
         commit index covers entries that the log only contains once the snapshot's marker follows that file.
         """
         self._stopped = True
-        if self._wal.failure is None and self._persisting is None:
+        if not self._failed and self._wal.failure is None and self._persisting is None:
             self._defer_hard_state()
         if self._writer.busy:
             self._idle = idle
