@@ -124,14 +124,18 @@ def test_a_v2_backup(snapshots: int, start_member: StartMember, tmp_path: Path) 
     assert names[0][:2] == names[1][:2] == ["started", "default"]
 
 
-def test_a_v2_backup_of_a_killed_member_has_its_last_write(start_member: StartMember, tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", ["3.4", "3.5"])
+def test_a_v2_backup_of_a_killed_member_has_its_last_write(
+    release: str, start_member: StartMember, tmp_path: Path
+) -> None:
     """A backup and its recovery discard entries after the commit index in the log."""
     old = start_member(process.kvorum_as("3.5.1"), flags=["--enable-v2"])
     for number in range(3):
         ask(old, f"/v2/keys/dir/{number}", b"value=%d" % number, "PUT")
     old.kill()
     made = tmp_path / "backup.etcd"
-    backup(["etcdctl"], old, made, {"ETCDCTL_API": "2"})
+    tool = "etcdctl" if release == "3.4" else process.distro_binary("etcdctl")
+    backup([tool], old, made, {"ETCDCTL_API": "2"})
     with successor(old, process.etcd(), ["--force-new-cluster"], at=made) as new:
         found = ask(new, "/v2/keys/dir?sorted=true")["node"]["nodes"]
     assert [node["value"] for node in found] == ["0", "1", "2"]

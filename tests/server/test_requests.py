@@ -82,17 +82,23 @@ def test_the_attributes_of_a_member_are_written_for_every_release() -> None:
     assert message.v2.Val == '{"name":"m1","clientURLs":["http://127.0.0.1:2379"]}'
 
 
-@given(IDS, st.text(max_size=200), st.binary(max_size=2))
-def test_a_v2_request_is_an_empty_read_for_etcd_3_7(request_id: int, name: str, end: bytes) -> None:
+@given(IDS, st.binary(max_size=2))
+def test_a_v2_request_is_an_empty_read_for_etcd_3_7(request_id: int, end: bytes) -> None:
     body = V2Request("PUT", "/1/key", "value").encode() + end
-    who = Identity(name, 3 if name else 0).encode()
-    data = requests.encode(requests.V2, body, varint(request_id), who)
-    assert requests.decode(data) == (varint(request_id), requests.V2, body, who)
+    data = requests.encode(requests.V2, body, varint(request_id))
+    assert requests.decode(data) == (varint(request_id), requests.V2, body, b"")
     if not end:
         message = InternalRaftRequest.FromString(data)
         assert message.HasField("range")
         assert message.range == RangeRequest()
-        assert message.v2.Path == "/1/key"
+        assert (message.ID, message.v2.Path) == (request_id, "/1/key")
+
+
+def test_a_v2_request_with_a_header_is_decoded() -> None:
+    """Earlier versions of Kvorum have written this form."""
+    body = V2Request("PUT", "/1/key", "value").encode()
+    data = b"\x12" + varint(len(body)) + body + b"\xa2\x06\x02\x08\x07\x1a\x00"
+    assert requests.decode(data) == (b"\x07", requests.V2, body, b"")
 
 
 def test_entries_of_etcds_members_are_decoded() -> None:

@@ -7,7 +7,8 @@ others. 3.6 panics at field 2, unless a member publishes itself or the cluster v
 field 2, and panics if there is no other. So Kvorum writes two fields, and each release finds one that it can
 apply:
 
-- A client's v2 request is followed by an empty RangeRequest, which changes nothing.
+- A client's v2 request is followed by an empty RangeRequest, which changes nothing. Its ID is in field 1 and
+  not in a header, because ``etcdutl backup`` of etcd 3.5 drops all entries that have a header.
 - What a member publishes is written in both forms (``published.py``).
 """
 
@@ -102,7 +103,7 @@ _ID_TAG: Final = b"\x08"
 _MORE_TO_COME: Final = tuple(int.from_bytes(b"\x80" * length + b"\0", "big") for length in range(10))
 """By length minus one: a mask of the continuation bits in a varint of that length."""
 _NUMBER_OF_FAST_TAG: Final = {
-    _TAGS[number][0]: number for number in (V2, RANGE, PUT, DELETE_RANGE, TXN, COMPACTION)
+    _TAGS[number][0]: number for number in (RANGE, PUT, DELETE_RANGE, TXN, COMPACTION)
 }
 _HEADER: Final = 100
 _EMPTY_RANGE: Final = _TAGS[RANGE] + b"\0"
@@ -122,9 +123,9 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     order of their numbers, as Go's generated code writes them.
     """
     request = _TAGS[number] + varint(len(body)) + body
-    header = _HEADER_TAG + varint(len(request_id) + len(identity) + 1) + _ID_TAG + request_id + identity
     if number == V2:
-        return request + header + _EMPTY_RANGE
+        return _ID_TAG + request_id + request + _EMPTY_RANGE
+    header = _HEADER_TAG + varint(len(request_id) + len(identity) + 1) + _ID_TAG + request_id + identity
     if number < _HEADER:
         return request + header
     as_v2_put = _AS_V2_PUT.get(number)
@@ -152,13 +153,10 @@ def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
             except IndexError:
                 return _NOTHING
         end = at + length
-        # Kvorum's own format: the request, then a header with only an ID and a user. Only a v2 request has
-        # anything behind the header.
+        # Kvorum's own format: the request, then a header with only an ID and a user.
         if data[end : end + 2] == _HEADER_TAG and data[end + 3 : end + 4] == _ID_TAG:
             start = end + 4
             stop = len(data)
-            if number == V2 and data.endswith(_EMPTY_RANGE):
-                stop -= len(_EMPTY_RANGE)
             length = stop - start
             if data[end + 2] == length + 1 and data[stop - 1] < 128:
                 header = data[start:stop]
@@ -186,7 +184,7 @@ _NOTHING: Final = (b"\0", NO_REQUEST, b"", b"")
 
 
 def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
-    """Decode entries of etcd's members, and malformed data.
+    """Decode v2 requests, entries of etcd's members, and malformed data.
 
     Several fields with the same number are concatenated, as in protobuf. If there are several requests, the
     one with the lowest field number counts.
