@@ -435,6 +435,8 @@ class Backend:
         try:
             if failpoint.enabled:
                 failpoint.hit("backend_after_commit")
+            # A process that died as a ``CommittedReader`` would prevent the reuse of pages.
+            self._env.reader_check()
             self._begin()
         except (lmdb.Error, OSError) as error:
             raise self.fail("begin a transaction", error) from error
@@ -509,14 +511,6 @@ class Backend:
         snapshot = BackendSnapshot(self, self._env.begin(), dict(self._tables))
         self.snapshots[snapshot] = None
         return snapshot
-
-    def forget_dead_readers(self) -> None:
-        """Free the pages held by a reading process that has died (``lmdb_files.CommittedReader``).
-
-        Does nothing if the database is closed: the process may end later than the member's work.
-        """
-        if self._failure is None:
-            self._env.reader_check()
 
     @property
     def map_bytes(self) -> int:

@@ -179,10 +179,7 @@ class Defragmenter:
             failpoint.hit("defragBeforeCopy")
             failpoint.hit_or_fail("defragdbFail")
         numbers = (backend.map_bytes, *FileIdentity.of(backend.path))
-        try:
-            done = await process.run("kvorum.snapshot.compact_copy", [backend.path, *map(str, numbers), path])
-        finally:
-            backend.forget_dead_readers()
+        done = await process.run("kvorum.snapshot.compact_copy", [backend.path, *map(str, numbers), path])
         work.check_not_replaced()
         if done.code:
             raise OSError(done.error)

@@ -224,13 +224,9 @@ class SnapshotSource:
         for _ in range(_EXPORT_ATTEMPTS):
             await commit_applied(self._store)
             numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
-            try:
-                done = await process.run(
-                    "kvorum.snapshot.export_bbolt", [v2_form, backend.path, *map(str, numbers)], files
-                )
-            finally:
-                # A killed process still counts as a reader of LMDB, which prevents the reuse of pages.
-                backend.forget_dead_readers()
+            done = await process.run(
+                "kvorum.snapshot.export_bbolt", [v2_form, backend.path, *map(str, numbers)], files
+            )
             if done.code != DATABASE_REPLACED:
                 break
         if done.code:
@@ -441,11 +437,7 @@ class SnapshotSink:
         if keep_v2:
             await commit_applied(self._store)
             arguments += [backend.path, *map(str, (backend.map_bytes, *FileIdentity.of(backend.path)))]
-        try:
-            done = await process.run("kvorum.snapshot.import_bbolt", arguments)
-        finally:
-            if keep_v2:
-                backend.forget_dead_readers()
+        done = await process.run("kvorum.snapshot.import_bbolt", arguments)
         if done.code:
             raise TransferError(f"{await self._in_thread(_why_not_converted, source)}: {done.error}")
         records, seconds = done.first_line.split()
