@@ -164,7 +164,7 @@ class OnlyIn:
 ONLY_IN: Final = (
     OnlyIn(
         r"\b_?wal\.(?:prepare|flush)\(",
-        ("server/ready.py", "migrate/force_new_cluster.py", "wal/", "utl/backup.py", "sim/"),
+        ("server/ready.py", "migrate/", "wal/", "utl/backup.py", "sim/"),
         "only the Ready loop writes the WAL of a running member; the others write one before a member starts,"
         " and the simulator damages it",
     ),

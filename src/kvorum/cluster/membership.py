@@ -314,6 +314,12 @@ class Cluster:
         self.mirror.attributes_set(member)
         self._set_publishes_by_v2(member_id, by_v2)
 
+    def clear_version(self) -> None:
+        """Remove the cluster version and the target of a downgrade. The mirror is not changed."""
+        self.version = self.downgrade_target = None
+        for key in (_VERSION_KEY, _DOWNGRADE_KEY):
+            self._cluster_table.delete(key)
+
     def set_version(self, version: str) -> None:
         """Set the cluster version, in the form ``major.minor.0``.
 

@@ -27,33 +27,28 @@ import os
 import re
 import shutil
 import time
-from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final, final
 
-from kvorum import failpoint, layout
+from kvorum import layout
 from kvorum.logging import Logger, hex_id
+from kvorum.migrate.member_folders import MemberFolders, MemberLog, creating
 from kvorum.migrate.v2_replay import ReplayError, replay
 from kvorum.mvcc.backend import SCHEDULED_COMPACT, BackendError, lock_path
-from kvorum.mvcc.install import sync_directory
 from kvorum.mvcc.lmdb_files import BulkWriter
 from kvorum.mvcc.store import Store
-from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot
+from kvorum.raft.types import Snapshot
 from kvorum.snapshot.bbolt_format import BboltError
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.import_bbolt import IMPORT_ERRORS, import_database
 from kvorum.snapshot.schema import KEY, META, SchemaError, etcds_position
-from kvorum.snapshot.snap_file import SnapFileError, Snapshotter, read_snap_file
+from kvorum.snapshot.snap_file import Snapshotter
 from kvorum.v2.store.dump import load_v2
 from kvorum.wal import segments
 from kvorum.wal.disk import OsDisk, lock_like_etcd
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.recovery import valid_snapshots
 from kvorum.wal.segments import LOCK_NAME
-from kvorum.wal.wal import Wal
 
 ORIGIN_FILE: Final = "origin.json"
 _VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
@@ -75,30 +70,6 @@ class Origin:
     last_index: int
     revision: int | None = None
     """The log cannot tell two restored backups apart. None without a database."""
-
-
-@final
-@dataclass(frozen=True)
-class MemberFolders:
-    """The folders of a member. The log may be outside of the member's folder."""
-
-    member: Path
-    wal: Path
-
-    @property
-    def snap(self) -> Path:
-        """The folder of the snapshots and the database."""
-        return self.member / "snap"
-
-    @property
-    def etcd_database(self) -> Path:
-        """The path of etcd's bbolt file."""
-        return self.snap / layout.ETCD_DATABASE_FILE
-
-    @property
-    def database(self) -> Path:
-        """The path of the LMDB file."""
-        return self.snap / layout.DATABASE_FILE
 
 
 @final
@@ -143,7 +114,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
     original = etcd_folders(data_dir, wal_dir)
     target = layout.converted_folder(root)
     if target.is_dir():
-        _check_unchanged(original, target)
+        check_unchanged(original, target)
         return
     unfinished = layout.unfinished(original.member)
     if unfinished.exists() and not original.member.exists():
@@ -183,43 +154,11 @@ def convert(original: MemberFolders, target: MemberFolders) -> Converted:
 
     After an error, nothing of the target is left. Raises the same errors as ``convert_if_needed``.
     """
-    temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
-    if target.wal.is_relative_to(target.member):
-        temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
-    _remove_unfinished(temporary, target)
-    try:
-        with ExitStack() as locks:
-            locks.enter_context(_EtcdLocks(original))
-            done = _Conversion(original, temporary).run()
-        _rename(temporary, target)
-    except BaseException:
-        _remove_unfinished(temporary, target)
-        raise
-    return done
+    with creating(target) as temporary, _EtcdLocks(original):
+        return _Conversion(original, temporary).run()
 
 
-def _remove_unfinished(temporary: MemberFolders, target: MemberFolders) -> None:
-    """Remove what an interrupted conversion has left. It may have renamed the log already."""
-    if temporary.member.exists():
-        shutil.rmtree(target.wal, ignore_errors=True)
-    for folder in (temporary.member, temporary.wal):
-        shutil.rmtree(folder, ignore_errors=True)
-
-
-def _rename(temporary: MemberFolders, target: MemberFolders) -> None:
-    """Rename the folders. The log comes first: the conversion is complete when the member's folder exists."""
-    if failpoint.enabled:
-        failpoint.hit("takeover_before_rename")
-    if not temporary.wal.is_relative_to(temporary.member):
-        temporary.wal.rename(target.wal)
-        sync_directory(str(target.wal.parent))
-        if failpoint.enabled:
-            failpoint.hit("takeover_between_renames")
-    temporary.member.rename(target.member)
-    sync_directory(str(target.member.parent))
-
-
-def _check_unchanged(original: MemberFolders, target: Path) -> None:
+def check_unchanged(original: MemberFolders, target: Path) -> None:
     """Refuse to start if etcd has written to the original since the conversion."""
     try:
         known = Origin(**json.loads((target / ORIGIN_FILE).read_text()))
@@ -229,8 +168,7 @@ def _check_unchanged(original: MemberFolders, target: Path) -> None:
         raise TakeoverError(f"{target / ORIGIN_FILE} cannot be read: {error}") from None
     if not original.member.exists() or not segments.exists(str(original.wal)):
         return  # the original was deleted
-    _, state, entries, snapshot = _read_log(original)
-    now = _origin(original, state, entries, snapshot)
+    now = _origin(original, original.read_log())
     if None in (now.revision, known.revision):  # the file may have been deleted to free space
         now = replace(now, revision=known.revision)
     if now != known or original.database.exists():
@@ -242,11 +180,9 @@ def _check_unchanged(original: MemberFolders, target: Path) -> None:
         )
 
 
-def _origin(
-    original: MemberFolders, state: HardState, entries: Sequence[Entry], snapshot: Snapshot
-) -> Origin:
-    last = entries[-1].index if entries else snapshot.metadata.index
-    return Origin(state.term, state.vote, state.commit, last, _revision_of(original.etcd_database))
+def _origin(original: MemberFolders, log: MemberLog) -> Origin:
+    state = log.state
+    return Origin(state.term, state.vote, state.commit, log.last_index, _revision_of(original.etcd_database))
 
 
 def _revision_of(path: Path) -> int | None:
@@ -260,26 +196,6 @@ def _revision_of(path: Path) -> int | None:
     except (BboltError, FileNotFoundError):
         return None
     return int.from_bytes(max(keys)[:8], "big")
-
-
-def _read_log(places: MemberFolders) -> tuple[Metadata, HardState, list[Entry], Snapshot]:
-    """Return metadata, hard state, and the entries after the newest snapshot that the log knows."""
-    snapshot = _newest_snapshot(places)
-    start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
-    metadata, state, entries = Wal.open_for_read(str(places.wal), start).read_all()
-    return Metadata.FromString(metadata), state, entries, snapshot
-
-
-def _newest_snapshot(places: MemberFolders) -> Snapshot:
-    markers = {(marker.term, marker.index) for marker in valid_snapshots(str(places.wal))}
-    for path in sorted(places.snap.glob("*.snap"), reverse=True):
-        try:
-            snapshot = read_snap_file(str(path))
-        except SnapFileError:
-            continue  # etcd would rename the damaged file, but this directory must not change
-        if (snapshot.metadata.term, snapshot.metadata.index) in markers:
-            return snapshot
-    return EMPTY_SNAPSHOT
 
 
 @final
@@ -326,18 +242,14 @@ class _Conversion:
     def run(self) -> Converted:
         """Create and sync all files."""
         original, target = self._original, self._target
-        metadata, state, entries, snapshot = _read_log(original)
-        origin = _origin(original, state, entries, snapshot)
-        for folder in (target.snap, target.wal):
-            OsDisk().make_dirs(str(folder))
+        log = original.read_log()
+        metadata, snapshot, origin = log.metadata, log.snapshot, _origin(original, log)
         records, left_out = self._make_database(snapshot)
-        index, revision = self._catch_up(metadata, entries, snapshot)
+        index, revision = self._catch_up(log)
         self._copy_log(snapshot)
         if not snapshot.is_empty():
             Snapshotter(str(target.snap)).save(Snapshot(metadata=snapshot.metadata))
         _write_durable(target.member / ORIGIN_FILE, json.dumps(asdict(origin)).encode() + b"\n")
-        for folder in (target.snap, target.wal, target.member):
-            sync_directory(str(folder))
         names = tuple(name.decode("utf-8", "backslashreplace") for name in left_out)
         return Converted(metadata.NodeID, metadata.ClusterID, index, revision, records, names, origin)
 
@@ -384,17 +296,18 @@ class _Conversion:
             f" {snapshot_index}: start etcd again, or restore the member's directory as a whole"
         )
 
-    def _catch_up(self, metadata: Metadata, entries: Sequence[Entry], snapshot: Snapshot) -> tuple[int, int]:
+    def _catch_up(self, log: MemberLog) -> tuple[int, int]:
         """Bring v2 tree, members and configuration to the database's index. Returns index and revision."""
+        metadata, _, snapshot, entries = log
         path = str(self._target.database)
         store = Store.open(path, clock=time.monotonic)
         try:
             index = max(store.consistent_index, snapshot.metadata.index)
-            last = entries[-1].index if entries else snapshot.metadata.index
-            if index > last:
+            if index > log.last_index:
                 raise TakeoverError(
                     f"{self._original.etcd_database} stands at log index {index}, but the log in"
-                    f" {self._original.wal} ends at {last}: restore the member's directory as a whole"
+                    f" {self._original.wal} ends at {log.last_index}: restore the member's directory as a"
+                    " whole"
                 )
             store.consistent_index = index
             replay(store, snapshot, entries, cluster_id=metadata.ClusterID, member_id=metadata.NodeID)

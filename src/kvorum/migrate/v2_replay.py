@@ -94,8 +94,8 @@ class _Replay:
             self._reset_members()
         elif not self._final.members:
             raise ReplayError(
-                "it has no members. `etcdctl backup` writes such a directory from a member of Kvorum: use a"
-                " copy of that member's directory instead"
+                "it has no members. `etcdctl backup` writes such a directory from a member of Kvorum: use"
+                " `kvorumutl backup` instead"
             )
         self._cluster: Final = Cluster(cluster_id, member_id, store)
         if self._tree_has_members:

@@ -2,7 +2,7 @@
 
 The result of applying an entry depends only on the entries before it. So all members that apply the same log
 reach the same state, and no entry can prevent a member from starting. Tests of these two properties use
-``Replica``, which is the state machine of ``Node`` without its other parts.
+``Replica``, which is the state machine of ``Node`` without its other parts. ``kvorumutl backup`` uses it too.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -21,6 +21,7 @@ from kvorum.logging import Logger
 from kvorum.mvcc.backend import KEY_TABLE, META_TABLE
 from kvorum.mvcc.store import Store
 from kvorum.raft import confchange
+from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import Status
 from kvorum.raft.types import ENTRY_NORMAL, ConfChange, ConfChangeV2, ConfState, Entry
@@ -45,8 +46,8 @@ class _Configuration:
     is_leader = False
     conf_change_under_way = False
 
-    def __init__(self) -> None:
-        self._current = confchange.restore(ConfState())
+    def __init__(self, state: ConfState) -> None:
+        self._current = confchange.restore(state)
 
     def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
         self._current = confchange.apply(self._current, change.as_v2())
@@ -150,7 +151,7 @@ class Replica:
         )
         inert = _InertHost(store)
         self._reconfigure: Final = Reconfigure(
-            _Configuration(),
+            _Configuration(decode_conf_state(store.conf_state)),
             self.cluster,
             inert,
             inert,

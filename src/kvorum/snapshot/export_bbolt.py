@@ -32,6 +32,7 @@ from kvorum.snapshot.schema import (
     own_position,
     to_etcd,
     with_storage_version,
+    without_v3,
 )
 from kvorum.v2.store.dump import check_size, pack_records, save_json
 
@@ -73,8 +74,10 @@ class ExportResult:
         return SnapshotPosition(self.index, self.term, decode_conf_state(bytes.fromhex(self.conf_state)))
 
 
-def export(view: CommittedReader, file: BinaryIO) -> int:
+def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True) -> int:
     """Write the committed state into a file; return the file's size in bytes.
+
+    Without ``with_v3``, the file has only the members and the log position.
 
     Raises:
         OSError: the disk failed.
@@ -83,6 +86,8 @@ def export(view: CommittedReader, file: BinaryIO) -> int:
     writer = BboltWriter(file)
     for bucket in BUCKETS:
         records = to_etcd(bucket, view.records(bucket))
+        if not with_v3:
+            records = without_v3(bucket, records)
         if bucket == META:
             records = with_storage_version(records, view.get(b"cluster", CLUSTER_VERSION))
         writer.bucket(bucket, records)

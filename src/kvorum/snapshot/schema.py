@@ -120,6 +120,13 @@ def with_storage_version(
     return iter(sorted(kept.items()))
 
 
+def without_v3(bucket: bytes, records: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """Return only those records of a bucket that describe the members and the log position."""
+    if bucket == META:
+        return (record for record in records if record[0] in (CONSISTENT_INDEX, TERM, CONF_STATE))
+    return records if bucket in (b"cluster", b"members", b"members_removed") else iter(())
+
+
 def from_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Convert records of an etcd bucket to those of Kvorum's table; KeyValues are checked completely.
 

@@ -1,25 +1,34 @@
-"""``convert``: create a Kvorum member's directory from an etcd member's.
+"""``convert``: create a Kvorum member's directory from an etcd member's, or the reverse.
 
-A member does the same when it starts on an etcd directory (``migrate/import_etcd_member.py``). This command
-is for another disk or machine.
+A member converts an etcd directory when it starts on it (``migrate/import_etcd_member.py``). In that
+direction, this command is for another disk or machine.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum import layout
+from kvorum.cluster.membership import Cluster
+from kvorum.migrate.export_etcd_member import write_etcd_files
 from kvorum.migrate.import_etcd_member import (
     Converted,
-    MemberFolders,
     TakeoverError,
+    check_unchanged,
     convert,
     etcd_folders,
     is_etcd_member,
 )
+from kvorum.migrate.member_folders import MemberFolders, creating
+from kvorum.server.log_check import find_mismatch
+from kvorum.utl.datadir import DataDir
+from kvorum.utl.verify import TOGETHER_REMEDY
 from kvorum.wal.disk import OsDisk
 
 
 def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str) -> Converted:
-    """Convert a directory. If that fails, ``out`` is removed. After a kill, the call can be repeated.
+    """Convert an etcd member. If that fails, ``out`` is removed. After a kill, the call can be repeated.
 
     Raises:
         TakeoverError: The source has no stopped etcd member, or the target exists.
@@ -30,18 +39,67 @@ def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str)
         raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
     if not is_etcd_member(original):
         raise TakeoverError(f"{data_dir} is not a data directory of etcd")
-    target = MemberFolders(
-        layout.etcd_member_folder(out), Path(out_wal_dir or layout.etcd_member_folder(out) / "wal")
-    )
-    if out.exists() and (not out.is_dir() or {*out.iterdir()} - {layout.unfinished(target.member)}):
-        raise TakeoverError(f"{out} exists and is not empty")
+    with new_directory(out, out_wal_dir) as target:
+        return convert(original, target)
+
+
+@dataclass(frozen=True)
+class Exported:
+    """The result of a conversion for etcd."""
+
+    member_id: int
+    cluster_id: int
+    last_index: int
+    cluster_version: str | None
+    """etcd starts on the directory only if it is this release or the next one."""
+
+
+def convert_to_etcd(data: DataDir, out: Path, out_wal_dir: str) -> Exported:
+    """Convert a stopped Kvorum member. Failures leave the same as with ``convert_directory``.
+
+    Raises:
+        TakeoverError, DataDirError: The source has no Kvorum member, or the target exists.
+        BackendError, WalError, OSError: The member is running, a file is damaged, or the disk failed.
+    """
+    check_is_kvorum(data)
+    with data.locked():
+        log = MemberFolders(data.member, data.wal).read_log()
+        ids = log.metadata
+        with data.store() as store:
+            if mismatch := find_mismatch(store, ids.NodeID, log.snapshot.metadata, log.entries):
+                raise TakeoverError(f"the database does not belong to the log: {mismatch}; {TOGETHER_REMEDY}")
+            version = Cluster(ids.ClusterID, ids.NodeID, store).version
+        with new_directory(out, out_wal_dir) as target, creating(target) as folders:
+            write_etcd_files(folders, data.database, ids, log.state, log.entries)
+    return Exported(ids.NodeID, ids.ClusterID, log.last_index, version)
+
+
+def check_is_kvorum(data: DataDir) -> None:
+    """Raise TakeoverError if etcd has used a directory last."""
+    original = etcd_folders(str(data.root), data.wal_dir)
+    if data.member != original.member:
+        check_unchanged(original, data.member)
+    elif is_etcd_member(original):
+        raise TakeoverError(f"{data.root} is a data directory of etcd, not of Kvorum")
+
+
+@contextmanager
+def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
+    """Create an empty data directory, and yield the paths of its folders. An error removes it again.
+
+    Raises:
+        TakeoverError: The directory has other content than that of an interrupted call.
+    """
+    target = etcd_folders(str(root), wal_dir)
+    if root.exists() and (not root.is_dir() or {*root.iterdir()} - {layout.unfinished(target.member)}):
+        raise TakeoverError(f"{root} exists and is not empty")
     if target.wal.exists():
         raise TakeoverError(f"{target.wal} exists")
-    fresh = not out.exists()
-    OsDisk().make_dirs(str(out))
+    fresh = not root.exists()
+    OsDisk().make_dirs(str(root))
     try:
-        return convert(original, target)
+        yield target
     except BaseException:
         if fresh:
-            out.rmdir()
+            root.rmdir()
         raise

@@ -23,8 +23,9 @@ from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.store import CompactedError, FutureRevisionError
 from kvorum.text_table import render
 from kvorum.utl.backup import BackupError, Restore, read_backup
-from kvorum.utl.convert import convert_directory
+from kvorum.utl.convert import convert_directory, convert_to_etcd
 from kvorum.utl.datadir import DataDir, DataDirError, LogScan
+from kvorum.utl.directory_backup import back_up_directory
 from kvorum.utl.dump_keys import Selection, dump_history, dump_keys
 from kvorum.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 from kvorum.utl.maintenance import check_migration, defragment, hash_file
@@ -288,17 +289,21 @@ def _migrate(words: Words, params: Params) -> None:
 
 def _convert_options() -> list[Option]:
     return [
-        _of_data_dir("the etcd member's directory (required)"),
-        option("--wal-dir", TEXT, "", "the etcd member's --wal-dir, if it had one"),
+        _of_data_dir("the directory of a stopped member (required)"),
+        *_directory_options(),
+        option("--to-etcd", BOOL, False, "convert a member of Kvorum to one of etcd"),
         option("--out", TEXT, "", "the directory to create (required)"),
         option("--out-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
     ]
 
 
 def _convert(words: Words, params: Params) -> None:
-    """Create a Kvorum member's directory from a stopped etcd member's."""
+    """Convert the directory of a stopped etcd member for Kvorum, or the reverse."""
     _required(params, "data-dir", "out")
     source, out = Path(params["data_dir"]), Path(params["out"])
+    if params["to_etcd"]:
+        _convert_to_etcd(_data_dir(source, params), out, params["out_wal_dir"])
+        return
     done = convert_directory(source, params["wal_dir"], out, params["out_wal_dir"])
     for bucket in done.left_out:
         print(f"skipped the unknown bucket {bucket}", file=sys.stderr)
@@ -308,7 +313,35 @@ def _convert(words: Words, params: Params) -> None:
     )
 
 
+def _convert_to_etcd(data: DataDir, out: Path, out_wal_dir: str) -> None:
+    with ProgressLine(f"Converting {data.root}"):
+        done = convert_to_etcd(data, out, out_wal_dir)
+    print(
+        f"converted member {done.member_id:x} of cluster {done.cluster_id:x}: log up to index"
+        f" {done.last_index}, cluster version {done.cluster_version or 'not decided'}"
+    )
+
+
 # --- backups ------------------------------------------------------------------------------------------------
+
+
+def _backup_options() -> list[Option]:
+    return [
+        _of_data_dir("the directory of a running or stopped member (required)"),
+        *_directory_options(),
+        option("--backup-dir", TEXT, "", "the directory to create (required)"),
+        option("--backup-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
+        option("--with-v3", BOOL, True, "include the data of the v3 API"),
+    ]
+
+
+def _backup(words: Words, params: Params) -> None:
+    """Copy a member with its v2 keys into the directory of a new cluster."""
+    _required(params, "backup-dir", "data-dir")
+    data, out = DataDir(Path(params["data_dir"]), params["wal_dir"]), Path(params["backup_dir"])
+    with ProgressLine(f"Backing up {data.root}"):
+        index = back_up_directory(data, out, params["backup_wal_dir"], with_v3=params["with_v3"])
+    print(f"backed up {data.root} to {out}: log up to index {index}")
 
 
 def _snapshot_status(words: Words, params: Params) -> None:
@@ -397,8 +430,10 @@ TOOL: Final = Tool(
            _hash_options),
         _C("defrag", "", "Free the disk space of deleted data.", _defrag, _defrag_options),
         _C("migrate", "", "Needed only for etcd's files; see convert.", _migrate, _migrate_options),
-        _C("convert", "", "Create a Kvorum member's directory from a stopped etcd member's.", _convert,
+        _C("convert", "", "Convert a stopped etcd member's directory for Kvorum, or the reverse.", _convert,
            _convert_options),
+        _C("backup", "", "Copy a member with its v2 keys into the directory of a new cluster.", _backup,
+           _backup_options),
         _C("snapshot status", "BACKUP", "Print a backup's hash, revision, keys and size.", _snapshot_status),
         _C("snapshot restore", "BACKUP", "Create a member's directory for a new cluster.", _restore,
            _restore_options),

@@ -104,6 +104,11 @@ class V2Members:
         with suppress(V2Error):
             self._store.set(_VERSION, False, version)
 
+    def clear_version(self) -> None:
+        """Remove the cluster's version."""
+        with suppress(V2Error):
+            self._store.delete(_VERSION, False, False)
+
 
 def is_rebuilt(before: Mapping[str, int], now: Mapping[str, int]) -> bool:
     """Return whether ``now`` is from a new tree, and not from a later state of the tree of ``before``.

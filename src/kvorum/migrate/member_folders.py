@@ -1,0 +1,122 @@
+"""The folders of an etcd or Kvorum member: reads their log, and creates new ones atomically."""
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple, final
+
+from kvorum import failpoint, layout
+from kvorum.mvcc.install import sync_directory
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot
+from kvorum.snapshot.snap_file import SnapFileError, read_snap_file
+from kvorum.wal.disk import OsDisk
+from kvorum.wal.record import WalSnapshot
+from kvorum.wal.recovery import valid_snapshots
+from kvorum.wal.wal import Wal
+
+
+class MemberLog(NamedTuple):
+    """A member's IDs, its hard state, its newest snapshot, and the entries after that snapshot."""
+
+    metadata: Metadata
+    state: HardState
+    snapshot: Snapshot
+    entries: list[Entry]
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry, or of the snapshot if no entry follows it."""
+        return self.entries[-1].index if self.entries else self.snapshot.metadata.index
+
+
+@final
+@dataclass(frozen=True)
+class MemberFolders:
+    """The folders of a member. The log may be outside of the member's folder."""
+
+    member: Path
+    wal: Path
+
+    @property
+    def snap(self) -> Path:
+        """The folder of the snapshots and the database."""
+        return self.member / "snap"
+
+    @property
+    def etcd_database(self) -> Path:
+        """The path of etcd's bbolt file."""
+        return self.snap / layout.ETCD_DATABASE_FILE
+
+    @property
+    def database(self) -> Path:
+        """The path of the LMDB file."""
+        return self.snap / layout.DATABASE_FILE
+
+    def read_log(self) -> MemberLog:
+        """Read the log without changing or locking a file.
+
+        Raises:
+            WalError, OSError: the log is damaged, or cannot be read.
+        """
+        snapshot = self._newest_snapshot()
+        start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
+        metadata, state, entries = Wal.open_for_read(str(self.wal), start).read_all()
+        return MemberLog(Metadata.FromString(metadata), state, snapshot, entries)
+
+    def _newest_snapshot(self) -> Snapshot:
+        markers = {(marker.term, marker.index) for marker in valid_snapshots(str(self.wal))}
+        for path in sorted(self.snap.glob("*.snap"), reverse=True):
+            try:
+                snapshot = read_snap_file(str(path))
+            except SnapFileError:
+                continue  # etcd would rename the damaged file, but this directory must not change
+            if (snapshot.metadata.term, snapshot.metadata.index) in markers:
+                return snapshot
+        return EMPTY_SNAPSHOT
+
+
+@contextmanager
+def creating(target: MemberFolders) -> Iterator[MemberFolders]:
+    """Yield empty folders with temporary names. They get the names of ``target`` at the end of the block.
+
+    The block must sync the files that it writes. After an error, nothing is left. After a crash, the next
+    call removes what is left.
+    """
+    temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
+    if target.wal.is_relative_to(target.member):
+        temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
+    _remove_unfinished(temporary, target)
+    try:
+        for folder in (temporary.snap, temporary.wal):
+            OsDisk().make_dirs(str(folder))
+        yield temporary
+        for folder in (temporary.snap, temporary.wal, temporary.member):
+            sync_directory(str(folder))
+        _rename(temporary, target)
+    except BaseException:
+        _remove_unfinished(temporary, target)
+        raise
+
+
+def _remove_unfinished(temporary: MemberFolders, target: MemberFolders) -> None:
+    """Remove what an interrupted call has left. It may have renamed the log already."""
+    if temporary.member.exists():
+        shutil.rmtree(target.wal, ignore_errors=True)
+    for folder in (temporary.member, temporary.wal):
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _rename(temporary: MemberFolders, target: MemberFolders) -> None:
+    """Rename the folders. The log comes first: the files are complete when the member's folder exists."""
+    if failpoint.enabled:
+        failpoint.hit("takeover_before_rename")
+    if not temporary.wal.is_relative_to(temporary.member):
+        temporary.wal.rename(target.wal)
+        sync_directory(str(target.wal.parent))
+        if failpoint.enabled:
+            failpoint.hit("takeover_between_renames")
+    temporary.member.rename(target.member)
+    sync_directory(str(target.member.parent))

@@ -1,0 +1,158 @@
+"""``backup``: a copy of a member with its v2 keys, on which Kvorum and etcd start a new cluster."""
+
+import shutil
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from kvorum.proto import rpc_pb2 as pb
+from tests.conftest import StartMember
+from tests.operating.support import ask, successor, v2_tree
+from tests.support import process
+from tests.support.client import Client
+from tests.support.cluster import LOOSE, forming
+from tests.support.process import Member, Program
+from tests.support.waiting import wait_until
+from tests.utl.conftest import Run, Stopped
+
+FLAGS: Final = ["--snapshot-count=20", "--backend-batch-interval=1h"]
+"""With these, a member takes snapshots, and its last writes are only in its log."""
+
+
+def write(member: Member, count: int) -> None:
+    with Client(member.endpoint) as client:
+        for number in range(count):
+            client.put(b"v3", b"%d" % number)
+            ask(member, f"/v2/keys/dir/{number}", b"value=x", "PUT")
+
+
+@pytest.mark.parametrize(
+    ("program", "flags"),
+    [
+        (process.kvorum, []),
+        (process.kvorum, ["--force-new-cluster"]),
+        (process.etcd34, ["--force-new-cluster", "--enable-v2"]),
+        (process.etcd, ["--force-new-cluster", "--enable-v2"]),
+    ],
+    ids=["kvorum without a flag", "kvorum", "etcd 3.4", "etcd 3.5"],
+)
+@pytest.mark.parametrize("with_v3", [True, False])
+def test_a_backup_of_a_running_member_has_its_last_writes(
+    program: Callable[[], Program],
+    flags: list[str],
+    with_v3: bool,
+    start_member: StartMember,
+    tmp_path: Path,
+    kvorumutl: Run,
+) -> None:
+    old, made = start_member(process.kvorum(), flags=FLAGS), tmp_path / "backup"
+    write(old, 25)
+    done = kvorumutl("backup", "--data-dir", old.data_dir, "--backup-dir", made, f"--with-v3={with_v3}")
+    assert done.stdout.startswith(f"backed up {old.data_dir} to {made}: "), done
+    tree = v2_tree(old)
+    with Client(old.endpoint) as client:
+        before = client.status().header
+    old.stop()
+    with successor(old, program(), flags, at=made) as new, Client(new.endpoint) as client:
+        assert v2_tree(new) == tree
+        assert client.get(b"v3") == (b"24" if with_v3 else None)
+        after = client.status().header
+        assert {after.cluster_id, after.member_id}.isdisjoint({before.cluster_id, before.member_id})
+        write(new, 1)
+
+
+@pytest.mark.parametrize("state", ["killed", "running"])
+def test_a_backup_of_each_member_of_a_cluster(state: str, tmp_path: Path, kvorumutl: Run) -> None:
+    """The commit index on a member's disk is older than its last answer."""
+    with forming(tmp_path, [process.kvorum()] * 3, (*LOOSE, *FLAGS)) as cluster:
+        for at, old in enumerate(cluster.members):
+            write(old, 11 + at)
+            made = tmp_path / f"backup of {old.name}"
+            if state == "killed":
+                old.kill()
+            assert kvorumutl("backup", "--data-dir", old.data_dir, "--backup-dir", made).status == 0
+            old.stop()
+            with successor(old, process.kvorum(), at=made) as new, Client(new.endpoint) as client:
+                assert len(client.member_list().members) == 1
+                assert len(ask(new, "/v2/keys/dir")["node"]["nodes"]) == 11 + at
+            old.start()
+            cluster.wait_leader()
+
+
+def test_backups_beside_writes_and_defragmentations(
+    start_member: StartMember, tmp_path: Path, kvorumutl: Run
+) -> None:
+    member = start_member(process.kvorum(), flags=["--snapshot-count=20", "--max-snapshots=1"])
+    acknowledged, stop = [0], threading.Event()
+
+    def work() -> None:
+        with Client(member.endpoint) as client:
+            while not stop.is_set():
+                acknowledged.append(client.put(b"key", b"x" * 1000).header.revision)
+                if len(acknowledged) % 200 == 0:
+                    client.call(
+                        "etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse
+                    )
+
+    with ThreadPoolExecutor(1) as pool:
+        working = pool.submit(work)
+        try:
+            for number in range(5):
+                wait_until(lambda: len(acknowledged) > 190 * number or working.done(), "more writes")  # noqa: B023
+                least, made = acknowledged[-1], tmp_path / str(number)
+                assert kvorumutl("backup", "--data-dir", member.data_dir, "--backup-dir", made).status == 0
+                status = kvorumutl("snapshot", "status", made / "member" / "snap" / "db")
+                assert int(status.stdout.split(", ")[1]) >= least
+        finally:
+            stop.set()
+        working.result()
+
+
+def test_a_backup_of_a_converted_directory_has_kvorums_writes(
+    start_member: StartMember, tmp_path: Path, kvorumutl: Run
+) -> None:
+    """The folder ``member`` still has etcd's files. If etcd uses them again, Kvorum's are the old ones."""
+    etcd = start_member(process.etcd(), flags=["--enable-v2"])
+    etcd.stop()
+    with successor(etcd, process.kvorum()) as kvorum:
+        write(kvorum, 2)
+        assert kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "a").status == 0
+    with successor(etcd, process.kvorum(), at=tmp_path / "a") as restored:
+        assert len(ask(restored, "/v2/keys/dir")["node"]["nodes"]) == 2
+    write(etcd.start(), 1)
+    done = kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "b")
+    assert (done.status, "the two differ" in done.stderr) == (1, True)
+
+
+def test_a_failed_backup_leaves_nothing(stopped: Stopped, tmp_path: Path, kvorumutl: Run) -> None:
+    made = tmp_path / "backup"
+    stopped.database.write_bytes(b"")
+    done = kvorumutl("backup", "--data-dir", stopped.root, "--backup-dir", made)
+    assert (done.status, done.stderr.count("\n"), made.exists()) == (1, 1, False)
+    shutil.copytree(stopped.snap, made)
+    assert "is not empty" in kvorumutl("backup", "--data-dir", stopped.root, "--backup-dir", made).stderr
+
+
+_DIES_AS_A_READER: Final = """
+import os, sys
+from kvorum.mvcc.lmdb_files import CommittedReader, FileIdentity
+reader = CommittedReader(sys.argv[1], 1 << 30, FileIdentity.of(sys.argv[1]))
+os._exit(0)
+"""
+
+
+def test_a_killed_backup_does_not_make_the_database_grow(start_member: StartMember) -> None:
+    """LMDB keeps all pages that a reader may need, until the member finds that the reader is dead."""
+    member = start_member(process.kvorum(), flags=["--backend-batch-limit=1"])
+    database = member.data_dir / "member" / "snap" / "kvorum.lmdb"
+    subprocess.run([sys.executable, "-c", _DIES_AS_A_READER, database], check=True)
+    with Client(member.endpoint) as client:
+        for _ in range(40):
+            client.compact(client.put(b"key", bytes(500_000)).header.revision, physical=True)
+    assert database.stat().st_size < 10_000_000
