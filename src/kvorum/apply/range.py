@@ -7,7 +7,6 @@ of limit and bounds.
 
 import sys
 from collections.abc import Callable, Sequence
-from itertools import chain, repeat
 from typing import Final, Protocol, final
 
 from kvorum import errors
@@ -320,11 +319,14 @@ def encode(kvs: Sequence[bytes], count: int, more: bool) -> bytes:
     tail = (_MORE if more else b"") + (_COUNT_TAG + varint(count) if count else b"")
     if len(kvs) == 1:
         return b"".join((_KVS_TAG, varint(len(kvs[0])), kvs[0], tail))
+    parts = [_KVS_TAG, b"", b""] * len(kvs)
     try:
-        sizes = [*map(SHORT_VARINTS.__getitem__, map(len, kvs))]
+        parts[1::3] = [SHORT_VARINTS[len(kv)] for kv in kvs]
     except IndexError:
-        sizes = [varint(len(kv)) for kv in kvs]
-    return b"".join((*chain.from_iterable(zip(repeat(_KVS_TAG), sizes, kvs, strict=False)), tail))
+        parts[1::3] = [varint(len(kv)) for kv in kvs]
+    parts[2::3] = kvs
+    parts.append(tail)
+    return b"".join(parts)
 
 
 def _within_bounds(

@@ -23,8 +23,6 @@ STEP_BYTES: Final = 1024 * 1024
 """A step ends after this many bytes of KeyValues, or of keys."""
 FETCHED_AT_ONCE: Final = 64
 """The maximum number of KeyValues in a small range, which is read without a scan."""
-_UNMEASURED_RECORDS: Final = 8
-"""Number of KeyValues fetched before their size is checked; each may have MAX_REQUEST_BYTES."""
 _CHANGES_WORTH_COUNTING: Final = 1000
 """A count at an old revision reads at least this many changes before it visits each key instead."""
 _RECORDS_PER_KEY: Final = 3
@@ -63,13 +61,16 @@ def main_of_read(store: Store, current: int, revision: int) -> int:
 
 def fetch_batch(store: Store, revisions: list[bytes]) -> list[bytes]:
     """Fetch the KeyValues of packed revisions: all of them, or only the first ones if they are large."""
+    get, db = store.backend.txn.get, store.backend.key_db
     kvs: list[bytes] = []
     size = 0
-    while len(kvs) < len(revisions) and size < STEP_BYTES:
-        count = _UNMEASURED_RECORDS if kvs else 1  # if the first is large, the others probably are as well
-        fetched = store.fetch(revisions[len(kvs) : len(kvs) + count])
-        size += sum(map(len, fetched))
-        kvs += fetched
+    for revision in revisions:
+        kv = get(revision, None, db)
+        assert kv is not None, "the index has a revision without a record"
+        kvs.append(kv)
+        size += len(kv)
+        if size >= STEP_BYTES:
+            break
     return kvs
 
 

@@ -461,17 +461,11 @@ class Store:
         """Return a key's KeyValue at a revision, not before ``intact_revision``; None if it has none."""
         self.ranges += 1
         packed = self.index.get_at(key, revision)
-        return None if packed is None else self.fetch([packed])[0]
+        return None if packed is None else self.record(packed)
 
     def fetch(self, revisions: list[bytes]) -> list[bytes]:
         """Return the KeyValues of packed revisions that exist."""
-        if len(revisions) < 2:
-            txn, db = self.backend.txn, self.backend.key_db
-            kvs = [kv for kv in (txn.get(found, None, db) for found in revisions) if kv is not None]
-        else:
-            kvs = [kv for _, kv in self.backend.txn.cursor(self.backend.key_db).getmulti(revisions)]
-        assert len(kvs) == len(revisions), "the index has a revision without a record"
-        return kvs
+        return [self.record(revision) for revision in revisions]
 
     # --- compaction and hashes ----------------------------------------------------------------------------
 
