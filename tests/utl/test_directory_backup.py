@@ -156,3 +156,28 @@ def test_a_killed_backup_does_not_make_the_database_grow(start_member: StartMemb
         for _ in range(40):
             client.compact(client.put(b"key", bytes(500_000)).header.revision, physical=True)
     assert database.stat().st_size < 10_000_000
+
+
+@pytest.mark.parametrize("state", ["stopped", "running"])
+def test_an_old_copy_of_the_log_is_refused(
+    state: str, start_member: StartMember, tmp_path: Path, kvorumutl: Run
+) -> None:
+    member = start_member(process.kvorum(), flags=["--backend-batch-limit=1"])
+    shutil.copytree(member.data_dir / "member" / "wal", tmp_path / "old log")
+    write(member, 3)
+    member.stop()
+    if state == "running":
+        member.start()
+    places = ("--data-dir", member.data_dir, "--wal-dir", tmp_path / "old log")
+    done = kvorumutl("backup", *places, "--backup-dir", tmp_path / "backup")
+    assert (done.status, "does not belong to the log" in done.stderr) == (1, True)
+
+
+def test_a_folder_with_the_temporary_name_of_the_log_is_kept(
+    stopped: Stopped, tmp_path: Path, kvorumutl: Run
+) -> None:
+    other = tmp_path / "log.tmp" / "other data"
+    other.mkdir(parents=True)
+    places = ("--backup-dir", tmp_path / "backup", "--backup-wal-dir", tmp_path / "log")
+    done = kvorumutl("backup", "--data-dir", stopped.root, *places)
+    assert (done.status, done.stderr.endswith("log.tmp: file exists\n"), other.exists()) == (1, True, True)

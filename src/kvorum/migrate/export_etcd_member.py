@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.limits import INITIAL_MAP_BYTES
+from kvorum.migrate.import_etcd_member import TakeoverError
 from kvorum.migrate.member_folders import MemberFolders
 from kvorum.mvcc.lmdb_files import CommittedReader
 from kvorum.proto.etcdserver_pb2 import Metadata
@@ -16,7 +17,7 @@ from kvorum.raft.types import Entry, HardState, Snapshot, SnapshotMetadata
 from kvorum.snapshot.export_bbolt import export
 from kvorum.snapshot.schema import META, own_position
 from kvorum.snapshot.snap_file import Snapshotter
-from kvorum.v2.store.dump import save_json
+from kvorum.v2.store.dump import lacks_after, save_json
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.wal import Wal
 
@@ -41,14 +42,18 @@ def write_etcd_files(
         with_v3: False leaves out the keys, leases, users and alarms of the v3 API.
 
     Raises:
+        TakeoverError: the v2 tree is incomplete (``v2/recovery.py``).
         BackendError, OSError: the database cannot be read, or the disk failed.
     """
     with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view:
         position = own_position(lambda key: view.get(META, key))
         if position.index:  # otherwise the log has all data, and etcd creates its database
+            tree = save_json(view)
+            if lacks_after(tree) is not None:
+                raise TakeoverError("the member still waits for the v2 keys of another member: use that one")
             _write_database(view, target.etcd_database, with_v3)
             start = SnapshotMetadata(position.conf_state, position.index, position.term)
-            Snapshotter(str(target.snap)).save(Snapshot(save_json(view), start))
+            Snapshotter(str(target.snap)).save(Snapshot(tree, start))
     wal = Wal.create(str(target.wal), metadata.SerializeToString())
     try:
         if position.index:

@@ -60,12 +60,7 @@ def remove_other_members(
     """
     wal, metadata, state, entries = recovered
     commit = max(state.commit, applied)  # applied entries were committed, even if the log doesn't say so
-    kept = [
-        Entry(entry.term, entry.index, ENTRY_NORMAL, b"")
-        if entry.index > commit and _removes_vote(entry, local.id)
-        else entry
-        for entry in entries
-    ]
+    kept = keep_vote(entries, commit, local.id)
     uncertain = [entry for entry in kept if entry.index > commit]
     if uncertain:
         log.info(
@@ -88,11 +83,20 @@ def remove_other_members(
     return Recovered(wal, metadata, forced, kept + added)
 
 
-def _removes_vote(entry: Entry, local: int) -> bool:
-    """Return whether an entry takes away the vote of the member ``local``.
+def keep_vote(entries: Sequence[Entry], commit: int, local: int) -> list[Entry]:
+    """Return the entries, with empty ones for those after ``commit`` that take away the vote of ``local``.
 
     Such a change must not take effect if it may be uncommitted: it would remove the only remaining member.
     """
+    return [
+        Entry(entry.term, entry.index, ENTRY_NORMAL, b"")
+        if entry.index > commit and _removes_vote(entry, local)
+        else entry
+        for entry in entries
+    ]
+
+
+def _removes_vote(entry: Entry, local: int) -> bool:
     change = _change_of(entry)
     return change is not None and any(
         step.node_id == local and step.type in (CONF_CHANGE_REMOVE_NODE, CONF_CHANGE_ADD_LEARNER_NODE)

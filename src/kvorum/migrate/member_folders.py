@@ -1,5 +1,7 @@
 """The folders of an etcd or Kvorum member: reads their log, and creates new ones atomically."""
 
+import errno
+import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -84,11 +86,16 @@ def creating(target: MemberFolders) -> Iterator[MemberFolders]:
 
     The block must sync the files that it writes. After an error, nothing is left. After a crash, the next
     call removes what is left.
+
+    Raises:
+        FileExistsError: another folder has the temporary name of the log.
     """
     temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
     if target.wal.is_relative_to(target.member):
         temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
     _remove_unfinished(temporary, target)
+    if os.path.lexists(temporary.wal):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(temporary.wal))
     try:
         for folder in (temporary.snap, temporary.wal):
             OsDisk().make_dirs(str(folder))
@@ -102,11 +109,13 @@ def creating(target: MemberFolders) -> Iterator[MemberFolders]:
 
 
 def _remove_unfinished(temporary: MemberFolders, target: MemberFolders) -> None:
-    """Remove what an interrupted call has left. It may have renamed the log already."""
+    """Remove what an interrupted call has left. It may have renamed the log already.
+
+    The member's temporary folder is created first and removed last. Without it, the others are not from here.
+    """
     if temporary.member.exists():
-        shutil.rmtree(target.wal, ignore_errors=True)
-    for folder in (temporary.member, temporary.wal):
-        shutil.rmtree(folder, ignore_errors=True)
+        for folder in (target.wal, temporary.wal, temporary.member):
+            shutil.rmtree(folder, ignore_errors=True)
 
 
 def _rename(temporary: MemberFolders, target: MemberFolders) -> None:

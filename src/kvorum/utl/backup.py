@@ -148,7 +148,9 @@ class Restore:
         member, log = Path(os.path.realpath(data.member)), Path(os.path.realpath(data.wal))
         is_inside = log.is_relative_to(member)
         wal = unfinished / log.relative_to(member) if is_inside else layout.unfinished(data.wal)
-        _remove(unfinished, wal)
+        if wal.exists() and not unfinished.exists():  # not from an interrupted call
+            raise BackupError(f'"{wal}" exists')
+        _remove(wal, unfinished)
         try:
             for folder in (data.root, unfinished, snap):
                 OsDisk().make_dirs(str(folder))
@@ -160,7 +162,7 @@ class Restore:
                 wal.rename(data.wal)
                 sync_directory(str(data.wal.parent))
         except BaseException as error:
-            _remove(data.wal, data.member, unfinished, wal)
+            _remove(data.wal, data.member, wal, unfinished)
             if isinstance(error, _DAMAGE):
                 raise _damaged(self.source, error) from error
             raise

@@ -4,8 +4,10 @@ A member converts an etcd directory when it starts on it (``migrate/import_etcd_
 direction, this command is for another disk or machine.
 """
 
+import fcntl
+import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,12 +25,11 @@ from kvorum.migrate.import_etcd_member import (
 from kvorum.migrate.member_folders import MemberFolders, creating
 from kvorum.server.log_check import find_mismatch
 from kvorum.utl.datadir import DataDir
-from kvorum.utl.verify import TOGETHER_REMEDY
 from kvorum.wal.disk import OsDisk
 
 
 def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str) -> Converted:
-    """Convert an etcd member. If that fails, ``out`` is removed. After a kill, the call can be repeated.
+    """Convert an etcd member. If that fails, ``out`` is removed.
 
     Raises:
         TakeoverError: The source has no stopped etcd member, or the target exists.
@@ -67,7 +68,7 @@ def convert_to_etcd(data: DataDir, out: Path, out_wal_dir: str) -> Exported:
         ids = log.metadata
         with data.store() as store:
             if mismatch := find_mismatch(store, ids.NodeID, log.snapshot.metadata, log.entries):
-                raise TakeoverError(f"the database does not belong to the log: {mismatch}; {TOGETHER_REMEDY}")
+                raise TakeoverError(f"the database does not belong to the log: {mismatch}; check --wal-dir")
             version = Cluster(ids.ClusterID, ids.NodeID, store).version
         with new_directory(out, out_wal_dir) as target, creating(target) as folders:
             write_etcd_files(folders, data.database, ids, log.state, log.entries)
@@ -85,21 +86,36 @@ def check_is_kvorum(data: DataDir) -> None:
 
 @contextmanager
 def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
-    """Create an empty data directory, and yield the paths of its folders. An error removes it again.
+    """Create and lock an empty data directory, and yield the paths of its folders. An error removes it again.
 
     Raises:
-        TakeoverError: The directory has other content than that of an interrupted call.
+        TakeoverError: The directory is in use, or has other content than that of an interrupted call.
     """
-    target = etcd_folders(str(root), wal_dir)
-    if root.exists() and (not root.is_dir() or {*root.iterdir()} - {layout.unfinished(target.member)}):
+    target = etcd_folders(os.path.realpath(root), wal_dir and os.path.realpath(wal_dir))
+    if root.exists() and (not root.is_dir() or {*os.listdir(root)} - {layout.unfinished(target.member).name}):
         raise TakeoverError(f"{root} exists and is not empty")
     if target.wal.exists():
         raise TakeoverError(f"{target.wal} exists")
     fresh = not root.exists()
     OsDisk().make_dirs(str(root))
+    with _locked(root):
+        try:
+            yield target
+        except BaseException:
+            if fresh:
+                with suppress(OSError):
+                    root.rmdir()
+            raise
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
-        yield target
-    except BaseException:
-        if fresh:
-            root.rmdir()
-        raise
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise TakeoverError(f"another process is writing to {directory}") from None
+        yield
+    finally:
+        os.close(descriptor)

@@ -13,11 +13,13 @@ on it. The command has three steps:
 Source: etcd 3.5 ``etcdutl/backup_command.go``, for the flags.
 """
 
+import asyncio
 import os
 import secrets
+import sys
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -26,24 +28,30 @@ from kvorum.cluster.membership import MemberInfo
 from kvorum.limits import INITIAL_MAP_BYTES
 from kvorum.logging import Logger
 from kvorum.migrate.export_etcd_member import write_etcd_files
+from kvorum.migrate.force_new_cluster import keep_vote
 from kvorum.migrate.member_folders import MemberFolders, MemberLog, creating
-from kvorum.mvcc.backend import BackendError, lock_path
-from kvorum.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
+from kvorum.mvcc.backend import lock_path
+from kvorum.mvcc.lmdb_files import CommittedReader, FileIdentity
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import NONE, ConfState, Entry, HardState
 from kvorum.server.replay import Replica
+from kvorum.snapshot import process
+from kvorum.snapshot.schema import META, SnapshotPosition, own_position
 from kvorum.utl.backup import BackupError
 from kvorum.utl.convert import check_is_kvorum, new_directory
 from kvorum.utl.datadir import DataDir
-from kvorum.utl.verify import TOGETHER_REMEDY
 from kvorum.v2.membership import V2Members
 from kvorum.wal.errors import WalError, WalLockedError
 
 _ATTEMPTS: Final = 5
 """A running member may replace or remove a file while it is read, but not five times in a row."""
 _RETRY_SECONDS: Final = 0.5
+
+
+class _DisturbedError(BackupError):
+    """The files of a running member could not be read. Another attempt may succeed."""
 
 
 def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool) -> int:
@@ -56,10 +64,10 @@ def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bo
     check_is_kvorum(data)
     with new_directory(out, out_wal_dir) as target, creating(target) as folders:
         copy = folders.database
-        log = _copy_member(data, copy)
+        old, entries = _copy_member(data, copy)
         store = Store.open(str(copy), clock=time.monotonic, synced=False)
         try:
-            metadata = _make_new_cluster(store, log)
+            metadata = _make_new_cluster(store, old, entries)
             state = HardState(store.term, NONE, store.consistent_index)
         finally:
             store.close()
@@ -69,51 +77,79 @@ def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bo
     return state.commit
 
 
-def _copy_member(data: DataDir, copy: Path) -> MemberLog:
-    """Read a member's log, and copy its database."""
-    for attempts_left in reversed(range(_ATTEMPTS)):
-        with ExitStack() as locks:
-            try:
-                locks.enter_context(data.locked())
-            except WalLockedError:
-                pass
-            else:
-                return _copy_once(data, copy, is_running=False)
+def _copy_member(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
+    """Copy a member's database. Returns its IDs, and the log entries that the copy lacks."""
+    for _ in range(_ATTEMPTS - 1):
         try:
-            return _copy_once(data, copy, is_running=True)
-        except (BackupError, BackendError, WalError, FileNotFoundError):
-            if not attempts_left:
-                raise
-        copy.unlink(missing_ok=True)
-        time.sleep(_RETRY_SECONDS)
-    raise AssertionError("the last attempt returns or raises")
+            return _copy_once(data, copy)
+        except _DisturbedError:
+            copy.unlink(missing_ok=True)
+            time.sleep(_RETRY_SECONDS)
+    return _copy_once(data, copy)
 
 
-def _copy_once(data: DataDir, copy: Path, *, is_running: bool) -> MemberLog:
+def _copy_once(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
     """Make one attempt. The log comes first, because the member removes entries that its database has."""
-    log = MemberFolders(data.member, data.wal).read_log()
-    path = str(data.database)
-    identity = FileIdentity.of(path) if is_running else None
-    try:
-        with CommittedReader(path, INITIAL_MAP_BYTES + 2 * os.path.getsize(path), identity) as view:
+    folders = MemberFolders(data.member, data.wal)
+    with suppress(WalLockedError), data.locked():
+        log = folders.read_log()
+        with CommittedReader(str(data.database), INITIAL_MAP_BYTES, None) as view:
             view.copy_to(str(copy))
-            # A member that restarts makes a new lock file, and then reuses the pages of this reader.
-            if is_running and FileIdentity.of(path) != identity:
-                raise FileReplacedError(path)
-    except FileReplacedError:
-        raise BackupError(f"the member has replaced {path} meanwhile: try again") from None
-    return log
+        return log.metadata, _entries_after(_position_of(copy), log)
+    try:
+        log = folders.read_log()
+        _copy_beside_member(str(data.database), copy)
+        position = _position_of(copy)
+        # The member has gone on since. It may have applied later entries, or those of a new leader.
+        is_newer = position.index > log.last_index or position.term > log.state.term
+        if is_newer and folders.read_log().last_index >= position.index:
+            return log.metadata, []
+        return log.metadata, _entries_after(position, log)
+    except (BackupError, WalError, FileNotFoundError) as error:
+        raise _DisturbedError(str(error)) from error
 
 
-def _make_new_cluster(store: Store, log: MemberLog) -> Metadata:
+def _position_of(database: Path) -> SnapshotPosition:
+    with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view:
+        return own_position(lambda key: view.get(META, key))
+
+
+def _entries_after(position: SnapshotPosition, log: MemberLog) -> list[Entry]:
+    """Return the entries that a database lacks. Raises BackupError if the log does not have its last one."""
+    start = log.snapshot.metadata
+    known = {(start.index, start.term), *((entry.index, entry.term) for entry in log.entries)}
+    if (position.index, position.term) not in known:
+        raise BackupError(
+            f"the database does not belong to the log, which lacks its entry {position.index} of term"
+            f" {position.term}: check --wal-dir"
+        )
+    entries = log.entries[position.index - start.index :]
+    return keep_vote(entries, log.state.commit, log.metadata.NodeID)
+
+
+def _copy_beside_member(path: str, copy: Path) -> None:
+    """Copy the database of a running member.
+
+    A member that restarts makes a new lock file, and then overwrites the pages of the reader. That can crash
+    the reader, so it is a separate process.
+    """
+    identity = FileIdentity.of(path)
+    numbers = (INITIAL_MAP_BYTES + 2 * os.path.getsize(path), *identity)
+    done = asyncio.run(process.run("kvorum.snapshot.compact_copy", [path, *map(str, numbers), str(copy)]))
+    if FileIdentity.of(path) != identity:
+        raise BackupError(f"the member has restarted, or has replaced {path}: try again")
+    if done.code:
+        raise BackupError(done.error)
+
+
+def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry]) -> Metadata:
     """Apply the rest of the log, and replace the members by a new one. Returns the new IDs."""
-    old = log.metadata
-    replica = Replica(store, Logger([]), cluster_id=old.ClusterID, member_id=old.NodeID)
-    for entry in _unapplied(store, log):
+    replica = Replica(
+        store, Logger([]), cluster_id=old.ClusterID, member_id=old.NodeID, max_learners=sys.maxsize
+    )
+    for entry in entries:
         replica.apply((entry,))
         store.commit_if_due(time.monotonic())
-    if replica.v2.lacks_after is not None:
-        raise BackupError("the member still waits for the v2 keys of another member: back up that one")
     cluster, local = replica.cluster, replica.cluster.local
     if local is None:
         raise BackupError("the member has not joined its cluster yet, or was removed: back up another one")
@@ -126,14 +162,3 @@ def _make_new_cluster(store: Store, log: MemberLog) -> Metadata:
     V2Members(replica.v2).clear_version()
     store.conf_state = encode_conf_state(ConfState((new_id,)))
     return Metadata(NodeID=new_id, ClusterID=request_ids.cluster_id([new_id]))
-
-
-def _unapplied(store: Store, log: MemberLog) -> Sequence[Entry]:
-    """Return the entries that follow the last one in the database."""
-    start = log.snapshot.metadata
-    applied = store.consistent_index - start.index
-    if applied < 0:
-        raise BackupError(f"the database is older than the start of the log: {TOGETHER_REMEDY}")
-    if 0 < applied <= len(log.entries) and log.entries[applied - 1].term != store.term:
-        return ()  # a new leader has replaced these entries since they were read
-    return log.entries[applied:]
