@@ -5,7 +5,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -22,6 +22,7 @@ from tests.support.client import Client
 from tests.support.cluster import Cluster, forming
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, Program
+from tests.support.waiting import wait_until
 from tests.support.workload import everything, same_everywhere
 
 pytestmark = pytest.mark.slow
@@ -159,6 +160,24 @@ def test_an_interrupted_conversion_is_repeated(
     shutil.rmtree(old.data_dir / "member.kvorum")
     assert (fingerprints(old.data_dir), fingerprints(tmp_path / "log")) == files
     assert (tmp_path / "log.kvorum").is_dir()
+
+
+def test_a_second_start_does_not_disturb_a_conversion(start_member: StartMember) -> None:
+    """It would remove the temporary folder, and the first member would start with an empty one."""
+    old = start_member(process.etcd(), flags=SMALL)
+    history(old)
+    before = look(old)
+    old.stop()
+    with closing(successor(old, process.kvorum())) as first:
+        first.start(failpoints="takeover_before_rename=sleep(1)", wait=False)
+        wait_until(lambda: (old.data_dir / "member.kvorum.tmp" / "origin.json").exists() or None, "the copy")
+        first.pause()
+        with closing(Member(process.kvorum(), old.data_dir).start(wait=False)) as second:
+            assert second.wait_exit() == 1
+            assert "another process is writing to it" in second.log_tail()
+        first.resume()
+        first.wait_ready()
+        assert look(first) == before
 
 
 def test_by_command(

@@ -1,10 +1,11 @@
 """The folders of an etcd or Kvorum member: reads their log, and creates new ones atomically."""
 
 import errno
+import fcntl
 import os
 import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, final
@@ -15,6 +16,7 @@ from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot
 from kvorum.snapshot.snap_file import SnapFileError, read_snap_file
 from kvorum.wal.disk import OsDisk
+from kvorum.wal.errors import SnapshotNotFoundError
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.recovery import valid_snapshots
 from kvorum.wal.wal import Wal
@@ -63,21 +65,25 @@ class MemberFolders:
         Raises:
             WalError, OSError: the log is damaged, or cannot be read.
         """
-        snapshot = self._newest_snapshot()
+        # The newest file nearly always has its marker. A running member would purge it during a search.
+        with suppress(SnapshotNotFoundError):
+            log = self._read_after(next(self._snapshots(), EMPTY_SNAPSHOT))
+            if log.snapshot.metadata.index <= log.state.commit:
+                return log
+        markers = {(marker.term, marker.index) for marker in valid_snapshots(str(self.wal))}
+        marked = (one for one in self._snapshots() if (one.metadata.term, one.metadata.index) in markers)
+        return self._read_after(next(marked, EMPTY_SNAPSHOT))
+
+    def _read_after(self, snapshot: Snapshot) -> MemberLog:
         start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
         metadata, state, entries = Wal.open_for_read(str(self.wal), start).read_all()
         return MemberLog(Metadata.FromString(metadata), state, snapshot, entries)
 
-    def _newest_snapshot(self) -> Snapshot:
-        markers = {(marker.term, marker.index) for marker in valid_snapshots(str(self.wal))}
+    def _snapshots(self) -> Iterator[Snapshot]:
+        """Yield the snapshots, newest first. etcd would rename a damaged file, but this only skips it."""
         for path in sorted(self.snap.glob("*.snap"), reverse=True):
-            try:
-                snapshot = read_snap_file(str(path))
-            except SnapFileError:
-                continue  # etcd would rename the damaged file, but this directory must not change
-            if (snapshot.metadata.term, snapshot.metadata.index) in markers:
-                return snapshot
-        return EMPTY_SNAPSHOT
+            with suppress(SnapFileError):
+                yield read_snap_file(str(path))
 
 
 @contextmanager
@@ -88,24 +94,45 @@ def creating(target: MemberFolders) -> Iterator[MemberFolders]:
     call removes what is left.
 
     Raises:
-        FileExistsError: another folder has the temporary name of the log.
+        OSError: another process creates the same folders, another folder has the temporary name of the log,
+            or the disk failed.
     """
     temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
     if target.wal.is_relative_to(target.member):
         temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
-    _remove_unfinished(temporary, target)
-    if os.path.lexists(temporary.wal):
-        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(temporary.wal))
-    try:
-        for folder in (temporary.snap, temporary.wal):
-            OsDisk().make_dirs(str(folder))
-        yield temporary
-        for folder in (temporary.snap, temporary.wal, temporary.member):
-            sync_directory(str(folder))
-        _rename(temporary, target)
-    except BaseException:
+    with _locked(target.member.parent):
+        _refuse_existing(target.member)  # another process may have created it since the caller has looked
         _remove_unfinished(temporary, target)
-        raise
+        _refuse_existing(temporary.wal)
+        try:
+            for folder in (temporary.snap, temporary.wal):
+                OsDisk().make_dirs(str(folder))
+            yield temporary
+            for folder in (temporary.snap, temporary.wal, temporary.member):
+                sync_directory(str(folder))
+            _rename(temporary, target)
+        except BaseException:
+            _remove_unfinished(temporary, target)
+            raise
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Lock a directory. Otherwise a second process would take the temporary folders for leftovers."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise OSError(errno.EBUSY, "another process is writing to it", str(directory)) from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _refuse_existing(path: Path) -> None:
+    if os.path.lexists(path):
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
 
 
 def _remove_unfinished(temporary: MemberFolders, target: MemberFolders) -> None:

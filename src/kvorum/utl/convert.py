@@ -4,7 +4,6 @@ A member converts an etcd directory when it starts on it (``migrate/import_etcd_
 direction, this command is for another disk or machine.
 """
 
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -86,10 +85,10 @@ def check_is_kvorum(data: DataDir) -> None:
 
 @contextmanager
 def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
-    """Create and lock an empty data directory, and yield the paths of its folders. An error removes it again.
+    """Create an empty data directory, and yield the paths of its folders. An error removes it again.
 
     Raises:
-        TakeoverError: The directory is in use, or has other content than that of an interrupted call.
+        TakeoverError: The directory has other content than that of an interrupted call.
     """
     target = etcd_folders(os.path.realpath(root), wal_dir and os.path.realpath(wal_dir))
     if root.exists() and (not root.is_dir() or {*os.listdir(root)} - {layout.unfinished(target.member).name}):
@@ -98,24 +97,10 @@ def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
         raise TakeoverError(f"{target.wal} exists")
     fresh = not root.exists()
     OsDisk().make_dirs(str(root))
-    with _locked(root):
-        try:
-            yield target
-        except BaseException:
-            if fresh:
-                with suppress(OSError):
-                    root.rmdir()
-            raise
-
-
-@contextmanager
-def _locked(directory: Path) -> Iterator[None]:
-    descriptor = os.open(directory, os.O_RDONLY)
     try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise TakeoverError(f"another process is writing to {directory}") from None
-        yield
-    finally:
-        os.close(descriptor)
+        yield target
+    except BaseException:
+        if fresh:
+            with suppress(OSError):
+                root.rmdir()
+        raise
