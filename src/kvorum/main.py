@@ -21,8 +21,8 @@ from kvorum.flag_table import DOCUMENTED, FLAGS
 from kvorum.flags import CommandLine, Flag, FlagError, parse_command_line
 from kvorum.golang import quote
 from kvorum.log_outputs import FdOutput
-from kvorum.logging import Logger, capture_standard_logging
-from kvorum.optional_packages import advice
+from kvorum.logging import WARN, Logger, capture_standard_logging
+from kvorum.optional_packages import NOT_ON_WINDOWS, advice
 from kvorum.redaction import without_credentials, without_secrets
 from kvorum.standard_streams import open_standard_streams
 
@@ -50,9 +50,6 @@ USAGE: Final = """Usage:
   kvorum -h | --help
     Print this help and every flag.
 """
-NOT_ON_WINDOWS: Final = (
-    "kvorum: members run on Linux and macOS, not on Windows, where only kvorumctl and kvorum.client work\n"
-)
 EXIT_OK: Final = 0
 EXIT_FAILURE: Final = 1
 EXIT_USAGE: Final = 2
@@ -71,7 +68,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """
     arguments = list(sys.argv[1:] if argv is None else argv)
     if sys.platform == "win32":
-        sys.stderr.write(NOT_ON_WINDOWS)
+        sys.stderr.write(f"kvorum: {NOT_ON_WINDOWS}\n")
         return EXIT_FAILURE
     from kvorum.rpc.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
 
@@ -179,7 +176,8 @@ def _check_release(asked: str) -> None:
 
 def _refused(log: Logger, arguments: list[str], error: Exception) -> int:
     log.info("Running: ", args=["kvorum", *without_secrets(arguments)])
-    log.warn("failed to verify flags", error=error)
+    # etcd logs a warning. The reason must also be there if warnings are off, as with --ephemeral.
+    (log.warn if log.enabled(WARN) else log.fatal)("failed to verify flags", error=error)
     if str(error) == UNSET_ADVERTISE_CLIENT_URLS:
         log.warn("advertise client URLs are not set", error=error)
     return EXIT_FAILURE

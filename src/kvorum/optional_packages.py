@@ -2,6 +2,10 @@
 
 from typing import Final
 
+NOT_ON_WINDOWS: Final = (
+    "members run on Linux and macOS, not on Windows, where only kvorumctl and kvorum.client work"
+)
+"""No package adds the system calls that a member needs there."""
 _USES: Final = {
     "cryptography": "TLS and signed tokens need",
     "dns": "DNS discovery needs",

@@ -86,6 +86,12 @@ def test_a_wrong_flag(tmp_path: Path) -> None:
         assert (done.returncode, done.stderr) == (2, complaint)
 
 
+def test_the_reason_for_an_invalid_configuration_is_logged(tmp_path: Path) -> None:
+    command = [KVORUM, "--ephemeral", "--election-timeout=100"]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
+    assert (done.returncode, "should be at least as 5 times" in done.stderr) == (1, True)
+
+
 def test_the_folder_of_an_etcd_member_gets_no_file(tmp_path: Path) -> None:
     process.Member(process.etcd(), tmp_path / "kept").start().stop()
     before = sorted((tmp_path / "kept/member").iterdir())

@@ -8,7 +8,9 @@ import subprocess
 import sys
 from typing import Final
 
-from kvorum.main import NOT_ON_WINDOWS
+import pytest
+
+from kvorum.optional_packages import NOT_ON_WINDOWS
 from tests.support.process import Member
 
 _WINDOWS_PYTHON: Final = os.environ.get("WINDOWS_PYTHON")
@@ -49,8 +51,13 @@ def kvorumctl(*words: str) -> subprocess.CompletedProcess[str]:
 
 def test_a_member_does_not_start_and_says_so_in_one_line() -> None:
     done = run("import sys, kvorum.main; sys.platform = 'win32'; sys.exit(kvorum.main.main())")
-    assert (done.returncode, done.stdout, done.stderr) == (1, "", NOT_ON_WINDOWS)
-    assert NOT_ON_WINDOWS.count("\n") == 1
+    assert (done.returncode, done.stdout, done.stderr) == (1, "", f"kvorum: {NOT_ON_WINDOWS}\n")
+
+
+@pytest.mark.parametrize("name", ["Member", "Cluster", "LoopMember"])
+def test_an_embedded_member_says_the_same(name: str) -> None:
+    done = run(f"import sys, kvorum.embed; sys.platform = 'win32'; kvorum.embed.{name}()")
+    assert done.stderr.endswith(f"RuntimeError: {NOT_ON_WINDOWS}\n")
 
 
 def test_kvorumctl_works(kvorum: Member) -> None:

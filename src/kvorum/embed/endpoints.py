@@ -1,14 +1,18 @@
 """Clients of embedded members."""
 
+import sys
 from collections.abc import Sequence
 
 from kvorum.client import AsyncClient, Client, Tls
+from kvorum.optional_packages import NOT_ON_WINDOWS
 
 
 class Served:
-    """What has endpoints: a member, or a cluster. Its clients are closed together with it."""
+    """The base class of members and clusters: their endpoints, and clients that are closed with them."""
 
     def __init__(self) -> None:
+        if sys.platform == "win32":
+            raise RuntimeError(NOT_ON_WINDOWS)
         self._clients: list[Client] = []
 
     @property
