@@ -48,3 +48,16 @@ def test_the_error_says_what_to_install(program: str, flags: str, uses: str, tmp
     assert done.returncode == 1
     assert f"{uses} more packages: pip install 'kvorum[full]'" in done.stderr.splitlines()[-1]
     assert "Traceback" not in done.stderr
+
+
+IN_LOOP: Final = """
+import asyncio
+from kvorum.embed import LoopMember
+asyncio.run(LoopMember(auto_tls=True, listen_client_urls="https://127.0.0.1:0").start())
+"""
+
+
+def test_a_member_in_the_loop_says_what_to_install() -> None:
+    command = [sys.executable, "-c", HIDE + IN_LOOP]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.stderr.endswith("need more packages: pip install 'kvorum[full]'\n")

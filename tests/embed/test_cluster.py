@@ -176,13 +176,24 @@ def test_two_groups_and_a_paused_member(cluster: Cluster) -> None:
 
 def test_three_members_stop_quickly() -> None:
     """None waits for another one that stops as well. It took 7 s when they did."""
-    with Cluster(3) as cluster:
-        started = time.monotonic()
-        for member in cluster.members:
-            member.begin_stop()
-        for member in cluster.members:
-            member.stop()
-    assert time.monotonic() - started < 3
+
+    def seconds_to_stop() -> float:
+        with Cluster(3):
+            started = time.monotonic()
+        return time.monotonic() - started
+
+    assert any(seconds_to_stop() < 0.5 for _ in range(3))  # other tests may slow an attempt down
+
+
+def test_the_ready_event_follows_a_majority(cluster: Cluster) -> None:
+    one, two, three = cluster.members
+    assert one.ready.is_set()
+    cluster.kill(one, two, three)
+    assert not one.ready.is_set()
+    one.start(wait=False)
+    assert not one.ready.wait(0.5)
+    two.start(wait=False)
+    assert one.ready.wait(60)
 
 
 def test_a_leader_does_not_wait_for_followers_whose_disks_hang() -> None:

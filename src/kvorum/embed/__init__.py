@@ -17,7 +17,8 @@
 """
 
 from kvorum.embed.cluster import Cluster
+from kvorum.embed.endpoints import Served
 from kvorum.embed.in_loop import LoopMember
 from kvorum.embed.member import Member, StartError
 
-__all__ = ["Cluster", "LoopMember", "Member", "StartError"]
+__all__ = ["Cluster", "LoopMember", "Member", "Served", "StartError"]

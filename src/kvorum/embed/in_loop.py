@@ -14,6 +14,7 @@ from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, kept_directory, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.member.processes import temporary_directory
+from kvorum.optional_packages import advice
 
 if TYPE_CHECKING:
     from kvorum.member.member import Member as ServerMember
@@ -77,7 +78,7 @@ class LoopMember(Served):
 
         Raises:
             FlagError, ConfigError: A flag is invalid.
-            StartError: Another task has closed the member meanwhile.
+            StartError: A flag needs ``kvorum[full]``, or another task has closed the member meanwhile.
             Exception: The member cannot use its files or ports.
         """
         while self._closing is not None:
@@ -90,11 +91,13 @@ class LoopMember(Served):
             if starting.cancelled():
                 raise StartError(f"{self.name} was closed during its start")
             starting.result()
-        except BaseException:
+        except BaseException as error:
             if self._starting is starting:
                 self._starters -= 1
                 if not self._starters:
                     await self.close()
+            if advice(error):
+                raise StartError(advice(error)) from error
             raise
 
     async def _start(self) -> None:

@@ -62,6 +62,8 @@ class Member(Started):
         """
         super().__init__()
         self.name: Final = name
+        self.ready: Final = threading.Event()
+        """Set from when the member serves clients until its process ends, as Go's ``ReadyNotify``."""
         self._flags: Final = merge_flags(flags, more_flags)
         self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
         self._in_memory: Final = in_memory
@@ -131,7 +133,7 @@ class Member(Started):
         """Start the member, and wait until it serves clients.
 
         Args:
-            wait: False returns at once. ``wait_ready`` waits later.
+            wait: False returns at once. ``wait_ready`` waits later, and ``ready`` does so without failing.
 
         Raises:
             StartError: It ended, or took too long.
@@ -340,9 +342,11 @@ class Member(Started):
                     if line.startswith("{"):
                         self._endpoints = tuple(json.loads(line)["endpoints"])
                         self._has_served = True
+                        self.ready.set()
                     else:
                         self._answers.append(line.rstrip("\n"))
                     self._changed.notify_all()
+        self.ready.clear()
         with self._lock:
             self._output_ended = True
             self._changed.notify_all()
@@ -380,6 +384,8 @@ class Member(Started):
         except subprocess.TimeoutExpired:
             self._process.send_signal(signal.SIGKILL)
             return self._process.wait()
+        finally:
+            self.ready.clear()
 
     def _release(self) -> None:
         """Close the pipes of a run that has ended."""
