@@ -11,9 +11,11 @@ Go's ``golang.org/x/crypto/bcrypt``.
 import asyncio
 import os
 import secrets
+import sys
 import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from hashlib import blake2b
 from typing import Final, TypeVar, final
 
@@ -82,11 +84,10 @@ def matches_now(password: bytes, hashed: bytes) -> bool:
 
 
 def _lower_priority() -> None:
-    """Lower the priority of the current thread (on Linux, each thread has its own)."""
-    try:
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _NICENESS)
-    except OSError:
-        pass  # not permitted: the thread keeps the normal priority
+    """Lower the priority of the current thread. Only Linux has one for each thread."""
+    if sys.platform == "linux":
+        with suppress(OSError):  # not permitted: the thread keeps the normal priority
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _NICENESS)
 
 
 class _Waiting:
