@@ -27,6 +27,11 @@ def test_a_password_of_its_own_and_no_checks() -> None:
     assert from_environment(variables) == {"user": "ann", "password": "p", "tls": Tls(verify=False)}
 
 
+def test_a_certificate_and_a_token() -> None:
+    variables = {"ETCDCTL_CERT": "c.pem", "ETCDCTL_KEY": "k.pem", "ETCDCTL_AUTH_JWT_TOKEN": "a.b.c"}
+    assert from_environment(variables) == {"token": "a.b.c", "tls": Tls(cert="c.pem", key="k.pem")}
+
+
 def test_invalid_values_are_refused() -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         from_environment({"ETCDCTL_COMMAND_TIMEOUT": "soon"})

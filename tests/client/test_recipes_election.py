@@ -32,9 +32,10 @@ async def test_candidates_lead_one_after_the_other(*clients: AsyncClient) -> Non
         leader = await second.leader()
         assert leader is not None
         assert leader.text == "a2"
+        token = first.token
         await first.resign()
         assert await waiting
-        assert second.token > leader.create_revision
+        assert second.token > leader.create_revision == token
         assert (await anext(leaders)).text == "b", "the candidate's value is older than the last one"
     assert await first.leader() is None
 

@@ -14,9 +14,11 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
+from opentelemetry.sdk.trace import TracerProvider
 
 from kvorum import limits
 from kvorum.api.v3.tracing import open_traces
+from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember
 from tests.support import process
@@ -166,6 +168,18 @@ def test_a_rate_traces_calls_of_clients_without_a_trace(
         outer.name,
     )
     assert inner.attributes["key"].count("k") == limits.TRACE_TEXT_CHARACTERS - len(r"\xff")
+
+
+def test_the_members_span_belongs_to_that_of_kvorums_client(
+    start_member: StartMember, collector: Collector
+) -> None:
+    member = start_traced(start_member, process.kvorum(), collector, rate=0)
+    tracer = TracerProvider().get_tracer("test")
+    with Client(member.endpoint, tracer=tracer) as client, tracer.start_as_current_span("work") as work:
+        client.put("traced", "")
+    member.stop()
+    traces = {int.from_bytes(span.trace_id, "big") for span in collector.raw_spans()}
+    assert traces == {work.get_span_context().trace_id}
 
 
 def test_a_malformed_request_is_answered_and_traced(start_member: StartMember, collector: Collector) -> None:

@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from bench import first_minute
 from kvorum.client import EtcdError
 from kvorum.embed import Cluster, Member
 from kvorum.proto import rpc_pb2 as pb
@@ -240,6 +241,14 @@ def project(pytester: pytest.Pytester) -> pytest.Pytester:
 def test_a_shared_member(project: pytest.Pytester) -> None:
     project.makepyfile(SHARED)
     project.runpytest_subprocess().assert_outcomes(passed=12)
+
+
+def test_a_further_test_does_not_wait_for_its_store(project: pytest.Pytester) -> None:
+    """The goal is 5 ms (``bench/first_minute.py``). Other tests run beside this one, so it allows more."""
+    project.makeconftest(first_minute.FILES["conftest.py"])
+    project.makepyfile(first_minute.FILES["test_member.py"])
+    project.runpytest_subprocess().assert_outcomes(passed=100)
+    assert min(map(float, (project.path / "setups").read_text().split())) < 0.02
 
 
 def test_nothing_is_left_of_the_previous_test(project: pytest.Pytester) -> None:

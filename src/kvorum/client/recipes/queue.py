@@ -38,6 +38,9 @@ class AsyncQueue:
       answer is lost, or the call is cancelled, the item is lost, too. So limit the wait with
       ``wait_seconds``, not with ``asyncio.timeout``.
 
+    A worker that was paused can lose its job without noticing it. ``AsyncJob`` says how to protect its
+    writes.
+
     Each new item wakes all waiting workers, and one of them gets it. Some hundreds of workers are no problem.
     The members need a ``--max-txn-ops`` of at least 32.
     """

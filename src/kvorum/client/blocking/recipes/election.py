@@ -25,6 +25,7 @@ class Election(Blocking[AsyncElection]):
     A leader that was paused, or cut off from the members, for ``ttl`` seconds is leader no longer. It can
     continue for a moment before it notices. ``held`` in a transaction makes sure that its writes fail.
     ``lost`` follows the lease, so only ``held`` notices if another client has deleted the leader's key.
+    Other systems can use ``token`` as a fencing token: they refuse a smaller one than the largest so far.
 
     The election is the same as that of ``etcdctl elect``, the Election service, and ``concurrency.Election``
     of etcd's Go client.
