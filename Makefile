@@ -70,16 +70,20 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, e
 	$(PYTEST) $(LONG)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
-test-compiled: TESTS := $(addprefix tests/, raft wal mvcc rpc gateway server watch cluster/test_failures.py \
-	docs/test_pages.py::test_the_simulator_as_a_teacher)
+test-compiled: TESTS := $(addprefix tests/, raft wal mvcc apply proto rpc http gateway server watch \
+	cluster/test_failures.py docs/test_pages.py::test_the_simulator_as_a_teacher)
 test-compiled: dist/compiled $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
 	rm -rf dist/unpacked
 	$(BIN)/python -m zipfile -e dist/compiled/*.whl dist/unpacked
 	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(TESTS)
-	$(BIN)/python -m pytest -m slow tests/docs/test_wheels.py -k both_packages
+	$(BIN)/python -m pytest -m slow tests/docs/test_wheels.py -k 'both_packages or compiles or a_minute'
+
+test-guides: $(VENV)/.run $(VENV)/.dev ## the slow tests of the guides, of the installation, and of the client with each etcd
+	$(PYTEST) -n 4 -m slow -k 'not both_packages and not compiles and not a_minute' \
+		$(addprefix tests/, client docs discovery operating/test_docs.py)
 
 # tests/portable hides what other systems lack, so that the fallbacks run.
-test-portable: TESTS := $(addprefix tests/, wal log snapshot server http client cluster/test_failures.py)
+test-portable: TESTS := $(addprefix tests/, wal log snapshot server cluster/test_failures.py)
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
 	PYTHONPATH=$(CURDIR)/tests/portable $(PYTEST) $(TESTS)
 
@@ -139,9 +143,11 @@ ecosystem: $(VENV)/.run $(VENV)/.dev ## real programs that use etcd: clients in 
 proto: $(VENV)/.run $(VENV)/.dev ## regenerate src/kvorum/proto/*_pb2.py
 	$(BIN)/python scripts/protoc.py
 
-reference: $(VENV)/.run ## write the reference of the Python client and of embedded members to dist/reference
+reference: $(VENV)/.run $(VENV)/.dev ## write the reference of the client, embedded members and fixtures to dist/reference
+	rm -rf dist/reference
 	$(PIP) install --require-hashes -r requirements-reference.lock
-	$(BIN)/python -m pdoc --docformat google -o dist/reference kvorum.client.public kvorum.client.recipes kvorum.embed
+	$(BIN)/python -m pdoc --docformat google -o dist/reference kvorum.client.public kvorum.embed \
+		kvorum.testing.plugin
 
 lock: ## pin the newest allowed versions of all dependencies
 	$(PYTHON) -m venv $(VENV)-lock

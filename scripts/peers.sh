@@ -37,6 +37,7 @@ etcd etcd-server
 etcdctl etcd-client
 git git
 h2load nghttp2-client
+java default-jdk-headless
 node nodejs
 npm npm
 wrk wrk

@@ -228,7 +228,7 @@ def test_nothing_stays_of_http_requests(target: Target, end: str) -> None:
 
 def test_cancelled_calls_drop_their_headers_while_they_wait_for_a_leader(tmp_path: Path) -> None:
     def fields_in_memory() -> int:
-        calls = [found for found in gc.get_objects() if isinstance(found, UnaryCall) and found.cancelled]
+        calls = [found for found in gc.get_objects() if type(found) is UnaryCall and found.cancelled]
         assert len(calls) > REPEATS
         return sum(len(call.request.fields) for call in calls)
 

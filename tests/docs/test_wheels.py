@@ -1,6 +1,7 @@
 """The packages of ``make wheels`` and the installation of ``make install`` work in new environments.
 
-Compiling takes minutes, so ``make test`` leaves these tests out. ``make test-compiled`` runs the first.
+Compiling takes minutes, so ``make test`` leaves these tests out. ``make test-compiled`` runs those that
+compile or measure time, and ``make test-guides`` the others.
 """
 
 import os
@@ -90,6 +91,12 @@ def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> 
     check_member(home, tmp_path / "member")
 
 
+def test_an_installation_compiles_and_says_so(tmp_path: Path) -> None:
+    home = tmp_path / "installed"
+    assert "with compiled modules" in run("make", "install", f"INTO={home}")
+    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".so\n")
+
+
 def test_a_new_user_needs_less_than_a_minute(tmp_path: Path) -> None:
     results = first_minute.measure(tmp_path)
     seconds = [float(result.removesuffix(" s")) for result in results.values() if result.endswith(" s")]
@@ -110,3 +117,4 @@ def test_the_reference_has_the_docstrings() -> None:
     pages = "".join(path.read_text() for path in (ROOT / "dist" / "reference").rglob("*.html"))
     assert "A lock that one client at a time can have" in pages
     assert "An etcd cluster on this machine" in pages
+    assert all(f'id="{name}"' in pages for name in ("Served.client", "etcd_cluster"))

@@ -4,9 +4,11 @@ A test requests such a program where it uses it. If the machine does not have it
 the summary of the run shows how many were (``tests/conftest.py``). With ``CI=true`` the test fails instead.
 """
 
+import fcntl
 import os
 import shutil
 import subprocess
+import sys
 from functools import cache
 from pathlib import Path
 from typing import Final, NoReturn
@@ -54,6 +56,12 @@ def needs_interpreted_modules() -> None:
     """Leave out the running test if the modules are compiled, because it replaces methods."""
     if not core.__file__.endswith(".py"):
         pytest.skip("compiled modules, whose methods tests cannot replace")
+
+
+def needs_etcds_locks() -> None:
+    """Leave out the running test under ``make test-portable``, whose file locks do not exclude etcd's."""
+    if sys.platform == "linux" and not hasattr(fcntl, "F_OFD_SETLK"):
+        pytest.skip("the file locks of other systems")
 
 
 @cache

@@ -32,6 +32,7 @@ from kvorum.wal.record import (
 from kvorum.wal.recovery import read_log, recover, valid_snapshots, verify
 from kvorum.wal.segments import list_segments
 from kvorum.wal.wal import Wal
+from tests.support import peers
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary, etcd
 
@@ -158,6 +159,7 @@ def rewrite(source: str, target: str, *, markers: bool) -> Wal:
 def test_etcd_repairs_and_continues_kvorums_log(
     etcd_log: tuple[Path, dict[str, str]], tmp_path: Path, with_snapshots: bool
 ) -> None:
+    peers.needs_etcds_locks()
     source, written = etcd_log
     data_dir = tmp_path / "data"
     wal_dir = data_dir / "member" / "wal"
