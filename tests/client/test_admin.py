@@ -31,9 +31,11 @@ def test_a_learner_is_added_promoted_updated_and_removed(
 
         wait_until(promote, "the promotion")
         urls = sorted([joined.peer_url, "http://127.0.0.1:1"])
+        client.get("a")  # etcd may drop a change of members that follows another without a read or a write
         client.members.update(learner.id, urls)
         (voter,) = (member for member in client.members.list() if member.id == learner.id)
         assert (voter.is_learner, list(voter.peer_urls)) == (False, urls)
+        client.get("a")
         client.members.remove(learner.id)
         assert [member.name for member in client.members.list()] == [cluster.members[0].name]
         joined.wait_exit()

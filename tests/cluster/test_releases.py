@@ -510,13 +510,19 @@ def test_a_conversion_keeps_a_learner_that_was_refused_as_a_voter(form: Form) ->
     check_converted_voters(cluster, cluster.members)
 
 
+def idle(client: Client) -> Client:
+    """Return the client after a read. etcd 3.4 may drop a change of members that follows another at once."""
+    client.get(b"k")
+    return client
+
+
 def test_a_conversion_keeps_learners_that_etcd_3_4_has_updated(form: Form) -> None:
     """It no longer counts them as learners, and its database has them as voters."""
     cluster = form([process.etcd34()])
     client = cluster.client(cluster.members[0])
     for port in (1, 2):
-        added = client.member_add(f"http://127.0.0.1:{port}", learner=True).member
-        client.member_update(added.ID, f"http://127.0.0.2:{port}")
+        added = idle(client).member_add(f"http://127.0.0.1:{port}", learner=True).member
+        idle(client).member_update(added.ID, f"http://127.0.0.2:{port}")
     check_converted_voters(cluster, cluster.members)
     assert len(client.member_list().members) == 3
     cluster.members[0].flags += ("--max-learners=2",)  # for the replay of its log at the end of the test
@@ -534,12 +540,13 @@ def test_a_conversion_refuses_an_updated_learner_that_may_have_a_vote(form: Form
         with refused_with(errors.ERR_MEMBER_NOT_LEARNER()):
             client.member_promote(doubtful)
     else:
-        client.member_update(client.member_add("http://127.0.0.1:1", learner=True).member.ID, "http://h:1")
+        first = idle(client).member_add("http://127.0.0.1:1", learner=True).member
+        idle(client).member_update(first.ID, "http://h:1")
         time.sleep(1 - time.time() % 1)  # both additions have the same ID only within a second
-        doubtful = client.member_add("http://127.0.0.1:2", learner=True).member.ID
+        doubtful = idle(client).member_add("http://127.0.0.1:2", learner=True).member.ID
         with refused_with(errors.ERR_MEMBER_EXIST()):
-            client.member_add("http://127.0.0.1:2")
-        client.member_update(doubtful, "http://127.0.0.2:2")
+            idle(client).member_add("http://127.0.0.1:2")
+        idle(client).member_update(doubtful, "http://127.0.0.2:2")
     for reason in (
         "the log ends with changes of members",
         f"the member {doubtful:x} was updated as a learner",

@@ -215,11 +215,10 @@ def test_snapshots_and_segments_are_purged(start_member: StartMember, connect: C
     filler = op_put(b"never", bytes(1 << 20))  # written to the log, but not to the database
     for number in range(140):
         client.txn([never], [filler], [op_put(b"%d" % number, b"x")])
-    for number in range(110):
-        client.put(b"small", b"%d" % number)
-    revision = client.range(b"x").header.revision
 
     def is_purged() -> bool:
+        for _ in range(10):  # no snapshot begins while one is saved, so their number varies
+            client.put(b"small", b"")
         snaps = [*member.data_dir.glob("member/snap/*.snap")]
         segments = [*member.data_dir.glob("member/wal/*.wal")]
         said = messages(member)
@@ -227,6 +226,7 @@ def test_snapshots_and_segments_are_purged(start_member: StartMember, connect: C
         return is_saved and (len(snaps), len(segments)) == (2, 1)
 
     wait_until(is_purged)
+    revision = client.range(b"x").header.revision
     member.stop()
     purged = {record["path"] for record in member.log_records() if record["msg"] == "purged"}
     assert sum(path.endswith(".wal") for path in purged) == 2

@@ -67,7 +67,9 @@ def test_a_watch_has_the_same_messages_as_with_etcd(members: list[Member]) -> No
             assert client.ping().wait(WAIT_SECONDS)
         revision = int(found[0]["result"]["header"]["revision"])
         text = json.dumps(comparable(found))
-        heard.append(text.replace(f'"{revision + 1}"', '"+1"').replace(f'"{revision + 2}"', '"+2"'))
+        for step in (1, 2):
+            text = text.replace(f'_revision": "{revision + step}"', f'_revision": "+{step}"')
+        heard.append(text)
         assert int(found[2]["result"]["events"][0]["kv"]["mod_revision"]) == revision + 2
     first, second = (json.loads(text) for text in heard)
     for found in (first, second):

@@ -61,7 +61,7 @@ def needs_interpreted_modules() -> None:
 def needs_etcds_locks() -> None:
     """Leave out the running test under ``make test-portable``, whose file locks do not exclude etcd's."""
     if sys.platform == "linux" and not hasattr(fcntl, "F_OFD_SETLK"):
-        pytest.skip("the file locks of other systems")
+        pytest.skip("file locks that differ from those of etcd")
 
 
 @cache
