@@ -153,3 +153,14 @@ def test_equal_members_of_all_releases_raise_no_alarm(form: Form) -> None:
         client.put(b"a", b"")
         same_everywhere(cluster)
         assert alarms(cluster) == []
+
+
+def test_a_compaction_at_revision_0_raises_no_alarm_under_etcd_3_7(form: Form) -> None:
+    """That leader takes the hash of this compaction for the current one, and asks for revision 0."""
+    cluster = form([process.kvorum(), process.etcd37(), process.etcd37()], [SOON])
+    leader = cluster.members[2]
+    cluster.lead(leader)
+    cluster.client(leader).put(b"a", b"")
+    cluster.client(leader).compact(0, physical=True)
+    wait_for_checks(leader)
+    assert alarms(cluster) == []

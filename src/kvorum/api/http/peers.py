@@ -45,7 +45,7 @@ from kvorum.timers import pause
 
 CANNOT_READ: Final = "error unmarshalling request"
 TOO_MANY_LEASES: Final = "too many leases in one request"
-NOT_COMPARABLE: Final = "no key exists at this revision, so that members may differ without a fault"
+NOT_COMPARABLE: Final = "the hashes of members may differ at this revision without a fault"
 _INTERNAL_ERROR: Final = json_text({"message": "Internal Server Error"}).encode()
 _LOOK_SECONDS: Final = 0.005
 _RESPONSE_TAG: Final = b"\x0a"
@@ -136,6 +136,9 @@ class PeerApi:
             revision = int(json.loads(request.body).get("revision", 0))
         except (ValueError, TypeError, AttributeError, OverflowError, RecursionError):
             return error_response(400, CANNOT_READ)
+        if not revision:
+            # After a compaction at revision 0, etcd 3.6 means that compaction's hash, not the newest one.
+            return error_response(400, NOT_COMPARABLE)
         try:
             result = await self._node.background_jobs.hashes.hash_kv(revision)
         except EtcdError as error:
