@@ -12,9 +12,12 @@ from typing import Any, Final
 
 import pytest
 
-from kvorum.migrate.import_etcd_member import TakeoverError
+from kvorum.migrate.import_etcd_member import TakeoverError, etcd_folders
+from kvorum.raft.types import HardState
 from kvorum.utl.convert import convert_directory
 from kvorum.utl.main import main
+from kvorum.wal.record import WalSnapshot
+from kvorum.wal.wal import Wal
 from tests.conftest import StartMember
 from tests.operating.support import ask, fingerprints, successor, v2_tree
 from tests.support import process
@@ -355,3 +358,23 @@ def test_a_cluster_without_v2_keys(program: Callable[[], Program], tmp_path: Pat
             take_over(cluster, old)
             same_everywhere(cluster)
         assert {member.program.name for member in cluster.members} == {"kvorum"}
+
+
+def test_a_marker_in_an_earlier_segment_than_its_entry(
+    start_member: StartMember, then: Callable[[Member], Member]
+) -> None:
+    """The member crashed after the marker of a received snapshot, and then caught up by entries."""
+    old = start_member(process.etcd(), flags=SMALL)
+    history(old)
+    before = look(old)
+    old.stop()
+    folders = etcd_folders(str(old.data_dir), "")
+    newest = folders.read_log().snapshot.metadata
+    metadata, state, entries = Wal.open_for_read(str(folders.wal), WalSnapshot()).read_all()
+    shutil.rmtree(folders.wal)
+    with closing(Wal.create(str(folders.wal), metadata, segment_bytes=1000)) as wal:
+        for entry in entries:
+            if entry.index == 3:
+                wal.save_snapshot(WalSnapshot(newest.index, newest.term, newest.conf_state))
+            wal.flush(wal.prepare(HardState(state.term, state.vote, entry.index), [entry]))
+    assert look(then(successor(old, process.kvorum()))) == before

@@ -71,8 +71,12 @@ class MemberFolders:
             if log.snapshot.metadata.index <= log.state.commit:
                 return log
         markers = {(marker.term, marker.index) for marker in valid_snapshots(str(self.wal))}
-        marked = (one for one in self._snapshots() if (one.metadata.term, one.metadata.index) in markers)
-        return self._read_after(next(marked, EMPTY_SNAPSHOT))
+        for snapshot in self._snapshots():
+            if (snapshot.metadata.term, snapshot.metadata.index) in markers:
+                # After a crash of etcd, the marker may be in an earlier segment than its entry.
+                with suppress(SnapshotNotFoundError):
+                    return self._read_after(snapshot)
+        return self._read_after(EMPTY_SNAPSHOT)
 
     def _read_after(self, snapshot: Snapshot) -> MemberLog:
         start = WalSnapshot(snapshot.metadata.index, snapshot.metadata.term)
