@@ -223,6 +223,28 @@ def test_own_flags(etcd_client):
         etcd_client.put("a", bytes(2000))
 """
 
+LATE_WRITES = """
+from urllib.request import Request, urlopen
+
+import pytest
+
+@pytest.mark.parametrize("number", range(10))
+def test_a_write_to_a_paused_member(etcd, etcd_client, number):
+    assert etcd_client.get("a") is None
+    etcd.pause()
+    with pytest.raises(TimeoutError):
+        urlopen(etcd.endpoint + "/v3/kv/put", b'{"key": "YQ=="}', timeout=0.05)
+
+class TestV2:
+    @pytest.fixture
+    def etcd_flags(self):
+        return {"enable_v2": True}
+
+    @pytest.mark.parametrize("number", range(2))
+    def test_a_key_is_created(self, etcd, number):
+        urlopen(Request(etcd.endpoint + "/v2/keys/a?prevExist=false", b"value=1", method="PUT")).close()
+"""
+
 UNUSED = """
 import sys
 
@@ -254,6 +276,11 @@ def test_a_further_test_does_not_wait_for_its_store(project: pytest.Pytester) ->
 def test_nothing_is_left_of_the_previous_test(project: pytest.Pytester) -> None:
     project.makepyfile(LEFT)
     project.runpytest_subprocess().assert_outcomes(passed=6)
+
+
+def test_late_writes_and_v2_keys_do_not_reach_the_next_test(project: pytest.Pytester) -> None:
+    project.makepyfile(LATE_WRITES)
+    project.runpytest_subprocess().assert_outcomes(passed=12)
 
 
 def test_nothing_is_left_in_clients_of_one_member_of_a_cluster(project: pytest.Pytester) -> None:

@@ -14,7 +14,7 @@ S = TypeVar("S", Member, Cluster)
 Flags: TypeAlias = Mapping[str, FlagValue]
 
 _TEST_FLAGS: Final[Flags] = {"bcrypt-cost": 4, "enable-v2": False}
-"""Passwords need no protection in tests. The keys of the v2 API would not be removed."""
+"""Passwords need no protection in tests. With the v2 API, each test needs a new member."""
 _CLEAN_SECONDS: Final = 5.0
 _DELETE_ALL: Final = pb.DeleteRangeRequest(key=b"\0", range_end=b"\0")
 
@@ -84,6 +84,10 @@ class Shared(Generic[S]):
         running = [member for member in _members(served) if member.running]
         if not running or any(member._stopping for member in running):
             return False  # new members start sooner: these may lack a majority, or hang while they stop
+        if any(member._was_paused for member in running):
+            return False  # it may still accept a connection of the last test, with a write in it
+        if merge_flags(self._flags, {})["enable-v2"] != "false":
+            return False  # the keys and users of the v2 API are not removed
         try:
             served.heal()
             return self._portal.run(self._remove_data(served, _leader(served).endpoint))
@@ -99,8 +103,7 @@ class Shared(Generic[S]):
         if self._cleaner is None:
             self._cleaner = served.async_client().with_timeout(_CLEAN_SECONDS)
         client = self._cleaner
-        # A member that was paused or had no leader may still have writes of the last test. They precede its
-        # own delete.
+        # A member that had no leader may still have writes of the last test. They precede its own delete.
         await asyncio.gather(
             *(
                 client.call("KV/DeleteRange", _DELETE_ALL, pb.DeleteRangeResponse, endpoint=member.endpoint)
