@@ -177,7 +177,7 @@ def _check_release(asked: str) -> None:
 def _refused(log: Logger, arguments: list[str], error: Exception) -> int:
     log.info("Running: ", args=["kvorum", *without_secrets(arguments)])
     # etcd logs a warning. The reason must also be there if warnings are off, as with --ephemeral.
-    (log.warn if log.enabled(WARN) else log.fatal)("failed to verify flags", error=error)
+    (log.warn if log.enabled(WARN) else log.fatal)("failed to verify flags", error=str(error))
     if str(error) == UNSET_ADVERTISE_CLIENT_URLS:
         log.warn("advertise client URLs are not set", error=error)
     return EXIT_FAILURE

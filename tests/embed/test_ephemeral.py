@@ -90,6 +90,7 @@ def test_the_reason_for_an_invalid_configuration_is_logged(tmp_path: Path) -> No
     command = [KVORUM, "--ephemeral", "--election-timeout=100"]
     done = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
     assert (done.returncode, "should be at least as 5 times" in done.stderr) == (1, True)
+    assert "Traceback" not in done.stderr
 
 
 def test_the_folder_of_an_etcd_member_gets_no_file(tmp_path: Path) -> None:

@@ -77,6 +77,7 @@ class Member(Started):
         self._failpoints: Final[dict[str, str]] = {}
         self._process: MemberProcess | None = None
         self._paused = False
+        self._was_paused = False
         self._stopping = False
         self._endpoints: Sequence[str] = ()
         self._has_served = False
@@ -98,8 +99,14 @@ class Member(Started):
 
     @property
     def endpoints(self) -> Sequence[str]:
-        """The URLs for clients. They stay the same after a restart, unless a flag asks for port 0."""
-        return self._endpoints or (f"http://127.0.0.1:{self._client_port.number}",)
+        """The URLs for clients. They stay the same after a restart.
+
+        If a flag asks for port 0, they have that port until the member is ready, and a new one at each start.
+        """
+        if self._endpoints:
+            return self._endpoints
+        given = self._flags.get("advertise-client-urls") or self._flags.get("listen-client-urls")
+        return tuple(given.split(",")) if given else (f"http://127.0.0.1:{self._client_port.number}",)
 
     @property
     def peer_address(self) -> str:
@@ -133,7 +140,7 @@ class Member(Started):
         """Start the member, and wait until it serves clients.
 
         Args:
-            wait: False returns at once. ``wait_ready`` waits later, and ``ready`` does so without failing.
+            wait: False returns as soon as the process exists. ``wait_ready`` or ``ready`` can wait later.
 
         Raises:
             StartError: It ended, or took too long.
@@ -154,7 +161,11 @@ class Member(Started):
         return self
 
     def wait_ready(self, timeout: float = START_SECONDS) -> None:
-        """Wait until the member serves clients. Raises StartError."""
+        """Wait until the last start has succeeded.
+
+        Raises:
+            StartError: It has failed, or took too long. In that case, the call kills the member.
+        """
         self._wait_start(timeout)
         if not self._endpoints:
             self._fail(timeout)
@@ -188,7 +199,7 @@ class Member(Started):
     def pause(self) -> None:
         """Suspend the process. Its connections stay open, but it does not answer."""
         self._signal(signal.SIGSTOP)
-        self._paused = True
+        self._paused = self._was_paused = True
 
     def resume(self) -> None:
         """Continue after ``pause``."""
@@ -294,7 +305,7 @@ class Member(Started):
         if not self.data_dir:
             self._temporary_dir = tempfile.mkdtemp(dir=parent.directory)
         self._endpoints, self._paused, self._output_ended = (), False, False
-        self._stopping = False
+        self._stopping = self._was_paused = False
         self._asked = 0
         self._clock_error = 0.0
         self._answers.clear()
@@ -365,6 +376,8 @@ class Member(Started):
         self._release()  # the end of the log is there when its reader has ended
         if not self._has_served:
             self.close()
+        if "log-outputs" in self._flags:
+            reason += f" (it logs to {self._flags['log-outputs']})"
         raise StartError("\n".join((f"{self.name} {reason}; the end of its log:", *self._lines)))
 
     def _signal(self, number: signal.Signals) -> None:

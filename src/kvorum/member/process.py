@@ -35,8 +35,8 @@ from kvorum.systemd import notify_ready
 from kvorum.wal.errors import WalError
 
 _UNDERSTOOD: Final = (
-    BackendError, BootstrapError, ConfigError, InterruptedInstallError, JoinCheckError, OSError,
-    SecurityError, TokenOptionsError, WalError,
+    BackendError, BootstrapError, ConfigError, ImportError, InterruptedInstallError, JoinCheckError,
+    OSError, SecurityError, TokenOptionsError, WalError,
 )  # fmt: skip
 """Errors at the start whose text tells the operator what to do."""
 
