@@ -142,16 +142,26 @@ def test_a_failed_backup_leaves_nothing(stopped: Stopped, tmp_path: Path, kvorum
 _DIES_AS_A_READER: Final = """
 import os, sys
 from kvorum.mvcc.lmdb_files import CommittedReader, FileIdentity
-reader = CommittedReader(sys.argv[1], 1 << 30, FileIdentity.of(sys.argv[1]))
-os._exit(0)
+for _ in range(int(sys.argv[2])):
+    if not os.fork():
+        reader = CommittedReader(sys.argv[1], 1 << 30, FileIdentity.of(sys.argv[1]))
+        os._exit(0)
+    assert os.wait()[1] == 0
 """
+
+
+def test_dead_readers_do_not_fill_the_table_of_an_idle_member(start_member: StartMember) -> None:
+    """LMDB has room for 126 readers. Each cancelled Snapshot call can leave a dead one."""
+    member = start_member(process.kvorum())
+    database = member.data_dir / "member" / "snap" / "kvorum.lmdb"
+    subprocess.run([sys.executable, "-c", _DIES_AS_A_READER, database, "300"], check=True)
 
 
 def test_a_killed_backup_does_not_make_the_database_grow(start_member: StartMember) -> None:
     """LMDB keeps all pages that a reader may need, until the member finds that the reader is dead."""
     member = start_member(process.kvorum(), flags=["--backend-batch-limit=1"])
     database = member.data_dir / "member" / "snap" / "kvorum.lmdb"
-    subprocess.run([sys.executable, "-c", _DIES_AS_A_READER, database], check=True)
+    subprocess.run([sys.executable, "-c", _DIES_AS_A_READER, database, "1"], check=True)
     with Client(member.endpoint) as client:
         for _ in range(40):
             client.compact(client.put(b"key", bytes(500_000)).header.revision, physical=True)

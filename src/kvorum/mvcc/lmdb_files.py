@@ -77,6 +77,7 @@ class CommittedReader:
                 lock=expected is not None,
             )
             try:
+                self._env.reader_check()  # killed readers fill LMDB's table while the member commits nothing
                 self._txn: Final = self._env.begin()
                 if expected is not None and FileIdentity.of(path) != expected:
                     raise FileReplacedError(path)
