@@ -296,6 +296,10 @@ class MemberPool:
         """Return the error for a call that was not sent, because no member has answered in time."""
         return _no_answer(self._endpoints)
 
+    def no_login(self) -> UnavailableError:
+        """Return the error for a call that was not sent, because the login has taken too long."""
+        return _unprocessed(f"no member answers ({self.problems or 'no login in time'})")
+
     @property
     def problems(self) -> str:
         """The reason for each endpoint that cannot be connected: ``host:port: connection refused``."""

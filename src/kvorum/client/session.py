@@ -202,9 +202,9 @@ class ClientSession:
                 if not self.is_stale_token(error, token):
                     raise
                 refusal = error
-            if attempt >= limits.LOGINS:  # an administrator may be changing many users, one after the other
+            if attempt >= limits.LOGINS:
                 pause, left = repeat_seconds(attempt - limits.LOGINS), _remaining(timeout_seconds, started)
-                if refusal.message not in _OLD_REVISION or (left is not None and left <= pause):
+                if left is not None and left <= pause:
                     break
                 await asyncio.sleep(pause)
         raise refusal
@@ -259,7 +259,7 @@ class ClientSession:
             async with asyncio.timeout_at(deadline):
                 await lock.acquire()
         except TimeoutError:
-            raise channel.no_answer() from None
+            raise channel.no_login() from None
         if (token := self._token) is not None:
             lock.release()
             return token

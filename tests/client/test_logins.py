@@ -1,0 +1,49 @@
+"""The client renews its token, against a scripted member."""
+
+import asyncio
+
+import pytest
+
+from kvorum.client import AsyncClient, EtcdError, UnavailableError, limits
+from kvorum.errors import ERR_INVALID_AUTH_TOKEN
+from kvorum.proto import rpc_pb2 as pb
+from tests.client.scripted import Served, serving
+from tests.client.test_broken_servers import silent
+
+
+def test_a_call_is_repeated_while_tokens_expire_on_the_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A token with a short TTL can expire while the program blocks its event loop."""
+    monkeypatch.setattr(limits, "LONGEST_REPEAT_SECONDS", 0.0)
+    attempts = limits.LOGINS + limits.REPEATS
+    puts = 0
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        nonlocal puts
+        puts += path.endswith("Put")
+        if path.endswith("Authenticate"):
+            served.reply(stream, pb.AuthenticateResponse(token="t"))
+        elif puts == attempts:
+            served.reply(stream, pb.PutResponse())
+        else:
+            served.reply(stream, status=str(ERR_INVALID_AUTH_TOKEN.code), text=ERR_INVALID_AUTH_TOKEN.message)
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint, user="a", password="b") as client:
+            await client.put("a", "1")
+            with pytest.raises(EtcdError, match="invalid auth token"):
+                await client.put("a", "2")
+
+    asyncio.run(run())
+    assert puts == 2 * attempts
+
+
+def test_a_call_that_waits_for_another_login_says_so() -> None:
+    async def run() -> None:
+        async with serving(silent) as (endpoint, _), AsyncClient(endpoint, user="a", password="b") as client:
+            first = asyncio.create_task(client.get("a"))
+            await asyncio.sleep(0)
+            with pytest.raises(UnavailableError, match="no login in time"):
+                await client.with_timeout(0.05).get("a")
+            first.cancel()
+
+    asyncio.run(run())
