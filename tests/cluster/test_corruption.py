@@ -157,10 +157,11 @@ def test_equal_members_of_all_releases_raise_no_alarm(form: Form) -> None:
 
 def test_a_compaction_at_revision_0_raises_no_alarm_under_etcd_3_7(form: Form) -> None:
     """That leader takes the hash of this compaction for the current one, and asks for revision 0."""
-    cluster = form([process.kvorum(), process.etcd37(), process.etcd37()], [SOON])
-    leader = cluster.members[2]
-    cluster.lead(leader)
+    cluster = form([process.kvorum(), process.etcd37()], [SOON])
+    ours, leader = cluster.members
+    cluster.lead(ours)  # a check of etcd that runs during the compaction reports even members of etcd
     cluster.client(leader).put(b"a", b"")
     cluster.client(leader).compact(0, physical=True)
+    cluster.lead(leader)
     wait_for_checks(leader)
     assert alarms(cluster) == []

@@ -4,6 +4,7 @@ import http.client
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, final
 from urllib.parse import urlencode
@@ -41,6 +42,10 @@ class Keys:
         response = self._connection.getresponse()
         content = response.read()
         return response.status, int(response.getheader("X-Etcd-Index") or 0), content
+
+    def has(self, key: str) -> bool:
+        """Return whether a read with quorum finds a key."""
+        return self.ask("GET", key, quorum="true")[0] == 200
 
     def everything(self) -> bytes:
         """Return the whole tree by a quorum read."""
@@ -224,8 +229,10 @@ def test_a_deep_key_of_etcd_takes_little_memory(tmp_path: Path) -> None:
         member = cluster.members[1]
         before = member.rss_bytes()
         with keys_of(cluster.members) as (theirs, ours):
-            for key in ("/first", deep):  # etcd closes a connection whose first line is long
-                assert theirs.ask("PUT", key, value="x")[0] == 201
+            theirs.ask("PUT", "/first", value="x")  # etcd closes a connection whose first line is long
+            theirs.ask("PUT", deep, value="x")  # on a busy machine, etcd applies it after its timeout
+            for keys in (theirs, ours):
+                wait_until(partial(keys.has, "/a/a"), "the deep key")
             assert ours.ask("GET", "/a/a", quorum="true") == theirs.ask("GET", "/a/a")
         assert member.rss_bytes() < before + 50_000_000
         member.restart()
