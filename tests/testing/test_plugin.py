@@ -235,6 +235,18 @@ def test_a_write_to_a_paused_member(etcd, etcd_client, number):
     with pytest.raises(TimeoutError):
         urlopen(etcd.endpoint + "/v3/kv/put", b'{"key": "YQ=="}', timeout=0.05)
 
+class TestAnyPort:
+    @pytest.fixture
+    def etcd_flags(self):
+        return {"listen_client_urls": "http://127.0.0.1:0"}
+
+    @pytest.mark.parametrize("number", range(3))
+    def test_a_restart_changes_the_port(self, etcd, etcd_client, number):
+        assert etcd_client.get("a") is None
+        etcd_client.put("a", "1")
+        if number:
+            etcd.restart()
+
 class TestV2:
     @pytest.fixture
     def etcd_flags(self):
@@ -280,7 +292,7 @@ def test_nothing_is_left_of_the_previous_test(project: pytest.Pytester) -> None:
 
 def test_late_writes_and_v2_keys_do_not_reach_the_next_test(project: pytest.Pytester) -> None:
     project.makepyfile(LATE_WRITES)
-    project.runpytest_subprocess().assert_outcomes(passed=12)
+    project.runpytest_subprocess().assert_outcomes(passed=15)
 
 
 def test_nothing_is_left_in_clients_of_one_member_of_a_cluster(project: pytest.Pytester) -> None:

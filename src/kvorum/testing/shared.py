@@ -8,6 +8,7 @@ from kvorum.client import AsyncClient, Client, EtcdError
 from kvorum.client.portal import Portal
 from kvorum.embed import Cluster, Member, StartError
 from kvorum.embed.flags import FlagValue, merge_flags
+from kvorum.golang import parse_bool
 from kvorum.proto import rpc_pb2 as pb
 
 S = TypeVar("S", Member, Cluster)
@@ -27,6 +28,7 @@ class Shared(Generic[S]):
         self._make: Callable[[Flags], S] = make
         self._flags: Flags = {}
         self._served: S | None = None
+        self._endpoints: Sequence[str] = ()
         self._client: Client | None = None
         self._processes: Sequence[int] = ()
         """The processes that ``_client`` has known."""
@@ -53,7 +55,7 @@ class Shared(Generic[S]):
         if self._served is None or flags != self._flags or not self._is_emptied(self._served):
             self._close()
             self._served, self._flags = self._make(flags), flags
-            self._served.start()
+            self._endpoints = self._served.start().endpoints
         return self._served
 
     def serves(self, served: S) -> bool:
@@ -86,10 +88,12 @@ class Shared(Generic[S]):
             return False  # new members start sooner: these may lack a majority, or hang while they stop
         if any(member._was_paused for member in running):
             return False  # it may still accept a connection of the last test, with a write in it
-        if merge_flags(self._flags, {})["enable-v2"] != "false":
+        if parse_bool(merge_flags(self._flags, {})["enable-v2"]):
             return False  # the keys and users of the v2 API are not removed
         try:
             served.heal()
+            if served.endpoints != self._endpoints:
+                return False  # a member with port 0 was restarted
             return self._portal.run(self._remove_data(served, _leader(served).endpoint))
         except (EtcdError, StartError, TimeoutError):
             return False
