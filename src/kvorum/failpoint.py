@@ -264,10 +264,10 @@ def set_terms(name: str, text: str) -> None:
         _look()
 
 
-def accepts(name: str, text: str) -> bool:
-    """Return whether ``set_terms`` accepts a failpoint and its terms. This sets nothing."""
+def are_terms(text: str) -> bool:
+    """Return whether ``set_terms`` accepts these terms."""
     try:
-        return name in ETCD_NAMES and all(map(_read_term, text.split("->")))
+        return all(map(_read_term, text.split("->")))
     except ValueError:
         return False
 

@@ -135,10 +135,10 @@ def test_invalid_failpoints_are_refused_in_every_state(shared: Member, failpoint
     """A member that is stopped or paused cannot refuse them itself. Later it would not start, or not heal."""
     for stop in (shared.stop, shared.pause):
         stop()
-        with pytest.raises(ValueError, match="did not accept"):
+        with pytest.raises(ValueError, match=r"no (failpoint|terms)"):
             shared.set_failpoint(*failpoint)
         shared.heal()
-    with pytest.raises(ValueError, match="did not accept"):
+    with pytest.raises(ValueError, match=r"no (failpoint|terms)"):
         shared.set_failpoint(*failpoint)
 
 
@@ -181,7 +181,7 @@ def test_a_slow_disk_and_a_pause(shared: Member) -> None:
         started = time.monotonic()
         client.put("slow", "1")
         assert time.monotonic() - started >= 0.2
-        with pytest.raises(ValueError, match="did not accept"):
+        with pytest.raises(ValueError, match=r"no (failpoint|terms)"):
             shared.set_failpoint("nowhere", "panic")
         shared.pause()
         with pytest.raises(EtcdError):

@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -38,11 +37,6 @@ def test_a_restart_finds_relative_paths(tmp_path: Path, monkeypatch: pytest.Monk
         with member:
             monkeypatch.chdir("logs")
             member.restart()
-
-
-def test_the_endpoint_of_a_flag_is_known_before_the_start() -> None:
-    with closing(Member(listen_client_urls="http://127.0.0.1:1")) as member:
-        assert member.endpoints == ("http://127.0.0.1:1",)
 
 
 def test_a_failed_start_names_the_log_file(tmp_path: Path) -> None:

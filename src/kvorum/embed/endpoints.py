@@ -23,17 +23,22 @@ class Served:
     @property
     def endpoint(self) -> str:
         """The first of them."""
-        return self.endpoints[0]
+        return self._known_endpoints()[0]
 
     def client(self, *, user: str = "", password: str = "", tls: Tls | None = None) -> Client:
         """Return a new client. Keep it, because each has a thread of its own."""
-        client = Client(self.endpoints, user=user, password=password, tls=tls)
+        client = Client(self._known_endpoints(), user=user, password=password, tls=tls)
         self._clients = [*(each for each in self._clients if not each.closed), client]
         return client
 
     def async_client(self, *, user: str = "", password: str = "", tls: Tls | None = None) -> AsyncClient:
         """Return a new client for asyncio. The caller closes it, best with ``async with``."""
-        return AsyncClient(self.endpoints, user=user, password=password, tls=tls)
+        return AsyncClient(self._known_endpoints(), user=user, password=password, tls=tls)
+
+    def _known_endpoints(self) -> Sequence[str]:
+        if endpoints := self.endpoints:
+            return endpoints
+        raise RuntimeError("with port 0, the address is known when the member is ready; call wait_ready()")
 
     def _close_clients(self) -> None:
         while self._clients:

@@ -65,6 +65,8 @@ class Member(Started):
         self.ready: Final = threading.Event()
         """Set from when the member serves clients until its process ends, as Go's ``ReadyNotify``."""
         self._flags: Final = merge_flags(flags, more_flags)
+        if self._flags.get("advertise-client-urls") == "":
+            raise ValueError("advertise-client-urls is empty; leave it out to advertise the member's port")
         self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
         self._in_memory: Final = in_memory
         self._log: Final = log.member_logger(name)
@@ -101,12 +103,15 @@ class Member(Started):
     def endpoints(self) -> Sequence[str]:
         """The URLs for clients. They stay the same after a restart.
 
-        If a flag asks for port 0, they have that port until the member is ready, and a new one at each start.
+        A URL for which a flag asks for port 0 is missing until the member is ready. It changes at each start.
         """
         if self._endpoints:
             return self._endpoints
         given = self._flags.get("advertise-client-urls") or self._flags.get("listen-client-urls")
-        return tuple(given.split(",")) if given else (f"http://127.0.0.1:{self._client_port.number}",)
+        if not given:
+            return (f"http://127.0.0.1:{self._client_port.number}",)
+        urls = (url.strip() for url in given.split(","))
+        return tuple(sorted(url for url in urls if not url.endswith(":0")))
 
     @property
     def peer_address(self) -> str:
@@ -240,17 +245,19 @@ class Member(Started):
         self._clock_error += seconds
 
     def set_failpoint(self, name: str, terms: str) -> None:
-        """Set a failpoint, with the terms of gofail. Empty terms disable it.
+        """Set a failpoint of etcd, as in ``set_failpoint("raftBeforeSave", 'sleep("100ms")')``.
 
-        docs/operations.md lists the terms, and ``kvorum/failpoint.py`` the names.
+        Names and terms are those of ``GOFAIL_FAILPOINTS`` (docs/operations.md). Empty terms disable it.
 
         Raises:
             ValueError: There is no such failpoint, or the terms are invalid.
         """
         from kvorum import failpoint  # imported here, because it reads settings from the environment
 
-        if not failpoint.accepts(name, terms or "off"):
-            raise ValueError(f"the member did not accept {name}={terms}")
+        if name not in failpoint.ETCD_NAMES:
+            raise ValueError(f"no failpoint is named {name!r}; there are {', '.join(failpoint.ETCD_NAMES)}")
+        if not failpoint.are_terms(terms or "off"):
+            raise ValueError(f'{terms!r} are no terms of gofail, such as panic or sleep("1s")')
         if self.running:
             self._set_now(f"{name}={terms}")
         self._failpoints[name] = terms  # for the next start

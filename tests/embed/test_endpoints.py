@@ -1,0 +1,38 @@
+"""The endpoints of members that are not ready."""
+
+from contextlib import closing
+
+import pytest
+
+from kvorum.embed import Cluster, Member
+
+ANY_PORT = "http://127.0.0.1:0"
+
+
+def test_the_endpoints_of_a_flag_are_known_before_the_start() -> None:
+    with closing(Member(listen_client_urls="http://127.0.0.1:2, http://127.0.0.1:1")) as member:
+        assert member.endpoints == ("http://127.0.0.1:1", "http://127.0.0.1:2")
+
+
+def test_a_member_with_port_0_has_no_client_before_it_is_ready() -> None:
+    with closing(Member(listen_client_urls=ANY_PORT)) as member:
+        for use in (member.client, member.async_client, lambda: member.endpoint):
+            with pytest.raises(RuntimeError, match="wait_ready"):
+                use()
+
+
+def test_a_cluster_leaves_out_a_member_whose_port_is_not_known() -> None:
+    with Cluster(3, listen_client_urls=ANY_PORT) as cluster:
+        late = cluster.members[0]
+        cluster.kill(late)
+        cluster.partition(late)
+        late.start(wait=False)
+        cluster.leader()
+        assert len(cluster.endpoints) == 2
+        cluster.client().put("a", "1")
+
+
+def test_an_empty_list_of_urls_is_refused() -> None:
+    """The member would advertise port 2379, which may belong to another etcd."""
+    with pytest.raises(ValueError, match="advertise-client-urls is empty"):
+        Member(advertise_client_urls="")
