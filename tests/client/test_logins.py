@@ -5,7 +5,13 @@ import asyncio
 import pytest
 
 from kvorum.client import AsyncClient, EtcdError, UnavailableError, limits
-from kvorum.errors import ERR_INVALID_AUTH_TOKEN
+from kvorum.errors import (
+    ERR_AUTH_NOT_ENABLED,
+    ERR_INVALID_AUTH_TOKEN,
+    ERR_USER_EMPTY,
+    ERR_USER_NOT_FOUND,
+    KnownError,
+)
 from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
 from tests.client.test_broken_servers import silent
@@ -47,3 +53,23 @@ def test_a_call_that_waits_for_another_login_says_so() -> None:
             first.cancel()
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("refusal", [ERR_USER_NOT_FOUND, ERR_USER_EMPTY])
+def test_a_refusal_that_may_concern_the_request_is_reported_without_pauses(refusal: KnownError) -> None:
+    """While users are disabled, each login succeeds without a token and changes nothing."""
+    calls = 0
+
+    def answer(served: Served, stream: int, path: str) -> None:
+        nonlocal calls
+        calls += not path.endswith("Authenticate")
+        error = ERR_AUTH_NOT_ENABLED if path.endswith("Authenticate") else refusal
+        served.reply(stream, status=str(error.code), text=error.message)
+
+    async def run() -> None:
+        async with serving(answer) as (endpoint, _), AsyncClient(endpoint, user="a", password="b") as client:
+            with pytest.raises(EtcdError, match=refusal.message):
+                await client.users.remove("c")
+
+    asyncio.run(run())
+    assert calls == limits.LOGINS

@@ -54,8 +54,8 @@ the read's timeout."""
 SILENT_SECONDS: Final = 0.2
 """A member that has sent nothing for this time is silent. A busy member sends some answer more often."""
 LOGINS: Final = 5
-"""How often a call is sent with a new token, when members refuse the old one. The call is then repeated
-REPEATS times more, with pauses. Each change of a user or role makes all tokens old, and tokens expire."""
+"""How often a call is sent with a new token, when members refuse the old one. Tokens expire, and each change
+of a user or role makes them old. In these cases, the call is repeated REPEATS times more, with pauses."""
 GRANTS: Final = 3
 """How often a lease is asked for while the answers come too late to renew it."""
 RENEWAL_SECONDS: Final = 2.0

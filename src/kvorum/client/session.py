@@ -34,15 +34,9 @@ R = TypeVar("R", bound=Message)
 _WRITES: Final = (pb.PutResponse, pb.TxnResponse, pb.DeleteRangeResponse, pb.LeaseRevokeResponse)
 """The responses of the calls that change keys."""
 _OLD_REVISION: Final = (ERR_AUTH_OLD_REVISION.message, "auth: revision in header is old")
-_STALE_TOKEN: Final = frozenset(
-    (
-        *_OLD_REVISION,
-        ERR_INVALID_AUTH_TOKEN.message,
-        "auth: invalid auth token",
-        ERR_USER_EMPTY.message,
-        "auth: user name is empty",
-    )
-)
+_EXPIRED: Final = (*_OLD_REVISION, ERR_INVALID_AUTH_TOKEN.message, "auth: invalid auth token")
+"""Refusals that can occur many times in a row, although each login has succeeded."""
+_STALE_TOKEN: Final = frozenset((*_EXPIRED, ERR_USER_EMPTY.message, "auth: user name is empty"))
 """Refusals after which a new login helps, also with the texts of etcd 3.5.1. The call was not executed."""
 _OTHER_USER: Final = (ERR_USER_NOT_FOUND.message, "auth: user not found", "auth: permission denied")
 """Further refusals of a call for administrators if the certificate names another user."""
@@ -185,7 +179,8 @@ class ClientSession:
         """Make a call with the user's token and these header fields. Log in again if the token is old."""
         channel = self.channel
         started = _now()
-        for attempt in range(1, limits.LOGINS + limits.REPEATS + 1):
+        attempts = limits.LOGINS + limits.REPEATS
+        for attempt in range(1, attempts + 1):
             token = self._token
             if token is None:
                 token = await self.login(channel, _remaining(timeout_seconds, started))
@@ -202,9 +197,9 @@ class ClientSession:
                 if not self.is_stale_token(error, token):
                     raise
                 refusal = error
-            if attempt >= limits.LOGINS:
+            if limits.LOGINS <= attempt < attempts:
                 pause, left = repeat_seconds(attempt - limits.LOGINS), _remaining(timeout_seconds, started)
-                if left is not None and left <= pause:
+                if refusal.message not in _EXPIRED or (left is not None and left <= pause):
                     break
                 await asyncio.sleep(pause)
         raise refusal
