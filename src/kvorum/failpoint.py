@@ -265,9 +265,9 @@ def set_terms(name: str, text: str) -> None:
 
 
 def are_terms(text: str) -> bool:
-    """Return whether ``set_terms`` accepts these terms."""
+    """Return whether ``set_terms`` and ``GOFAIL_FAILPOINTS`` accept these terms."""
     try:
-        return all(map(_read_term, text.split("->")))
+        return set(text).isdisjoint(";=\n") and all(map(_read_term, text.split("->")))
     except ValueError:
         return False
 
