@@ -20,7 +20,7 @@ from kvorum.proto.grpc_health_v1_pb2 import HealthCheckResponse
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
 from tests.conftest import StartMember
 from tests.support import process
-from tests.support.client import Client
+from tests.support.client import Client, op_put
 from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.workload import many
@@ -290,3 +290,26 @@ def test_a_member_in_a_program_leaves_no_defragmentation_behind(tmp_path: Path) 
         return list((tmp_path / "member" / "snap").glob(f"{TEMPORARY_PREFIX}*"))
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("batches", [0, pytest.param(2000, marks=pytest.mark.slow)])
+def test_a_series_of_calls_lets_backups_and_hashes_finish(batches: int, start_member: StartMember) -> None:
+    """Each defragmentation replaces the database, so that a hash or a starting export begins again."""
+    member = start_member(process.kvorum())
+    done = threading.Event()
+
+    def repeat() -> None:
+        with Client(member.endpoint) as other:
+            while not done.is_set():
+                defragment(other)
+
+    with Client(member.endpoint) as client, ThreadPoolExecutor() as pool:
+        for batch in range(batches):  # with so many keys, a hash takes longer than a defragmentation
+            client.txn([], [op_put(b"%d/%d" % (batch, key), b"x") for key in range(128)])
+        repeating = pool.submit(repeat)
+        try:
+            assert all(save(client) for _ in range(1 if batches else 8))
+            client.hash()
+        finally:
+            done.set()
+        repeating.result()

@@ -237,6 +237,7 @@ class Backend:
         "path",
         "pending",
         "pending_bytes",
+        "restarted_readers",
         "size",
         "snapshots",
         "txn",
@@ -267,6 +268,8 @@ class Backend:
         self.on_commit = on_commit
         self._failure: BackendError | None = None
         self._handed_out: Final[dict[bytes, Table]] = {}
+        self.restarted_readers: Final[set[object]] = set()
+        """Hashes and exports that had to begin again. The next defragmentation waits for their end."""
         self.snapshots: dict[BackendSnapshot, None] = {}
         self.changed: set[tuple[bytes, bytes]] | None = None
         """Table and key of the records that change, while a defragmentation needs them (``defragment.py``).

@@ -216,6 +216,7 @@ class HashJob:
         try:
             chunk = self._snapshot.chunk(table, self._position, records)
         except SnapshotExpiredError:
+            self._backend.restarted_readers.add(self)
             self._begin()
             return False
         parts: list[bytes] = []
@@ -241,6 +242,7 @@ class HashJob:
 
     def close(self) -> None:
         """Close the snapshot."""
+        self._backend.restarted_readers.discard(self)
         self._snapshot.close()
 
     def __enter__(self) -> HashJob:

@@ -152,7 +152,7 @@ class Defragmenter:
 
     async def _defragment(self) -> None:
         store = self._store
-        while store.compacting or store.must_wait():
+        while store.compacting or store.must_wait() or store.backend.restarted_readers:
             self._check_running()
             await pause(self._timers, limits.HASH_POLL_SECONDS)
         self._check_running()

@@ -49,8 +49,8 @@ _POLLS: Final = 6000
 """How often to check whether the store can be committed; together one minute."""
 _MORE_BYTES_PER_RECORD: Final = 12
 """How much larger a record is in bbolt than in LMDB. For the smallest records, that is a third."""
-_EXPORT_ATTEMPTS: Final = 3
-"""The database may be replaced while an export starts, but not three times in a row."""
+_EXPORT_ATTEMPTS: Final = 4
+"""Two defragmentations and a leader's snapshot may replace the database while an export starts."""
 
 
 class TransferError(ValueError):
@@ -203,8 +203,9 @@ class SnapshotSource:
         file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
         try:
             return file, *await self._export(v2_form, file)
-        except BaseException:
-            file.close()
+        except (Exception, asyncio.CancelledError):
+            # The system takes up to a second to free a gigabyte.
+            asyncio.get_running_loop().run_in_executor(None, file.close)
             raise
 
     def _sent(self, receivers: _Receivers, started: float) -> None:
@@ -221,14 +222,19 @@ class SnapshotSource:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.V2_FORMS``)."""
         backend = self._store.backend
         files = [] if file is None else [file.fileno()]
-        for _ in range(_EXPORT_ATTEMPTS):
-            await commit_applied(self._store)
-            numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
-            done = await process.run(
-                "kvorum.snapshot.export_bbolt", [v2_form, backend.path, *map(str, numbers)], files
-            )
-            if done.code != DATABASE_REPLACED:
-                break
+        reader = object()
+        try:
+            for _ in range(_EXPORT_ATTEMPTS):
+                await commit_applied(self._store)
+                numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
+                done = await process.run(
+                    "kvorum.snapshot.export_bbolt", [v2_form, backend.path, *map(str, numbers)], files
+                )
+                if done.code != DATABASE_REPLACED:
+                    break
+                backend.restarted_readers.add(reader)
+        finally:
+            backend.restarted_readers.discard(reader)
         if done.code:
             raise OSError(f"cannot export the database: {done.error}")
         exported, v2 = ExportResult.from_line(done.first_line), done.rest
