@@ -267,7 +267,7 @@ def set_terms(name: str, text: str) -> None:
 def are_terms(text: str) -> bool:
     """Return whether ``set_terms`` and ``GOFAIL_FAILPOINTS`` accept these terms."""
     try:
-        return set(text).isdisjoint(";=\n") and all(map(_read_term, text.split("->")))
+        return text.isprintable() and set(text).isdisjoint(";=") and all(map(_read_term, text.split("->")))
     except ValueError:
         return False
 
@@ -402,7 +402,7 @@ def _perform(name: str, term: _Term, sleep: Callable[[float], object] = time.sle
     elif action == "panic":
         raise FailpointPanicError(name)
     elif action == "break":
-        subprocess.Popen(["gdb", sys.executable, str(os.getpid())])
+        subprocess.Popen(["gdb", sys.executable, str(os.getpid())], stdout=2)  # ``embed`` reads stdout
         time.sleep(3)  # until the debugger has stopped the process
     elif action != "print":
         number = errno.EIO if action == "eio" else errno.ENOSPC

@@ -36,3 +36,8 @@ def test_an_empty_list_of_urls_is_refused() -> None:
     """The member would advertise port 2379, which may belong to another etcd."""
     with pytest.raises(ValueError, match="advertise-client-urls is empty"):
         Member(advertise_client_urls="")
+
+
+def test_port_0_cannot_be_advertised_for_another_port() -> None:
+    with pytest.raises(ValueError, match="listen-client-urls"):
+        Member(advertise_client_urls=ANY_PORT)

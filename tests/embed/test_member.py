@@ -132,7 +132,8 @@ def test_a_member_that_does_not_start_again_says_why() -> None:
 
 @pytest.mark.parametrize(
     "failpoint",
-    [("nowhere", "panic"), ("clock", "3"), ("beforeCommit", "nonsense"), ("beforeCommit", 'return("a;b")')],
+    [("nowhere", "panic"), ("clock", "3"), ("beforeCommit", "nonsense")]
+    + [("beforeCommit", f'return("a{character}b")') for character in ";\r\0"],
 )
 def test_invalid_failpoints_are_refused_in_every_state(shared: Member, failpoint: tuple[str, str]) -> None:
     """A member that is stopped or paused cannot refuse them itself. Later it would not start, or not heal."""

@@ -31,6 +31,16 @@ def kept_directory(
     return None if chosen is None else os.path.abspath(chosen)
 
 
+def check_advertised(flags: Mapping[str, str]) -> None:
+    """Raise ValueError if the member would advertise an address at which it does not listen."""
+    urls = flags.get("advertise-client-urls")
+    if urls == "":
+        raise ValueError("advertise-client-urls is empty; leave it out to advertise the member's port")
+    has_port_0 = any(url.strip().endswith(":0") for url in (urls or "").split(","))
+    if has_port_0 and "listen-client-urls" not in flags:
+        raise ValueError("port 0 in advertise-client-urls needs port 0 in listen-client-urls")
+
+
 def _text(name: str, value: FlagValue) -> str:
     if isinstance(value, bool):
         return str(value).lower()
