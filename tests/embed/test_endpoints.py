@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from kvorum.embed import Cluster, Member
+from kvorum.embed import Cluster, LoopMember, Member
 
 ANY_PORT = "http://127.0.0.1:0"
 
@@ -32,12 +32,18 @@ def test_a_cluster_leaves_out_a_member_whose_port_is_not_known() -> None:
         cluster.client().put("a", "1")
 
 
-def test_an_empty_list_of_urls_is_refused() -> None:
-    """The member would advertise port 2379, which may belong to another etcd."""
-    with pytest.raises(ValueError, match="advertise-client-urls is empty"):
-        Member(advertise_client_urls="")
+@pytest.mark.parametrize("kind", [Member, LoopMember])
+@pytest.mark.parametrize("flag", ["advertise-client-urls", "listen-client-urls"])
+def test_an_empty_list_of_urls_is_refused(kind: type[Member | LoopMember], flag: str) -> None:
+    """The member would use port 2379, which may belong to another etcd."""
+    with pytest.raises(ValueError, match=f"{flag} is empty"):
+        kind({flag: ""})
 
 
-def test_port_0_cannot_be_advertised_for_another_port() -> None:
-    with pytest.raises(ValueError, match="listen-client-urls"):
-        Member(advertise_client_urls=ANY_PORT)
+@pytest.mark.parametrize("kind", [Member, LoopMember])
+@pytest.mark.parametrize("listen", [{}, {"listen-client-urls": "http://127.0.0.1:1"}])
+def test_port_0_cannot_be_advertised_for_another_port(
+    kind: type[Member | LoopMember], listen: dict[str, str]
+) -> None:
+    with pytest.raises(ValueError, match="needs port 0 in listen-client-urls"):
+        kind(listen, advertise_client_urls=ANY_PORT)

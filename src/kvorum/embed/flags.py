@@ -31,14 +31,18 @@ def kept_directory(
     return None if chosen is None else os.path.abspath(chosen)
 
 
-def check_advertised(flags: Mapping[str, str]) -> None:
-    """Raise ValueError if the member would advertise an address at which it does not listen."""
-    urls = flags.get("advertise-client-urls")
-    if urls == "":
-        raise ValueError("advertise-client-urls is empty; leave it out to advertise the member's port")
-    has_port_0 = any(url.strip().endswith(":0") for url in (urls or "").split(","))
-    if has_port_0 and "listen-client-urls" not in flags:
+def check_client_urls(flags: Mapping[str, str]) -> None:
+    """Raise ValueError if the member would use etcd's default port, or advertise an unusable one."""
+    for name in ("listen-client-urls", "advertise-client-urls"):
+        if flags.get(name) == "":
+            raise ValueError(f"{name} is empty; leave it out to use a free port")
+    advertised, listening = flags.get("advertise-client-urls", ""), flags.get("listen-client-urls", "")
+    if _has_port_0(advertised) and not _has_port_0(listening):
         raise ValueError("port 0 in advertise-client-urls needs port 0 in listen-client-urls")
+
+
+def _has_port_0(urls: str) -> bool:
+    return any(url.strip().endswith(":0") for url in urls.split(","))
 
 
 def _text(name: str, value: FlagValue) -> str:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Self, final
 from kvorum.embed import log
 from kvorum.embed.contexts import despite_cancellation, in_own_thread
 from kvorum.embed.endpoints import Served
-from kvorum.embed.flags import FlagValue, kept_directory, merge_flags
+from kvorum.embed.flags import FlagValue, check_client_urls, kept_directory, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.member.processes import temporary_directory
 from kvorum.optional_packages import advice
@@ -48,6 +48,7 @@ class LoopMember(Served):
         super().__init__()
         self.name: Final = name
         self._flags: Final = merge_flags(flags, more_flags)
+        check_client_urls(self._flags)
         self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
         self._in_memory: Final = in_memory
         self._remove_data: Callable[[], object] | None = None

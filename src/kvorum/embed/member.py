@@ -15,7 +15,7 @@ from typing import Final, NoReturn, Self, final
 from kvorum.client.portal import has_green_threads
 from kvorum.embed import log
 from kvorum.embed.contexts import Started, uninterrupted
-from kvorum.embed.flags import FlagValue, check_advertised, kept_directory, merge_flags
+from kvorum.embed.flags import FlagValue, check_client_urls, kept_directory, merge_flags
 from kvorum.embed.ports import ReservedPort
 from kvorum.member.processes import FAILPOINTS_FROM_INPUT, MemberProcess, clean_environment, starter
 
@@ -65,7 +65,7 @@ class Member(Started):
         self.ready: Final = threading.Event()
         """Set from when the member serves clients until its process ends, as Go's ``ReadyNotify``."""
         self._flags: Final = merge_flags(flags, more_flags)
-        check_advertised(self._flags)
+        check_client_urls(self._flags)
         self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
         self._in_memory: Final = in_memory
         self._log: Final = log.member_logger(name)
