@@ -229,8 +229,10 @@ def test_a_deep_key_of_etcd_takes_little_memory(tmp_path: Path) -> None:
         member = cluster.members[1]
         before = member.rss_bytes()
         with keys_of(cluster.members) as (theirs, ours):
-            theirs.ask("PUT", "/first", value="x")  # etcd closes a connection whose first line is long
-            theirs.ask("PUT", deep, value="x")  # on a busy machine, etcd applies it after its timeout
+            # etcd closes a connection whose first line is long.
+            assert theirs.ask("PUT", "/first", value="x")[0] == 201
+            status, _, body = theirs.ask("PUT", deep, value="x")
+            assert status in (201, 500), body  # on a busy machine, etcd applies it after its timeout
             for keys in (theirs, ours):
                 wait_until(partial(keys.has, "/a/a"), "the deep key")
             assert ours.ask("GET", "/a/a", quorum="true") == theirs.ask("GET", "/a/a")
