@@ -242,11 +242,11 @@ def test_a_new_member_has_the_voters_that_a_higher_limit_of_learners_allowed(for
     first = cluster.members[0]
     learners = [cluster.join(process.kvorum(), learner=True) for _ in range(2)]
     cluster.wait_level()
-    cluster.client(first).member_promote(cluster.id_of(learners[0]))
+    cluster.promote(cluster.id_of(learners[0]), through=first)
     new = cluster.announce(process.kvorum(), ["--max-learners=1"], learner=True)
     new.start(wait=False).wait_log("membership: too many learner members in cluster")
     assert new.wait_exit() == 1
-    cluster.client(first).member_promote(cluster.id_of(learners[1]))
+    cluster.promote(cluster.id_of(learners[1]), through=first)
     listed = cluster.client(first).member_list().members
     assert [(each.ID, each.isLearner) for each in listed] == roles_at(new.start())
     assert not list(new.data_dir.glob("member/expected-members"))

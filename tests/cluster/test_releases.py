@@ -90,7 +90,7 @@ def test_a_learner_stays_one_when_etcd_3_7_changes_its_address(form: Form) -> No
     etcd.member_update(number, learner.peer_url)
     cluster.wait_level()
     assert cluster.client(learner).status().isLearner
-    etcd.member_promote(number)
+    cluster.promote(number, through=cluster.members[2])
     wait_until(lambda: not cluster.client(learner).status().isLearner, "the promotion is applied")
     assert not any(member.isLearner for member in cluster.client(cluster.members[0]).member_list().members)
 
@@ -445,21 +445,6 @@ def test_kvorum_refuses_a_newer_cluster(form: Form) -> None:
     assert "is not a release from 3.4 to 3.7" in member.log_tail(3)
 
 
-def promote(cluster: Cluster, learner: Member) -> None:
-    """Promote a learner. The leader refuses that until the learner's acknowledgement has arrived."""
-
-    def is_promoted() -> bool:
-        try:
-            cluster.client(cluster.members[0]).member_promote(cluster.id_of(learner))
-        except grpc.RpcError as error:
-            if errors.ERR_LEARNER_NOT_READY.message not in str(error):
-                raise
-            return False
-        return True
-
-    wait_until(is_promoted, "the promotion")
-
-
 def check_converted_voters(cluster: Cluster, voters: list[Member]) -> None:
     """Convert the first member with the command, and compare the voters of its Raft."""
     member = cluster.members[0]
@@ -480,7 +465,7 @@ def test_a_conversion_keeps_voters_that_were_learners_at_the_same_time(form: For
     learners = [cluster.join(process.etcd37(), learner=True) for _ in range(2)]
     cluster.wait_level()
     for learner in learners:
-        promote(cluster, learner)
+        cluster.promote(cluster.id_of(learner))
     check_converted_voters(cluster, cluster.members)
 
 
@@ -538,7 +523,7 @@ def test_a_conversion_refuses_an_updated_learner_that_may_have_a_vote(form: Form
         client.member_update(doubtful, learner.peer_url.replace("127.0.0.1", "localhost"))
         cluster.wait_level()
         with refused_with(errors.ERR_MEMBER_NOT_LEARNER()):
-            client.member_promote(doubtful)
+            cluster.promote(doubtful)
     else:
         first = idle(client).member_add("http://127.0.0.1:1", learner=True).member
         idle(client).member_update(first.ID, "http://h:1")
@@ -569,7 +554,7 @@ def test_a_new_member_that_refuses_a_voter_in_the_log_of_etcd_neither_serves_nor
     others = [cluster.join(process.etcd36(), learner=True) for _ in range(2)]
     cluster.wait_level()
     for member in others:
-        promote(cluster, member)
+        cluster.promote(cluster.id_of(member))
     refused = f"the cluster has accepted the member {cluster.id_of(others[1]):x}, but this member has refused"
     new = cluster.announce(process.kvorum(), ["--max-learners=1"])
     assert new.start(wait=False, failpoints="wal_create_after_rename=kill").wait_exit() == -signal.SIGKILL

@@ -14,6 +14,7 @@ from typing import Final, TypeVar, final
 
 import grpc
 
+from kvorum import errors
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.etcdctl import Etcdctl
@@ -97,6 +98,24 @@ class Cluster:
     def join(self, program: Program, flags: Sequence[str] = (), *, learner: bool = False) -> Member:
         """Add a member to the running cluster and wait until it serves clients."""
         return self.announce(program, flags, learner=learner).start()
+
+    def promote(self, learner_id: int, *, through: Member | None = None) -> None:
+        """Make a voter of a learner.
+
+        The leader refuses that until the learner's acknowledgement has arrived, which may be after
+        ``wait_level`` has returned. So the request is repeated after this refusal, and after no other.
+        """
+
+        def is_promoted() -> bool:
+            try:
+                self.client(through or self.wait_leader()).member_promote(learner_id)
+            except grpc.RpcError as error:
+                if errors.ERR_LEARNER_NOT_READY.message not in str(error):
+                    raise
+                return False
+            return True
+
+        wait_until(is_promoted, f"the promotion of {learner_id:x}")
 
     def remove(self, member: Member, *, through: Member | None = None) -> None:
         """Remove a member (``MemberRemove``), at the leader unless another member is given."""
