@@ -158,6 +158,8 @@ _SWITCH_OFF: Final = "off"
 _EXIT: Final = "exit"
 """The action of gofail's ``panic``: the process exits at once, like a Go program that panics."""
 _GO_PANIC_CODE: Final = 2
+_LONGEST_SLEEP_SECONDS: Final = 365 * 24 * 3600.0
+"""A longer sleep is shortened to a year, because timers raise an error for very long times."""
 
 
 @final
@@ -312,7 +314,7 @@ def _read_term(text: str) -> _Term:
     action, written = match["action"], match["value"] or ""
     value: object = written.strip('"')
     if action == "sleep":
-        seconds = parse_duration(str(value)).seconds if written[:1] == '"' else int(written or 0) / 1000
+        seconds = parse_duration(str(value)).seconds if written[:1] == '"' else float(written or 0) / 1000
         return _Term(action, max(seconds, 0.0), conditions)  # Go does not sleep for a negative time
     return _Term(_EXIT if action == "panic" else action, value, conditions)
 
@@ -398,7 +400,7 @@ def _perform(name: str, term: _Term, sleep: Callable[[float], object] = time.sle
             os._exit(_GO_PANIC_CODE)
     elif action == "sleep":
         assert isinstance(value, float)
-        sleep(value)
+        sleep(min(value, _LONGEST_SLEEP_SECONDS))
     elif action == "panic":
         raise FailpointPanicError(name)
     elif action == "break":

@@ -196,13 +196,17 @@ def test_a_slow_disk_and_a_pause(shared: Member) -> None:
 
 @pytest.mark.parametrize("name", ["walBeforeSync", "beforeApplyOneEntryNormal"])
 @pytest.mark.parametrize("is_changed", [False, True])
-def test_healing_ends_a_sleep_that_has_begun(shared: Member, name: str, is_changed: bool) -> None:
+@pytest.mark.parametrize("length", ['"10m"', pytest.param("9" * 400, id="too long for a timer")])
+def test_healing_ends_a_sleep_that_has_begun(
+    shared: Member, name: str, is_changed: bool, length: str
+) -> None:
     client = shared.client()
-    shared.set_failpoint(name, 'sleep("10m")')
+    shared.set_failpoint(name, f"sleep({length})")
     with pytest.raises(DeadlineExceededError):
         client.with_timeout(0.3).put("hangs", "")
     if is_changed:
         shared.set_failpoint(name, "sleep(1)")
+    assert shared.running
     shared.heal()
     client.put("continues", "")
 
