@@ -42,6 +42,9 @@ _LOGIN: Final = "/etcdserverpb.Auth/Authenticate"
 """A login is cancelled when another member has answered sooner. So its own member may be dead."""
 _WAITING: Final = frozenset(("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"))
 """Calls that wait for other clients without a limit. They count as streams of their connection."""
+_PROPOSAL_DROPPED: Final = "raft proposal dropped"
+"""The error of a leader of etcd that hands over to another member. Its code is UNKNOWN, and the request is in
+no log."""
 
 
 @final
@@ -65,6 +68,13 @@ class _Endpoint:
         """Return the connection if it accepts calls."""
         connection = self.connection
         return connection if connection is not None and connection.usable else None
+
+    def doubt(self) -> tuple[bool, float]:
+        """Return a rank for the case that all endpoints are avoided. The one that failed first is chosen.
+
+        A member that has not yet answered the replacement of its connection comes last, because it may hang.
+        """
+        return self.connecting is not None, self.avoid_until
 
 
 @final
@@ -208,6 +218,8 @@ class MemberPool:
                 if call.answer is None:
                     raise EtcdError(INTERNAL, "the member ended the call without a message")
                 return call.answer
+            if end.message == _PROPOSAL_DROPPED:
+                end = End(UNAVAILABLE, end.message, unprocessed=True)
             if end.code in (UNAVAILABLE, DEADLINE_EXCEEDED) or is_from_learner(end.message):
                 self.avoid(connection)
             too_large = f"grpc: received message larger than max ({len(request)} "
@@ -324,14 +336,14 @@ class MemberPool:
                 connects = endpoint.connection is None or endpoint.connection.full
                 if self._one_member and connects and not endpoint.failures:
                     return None  # the others are not needed unless this attempt fails
-            elif endpoint.avoid_until <= now:
+            elif endpoint.avoid_until <= now and endpoint.connecting is None:
                 self._last = at
                 return connection
-            elif avoided is None or endpoint.avoid_until < endpoints[avoided].avoid_until:
+            elif avoided is None or endpoint.doubt() < endpoints[avoided].doubt():
                 avoided = at
         if avoided is None:
             return None
-        self._last = avoided  # it failed the longest ago
+        self._last = avoided
         return endpoints[avoided].connection
 
     async def _connect(self, name: str | None, deadline: float | None) -> MemberConnection:
