@@ -129,6 +129,8 @@ def method(
     if target and name not in ("__enter__", "__iter__"):
         value = body.removeprefix("return ")
         body = f"return {target}.wrap(self._portal, {value})"
+    if "close" in names and not owner and name in ("close", "__exit__"):
+        body = f"with suppress(EtcdError):  # the client is closed already\n            {body}"
     return head + f"        {body}\n"
 
 
@@ -171,6 +173,7 @@ def module(name: str) -> str:
     ]
     path = path_of(Path(), name)
     text = [f'"""The blocking form of ``{path}``. Written by ``scripts/blocking_client.py``."""\n']
+    text.append("from contextlib import suppress\nfrom kvorum.client.errors import EtcdError")
     text += map(blocking_import, imports)
     text.append(f"from kvorum.client.{name} import {', '.join(others)}")
     text.append("from kvorum.client.portal import Blocking, Portal\n")

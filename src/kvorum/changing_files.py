@@ -11,10 +11,10 @@ last valid set of files stays in use, and the log reports the error in etcd's wo
 import asyncio
 import os
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Generic, TypeVar, final
 
 from kvorum import limits
+from kvorum.own_thread import in_own_thread
 
 T = TypeVar("T")
 
@@ -62,9 +62,8 @@ class FileSource(Generic[T]):
 
     async def _look(self) -> None:
         loop = asyncio.get_running_loop()
-        thread = ThreadPoolExecutor(1, "kvorum-tls")
         try:
-            changed = await loop.run_in_executor(thread, self._changed)
+            changed = await in_own_thread(self._changed, "kvorum-tls")
             if changed is not None:
                 self._seen, self.latest = changed
             self._last_problem = ""
@@ -73,7 +72,6 @@ class FileSource(Generic[T]):
                 self._last_problem = str(error)
                 self._failed(error)
         finally:
-            thread.shutdown(wait=False)
             self._looked_at = loop.time()
             self._looking = None
 

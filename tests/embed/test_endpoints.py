@@ -1,5 +1,6 @@
 """The endpoints of members that are not ready."""
 
+import asyncio
 from contextlib import closing
 
 import pytest
@@ -40,10 +41,21 @@ def test_an_empty_list_of_urls_is_refused(kind: type[Member | LoopMember], flag:
         kind({flag: ""})
 
 
-@pytest.mark.parametrize("kind", [Member, LoopMember])
-@pytest.mark.parametrize("listen", [{}, {"listen-client-urls": "http://127.0.0.1:1"}])
+@pytest.mark.parametrize(
+    ("kind", "listen"),
+    [(Member, {}), *((kind, {"listen-client-urls": "http://127.0.0.1:1"}) for kind in (Member, LoopMember))],
+)
 def test_port_0_cannot_be_advertised_for_another_port(
     kind: type[Member | LoopMember], listen: dict[str, str]
 ) -> None:
     with pytest.raises(ValueError, match="needs port 0 in listen-client-urls"):
         kind(listen, advertise_client_urls=ANY_PORT)
+
+
+def test_a_member_in_the_loop_can_advertise_its_free_port_under_another_name() -> None:
+    async def run() -> None:
+        async with LoopMember(advertise_client_urls="http://localhost:0") as etcd:
+            assert etcd.endpoint.startswith("http://localhost:")
+            await etcd.async_client().put("a", "1")
+
+    asyncio.run(run())

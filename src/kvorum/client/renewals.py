@@ -86,7 +86,7 @@ class Renewals:
         """Begin to renew a lease."""
         self._grants[grant.id] = grant
         self._plan(grant)
-        if self._task is None:
+        if self._task is None or (self._task.done() and not self._session.closed):
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     def remove(self, grant: Grant) -> None:
@@ -104,10 +104,9 @@ class Renewals:
         self._changed.set()
 
     async def _run(self) -> None:
-        """Renew the leases until the client is closed, over a new stream after each failure."""
+        """Renew the leases over a new stream after each failure, unless no lease is left by then."""
         refused_logins = 0
-        while True:
-            await self._wait_grant()
+        while self._forget_lost():
             for lease_id in self._sent:
                 heapq.heappush(self._due, (0.0, lease_id))
             self._sent.clear()
@@ -154,14 +153,12 @@ class Renewals:
         self._problem = ""
         return call
 
-    async def _wait_grant(self) -> None:
-        """Forget the leases that have expired, and wait until there is one to renew."""
+    def _forget_lost(self) -> bool:
+        """Forget the leases that have expired. Return whether others are left."""
         for grant in tuple(self._grants.values()):
             if grant.lost:
                 self.remove(grant)
-        while not self._grants:
-            self._changed.clear()
-            await self._changed.wait()
+        return self.active
 
     async def _send(self, call: ClientStream) -> None:
         """Send the renewals that are due. End the stream if a renewal gets no answer."""

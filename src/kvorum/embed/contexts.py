@@ -4,12 +4,12 @@ import _thread
 import asyncio
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
 from queue import SimpleQueue
 from typing import Self
 
 from kvorum.embed.endpoints import Served
+from kvorum.own_thread import in_own_thread
 
 
 class Started(Served, ABC):
@@ -34,6 +34,12 @@ class Started(Served, ABC):
         self.close()
 
     async def __aenter__(self) -> Self:
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            raise RuntimeError(
+                "`async with` needs the event loop of asyncio; with trio, use `with`"
+            ) from None
         started = threading.Event()
 
         def start() -> None:
@@ -46,15 +52,16 @@ class Started(Served, ABC):
             started.wait()
             self.close()
 
+        starting = in_own_thread(start, "kvorum-start")
         try:
-            await _in_thread(start)
+            await starting
         except BaseException:
-            await _in_thread(close)
+            await despite_cancellation(in_own_thread(close, "kvorum-close"))
             raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await despite_cancellation(in_own_thread(self.close))
+        await despite_cancellation(in_own_thread(self.close, "kvorum-close"))
 
 
 def uninterrupted(function: Callable[[], None]) -> None:
@@ -86,15 +93,6 @@ def uninterrupted(function: Callable[[], None]) -> None:
         raise error
 
 
-def in_own_thread(function: Callable[[], None]) -> asyncio.Future[None]:
-    """Run a function in a new thread. Those of the event loop may all wait for a client that it closes."""
-    executor = ThreadPoolExecutor(1, "kvorum-close")
-    try:
-        return asyncio.get_running_loop().run_in_executor(executor, function)
-    finally:
-        executor.shutdown(wait=False)
-
-
 async def despite_cancellation(work: asyncio.Future[None]) -> None:
     """Wait for the end of some work, and raise a cancellation only then. The event loop may end after it."""
     cancellation = None
@@ -106,12 +104,3 @@ async def despite_cancellation(work: asyncio.Future[None]) -> None:
     if cancellation is not None:
         raise cancellation
     work.result()
-
-
-def _in_thread(function: Callable[[], None]) -> Awaitable[None]:
-    """Run a function that a cancellation does not end, even if it comes before the thread begins."""
-    try:
-        loop = asyncio.get_running_loop()
-    except RuntimeError:
-        raise RuntimeError("`async with` needs the event loop of asyncio; with trio, use `with`") from None
-    return asyncio.shield(loop.run_in_executor(None, function))

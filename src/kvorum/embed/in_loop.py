@@ -9,12 +9,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Self, final
 
 from kvorum.embed import log
-from kvorum.embed.contexts import despite_cancellation, in_own_thread
+from kvorum.embed.contexts import despite_cancellation
 from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, check_client_urls, kept_directory, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.member.processes import temporary_directory
 from kvorum.optional_packages import advice
+from kvorum.own_thread import in_own_thread
 
 if TYPE_CHECKING:
     from kvorum.member.member import Member as ServerMember
@@ -48,7 +49,7 @@ class LoopMember(Served):
         super().__init__()
         self.name: Final = name
         self._flags: Final = merge_flags(flags, more_flags)
-        check_client_urls(self._flags)
+        check_client_urls({"listen-client-urls": "http://127.0.0.1:0"} | self._flags)  # its default
         self._kept_dir: Final = kept_directory(self._flags, data_dir, in_memory)
         self._in_memory: Final = in_memory
         self._remove_data: Callable[[], object] | None = None
@@ -148,7 +149,7 @@ class LoopMember(Served):
     async def _close(self) -> None:
         try:
             try:
-                await in_own_thread(self._close_clients)
+                await in_own_thread(self._close_clients, "kvorum-close")
             finally:
                 await self._stop()
         finally:

@@ -1,8 +1,10 @@
 """The blocking form of ``watch.py``. Written by ``scripts/blocking_client.py``."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import final
 
+from kvorum.client.errors import EtcdError
 from kvorum.client.portal import Blocking
 from kvorum.client.watch import AsyncWatch, Event
 
@@ -45,7 +47,8 @@ class Watch(Blocking[AsyncWatch]):
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.leave(self._inner, error)
 
     def __iter__(self) -> "Watch":
         self._inner.__aiter__()
@@ -75,4 +78,5 @@ class Watch(Blocking[AsyncWatch]):
 
     def close(self) -> None:
         """End the watch. Events that have arrived can still be read."""
-        self._portal.call(lambda: self._inner.close())
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.call(lambda: self._inner.close())

@@ -1,8 +1,10 @@
 """The blocking form of ``recipes/cached.py``. Written by ``scripts/blocking_client.py``."""
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
 from typing import final
 
+from kvorum.client.errors import EtcdError
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.cached import AsyncCached, AsyncChanges, T
 
@@ -40,7 +42,8 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.leave(self._inner, error)
 
     def __getitem__(self, name: str) -> T:
         return self._inner.__getitem__(name)
@@ -91,7 +94,8 @@ class Cached(Blocking[AsyncCached[T]], Mapping[str, T]):
 
     def close(self) -> None:
         """Stop following the store. The mapping keeps what it shows."""
-        self._portal.call(lambda: self._inner.close())
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.call(lambda: self._inner.close())
 
 
 @final

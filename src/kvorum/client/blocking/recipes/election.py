@@ -1,7 +1,11 @@
 """The blocking form of ``recipes/election.py``. Written by ``scripts/blocking_client.py``."""
 
+from contextlib import suppress
 from typing import final
 
+from kvorum.client.errors import (
+    EtcdError,
+)
 from kvorum.client.keys import Text
 from kvorum.client.operations import Comparison
 from kvorum.client.portal import Blocking
@@ -115,7 +119,8 @@ class Leaders(Blocking[AsyncLeaders]):
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.leave(self._inner, error)
 
     def __iter__(self) -> "Leaders":
         self._inner.__aiter__()
@@ -126,4 +131,5 @@ class Leaders(Blocking[AsyncLeaders]):
 
     def close(self) -> None:
         """End the iteration."""
-        self._portal.call(lambda: self._inner.close())
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.call(lambda: self._inner.close())

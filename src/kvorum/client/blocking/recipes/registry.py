@@ -1,8 +1,10 @@
 """The blocking form of ``recipes/registry.py``. Written by ``scripts/blocking_client.py``."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, final
 
+from kvorum.client.errors import EtcdError
 from kvorum.client.portal import Blocking
 from kvorum.client.recipes.registry import AsyncInstances, AsyncRegistration, AsyncRegistry, Instance
 
@@ -80,7 +82,8 @@ class Instances(Blocking[AsyncInstances]):
         return self
 
     def __exit__(self, error: type[BaseException] | None = None, *_: object) -> None:
-        self._portal.leave(self._inner, error)
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.leave(self._inner, error)
 
     def __iter__(self) -> "Instances":
         self._inner.__aiter__()
@@ -95,4 +98,5 @@ class Instances(Blocking[AsyncInstances]):
 
     def close(self) -> None:
         """Stop following the store, and end the iteration."""
-        self._portal.call(lambda: self._inner.close())
+        with suppress(EtcdError):  # the client is closed already
+            self._portal.call(lambda: self._inner.close())
