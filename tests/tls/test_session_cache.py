@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from kvorum.tls import TlsInfo
 from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
 from kvorum.tls.contexts import server_context
+from kvorum.tls.go_error_texts import explain
 from tests.support.certificates import Authority
 
 HANDSHAKE: Final = 22
@@ -53,6 +54,14 @@ def half_a_hello(encrypt: Encrypt) -> bytes:
     return encrypt(HANDSHAKE, b"\x01\x00\x00\x50")
 
 
+def many_hellos(encrypt: Encrypt) -> bytes:
+    return encrypt(HANDSHAKE, b"\x01\x00\x00\x00" * 4096)
+
+
+def the_start_of_many_hellos(encrypt: Encrypt) -> bytes:
+    return many_hellos(encrypt)[:100]
+
+
 def without_its_last_zero(encrypt: Encrypt) -> bytes:
     while (record := encrypt(DATA, b"G"))[-1]:
         pass
@@ -73,15 +82,29 @@ def contexts(tmp_path: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return server, client
 
 
-@pytest.mark.parametrize("last_record", [half_a_hello, without_its_last_zero])
-def test_a_session_leaves_the_cache(
-    contexts: tuple[ssl.SSLContext, ssl.SSLContext], last_record: Callable[[Encrypt], bytes]
-) -> None:
+def test_a_session_leaves_the_cache(contexts: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
     server, client = contexts
     channels = [Channel(server, server_side=True) for _ in range(MAX_CACHED_SESSIONS + 5)]
     for channel in channels:  # they all stay, because older Pythons drop the session of a freed one
-        channel.add(last_record(connect(client, channel)))
+        channel.add(without_its_last_zero(connect(client, channel)))
         assert channel.decrypt() == b""
+        channel.leave_cache()
+    assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
+
+
+@pytest.mark.parametrize("last_record", [half_a_hello, many_hellos, the_start_of_many_hellos])
+def test_a_renegotiation_ends_the_session_without_an_answer(
+    contexts: tuple[ssl.SSLContext, ssl.SSLContext], last_record: Callable[[Encrypt], bytes]
+) -> None:
+    """OpenSSL would answer each hello with an alert: 20 ms and 127 kB for a record that is full of them."""
+    server, client = contexts
+    channels = [Channel(server, server_side=True) for _ in range(MAX_CACHED_SESSIONS + 5)]
+    for channel in channels:
+        channel.add(last_record(connect(client, channel)))
+        with pytest.raises(ssl.SSLError) as raised:
+            channel.decrypt()
+        assert explain(raised.value, server_side=True) == "tls: no renegotiation"
+        assert not channel.take_output()
         channel.leave_cache()
     assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
 

@@ -17,6 +17,8 @@ _HEADER_BYTES: Final = 5
 """A record's type and version, then the length of the rest in two bytes."""
 _ALERT: Final = 21
 """The type of the record that ends a session of TLS 1.2."""
+_HANDSHAKE: Final = 22
+"""The type of a handshake's records. TLS 1.3 hides it, so after the handshake it is a renegotiation."""
 _BROKEN_RECORD: Final = b"\x17\x03\x03\x00\x40" + bytes(0x40)
 """A record of data that cannot be decrypted."""
 
@@ -31,6 +33,12 @@ class _TooManyRecordsError(ssl.SSLError):
     """The peer sends too many records without data."""
 
     reason = "TOO_MANY_NON_ADVANCING_RECORDS"
+
+
+class _RenegotiationError(ssl.SSLError):
+    """The peer begins another handshake. OpenSSL would refuse each of 4,096 in one record, and continue."""
+
+    reason = "NO_RENEGOTIATION"
 
 
 class _TooLargeHandshakeError(ssl.SSLError):
@@ -109,6 +117,9 @@ class Channel:
             is_start = not self._missing
             if not (encrypted := self._next_piece()):
                 break
+            if encrypted[0] == _HANDSHAKE and is_start:
+                self._missing = 0  # OpenSSL has no part of this record
+                raise _RenegotiationError
             if encrypted[0] == _ALERT and is_start and self._is_cache_full():
                 self.ended = True  # OpenSSL must not read it: see ``leave_cache``
                 break
@@ -193,8 +204,7 @@ class Channel:
 
     def _is_cache_full(self) -> bool:
         session = self.session
-        # A read during the handshake could parse certificates. Later, the version is None again while the
-        # client seems to begin another handshake.
+        # A read during the handshake could parse certificates.
         if not self._is_established or session.version() == "TLSv1.3":
             return False
         return session.context.session_stats()["number"] > MAX_CACHED_SESSIONS
