@@ -604,6 +604,8 @@ PEER_SNAPSHOT_TRIAL_SECONDS: Final = 10.0
 PEER_SNAPSHOT_BYTES_PER_SECOND: Final = 64 * 1024
 """A slower upload ends after its trial when another one begins. Otherwise two connections that send a byte
 now and then could prevent a member from ever catching up."""
+PEER_SNAPSHOT_SILENCE_SECONDS: Final = 1.0
+"""An upload that is silent for this long also ends then. Its leader may hang, and have a successor."""
 PEER_SNAPSHOT_PIECE_BYTES: Final = 256 * 1024
 """Bytes of an upload written before the connection's buffer is checked again."""
 PEER_SNAPSHOT_STALL_SECONDS: Final = 60.0

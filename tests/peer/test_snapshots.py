@@ -280,6 +280,24 @@ def test_endless_uploads_do_not_block_others(run: Run, monkeypatch: pytest.Monke
     run(talk())
 
 
+def test_the_upload_of_a_leader_that_hangs_ends_when_another_one_begins(run: Run) -> None:
+    """The new leader's snapshot may have the same index, and no write is possible until it is installed."""
+
+    async def talk() -> None:
+        async with pair() as (a, b):
+            stuck = asyncio.create_task(post_endless(b, frame(whole_message()) + bytes(10_000_000)))
+            await b.until(lambda: bool(b.logged("receiving database snapshot")))
+            for attempt in range(1, 100):
+                a.outgoing = Pieces(SNAPSHOT, [b"whole"])
+                a.transport.send([ASKED])
+                await a.until(lambda sent=attempt: len(a.snapshots) == sent)  # type: ignore[misc]
+                if (await asyncio.wait([stuck], timeout=0.1))[0]:
+                    break
+            assert b.logged("ended snapshot uploads that were too slow, because another one begins")
+
+    run(talk())
+
+
 @pytest.mark.parametrize(
     ("size", "text"),
     [(0, "0 B"), (9, "9 B"), (82, "82 B"), (999, "999 B"), (1000, "1.0 kB"), (20480, "20 kB"),

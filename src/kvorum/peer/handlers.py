@@ -365,17 +365,28 @@ class _Body:
         self._started: Final = asyncio.get_running_loop().time()
         self._size = 0
         self._is_whole = False
+        self._waiting_since: float | None = None
 
     async def read(self) -> bytes:
         """Return the next piece, or b"" at the end. Raises ConnectionError."""
-        piece = await self._read()
+        self._waiting_since = asyncio.get_running_loop().time()
+        try:
+            piece = await self._read()
+        finally:
+            self._waiting_since = None
         self._size += len(piece)
         self._is_whole = not piece
         return piece
 
     def is_slow(self) -> bool:
         """Return whether the upload may be cancelled in favour of another one."""
-        seconds = asyncio.get_running_loop().time() - self._started - limits.PEER_SNAPSHOT_TRIAL_SECONDS
+        now = asyncio.get_running_loop().time()
+        if (
+            self._waiting_since is not None
+            and now - self._waiting_since >= limits.PEER_SNAPSHOT_SILENCE_SECONDS
+        ):
+            return True
+        seconds = now - self._started - limits.PEER_SNAPSHOT_TRIAL_SECONDS
         return not self._is_whole and 0 <= seconds * limits.PEER_SNAPSHOT_BYTES_PER_SECOND >= self._size
 
 
