@@ -28,7 +28,8 @@ from kvorum.raft.types import ConfState
 from kvorum.snapshot import export_bbolt, process
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.bbolt_writer import BboltWriter
-from kvorum.snapshot.export_bbolt import DATABASE_REPLACED, ExportResult, export
+from kvorum.snapshot.child import DATABASE_REPLACED
+from kvorum.snapshot.export_bbolt import ExportResult, export
 from kvorum.snapshot.import_bbolt import import_database
 from kvorum.snapshot.schema import SchemaError, SnapshotPosition, conf_state_from_json, conf_state_to_json
 from kvorum.tables import CLUSTER_TABLE, V2_MEMBERS_KEY

@@ -288,6 +288,32 @@ def test_without_a_complete_v2_tree_the_newer_one_is_kept(
     run(test())
 
 
+def test_the_v2_tree_is_kept_from_a_database_that_is_replaced_meanwhile(
+    members: Callable[[], SnapshotMember],
+) -> None:
+    """Here an older snapshot replaces the database. A defragmentation does the same."""
+    leader, follower = members(), members()
+    leader.fill(20)
+    V2Store(leader.store, time.time_ns).set("/1/key", value="older")
+
+    async def test() -> None:
+        older, content = await sent(leader)
+        await follower.sink.receive(older, pieces_of(content))
+        V2Store(leader.store, time.time_ns).set("/1/key", value="incomplete")
+        leader.fill(1, 30)
+        message, content = await sent(leader)
+        receiving = asyncio.create_task(follower.sink.receive(message, pieces_of(content), keep_v2=True))
+        while not follower.sink._turn.locked():  # noqa: ASYNC110 - in every turn, until the conversion starts
+            await asyncio.sleep(0)
+        follower.sink.install(29)
+        await receiving
+        follower.sink.install(30)
+        assert V2Store(follower.store, time.time_ns).peek("/1/key") == "older"
+        assert not follower.store.backend.restarted_readers
+
+    run(test())
+
+
 def test_interrupted_and_damaged_transfers_leave_no_files(members: Callable[[], SnapshotMember]) -> None:
     leader, follower = members(), members()
     leader.fill(200)

@@ -18,7 +18,7 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from io import FileIO
@@ -36,7 +36,8 @@ from kvorum.raft.types import Message, Snapshot, SnapshotMetadata
 from kvorum.server.snapshots import LoadedState
 from kvorum.server.table_check import check_tables
 from kvorum.snapshot import process
-from kvorum.snapshot.export_bbolt import DATABASE_REPLACED, ExportResult
+from kvorum.snapshot.child import DATABASE_REPLACED
+from kvorum.snapshot.export_bbolt import ExportResult
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX, received_path
 from kvorum.snapshot.room import room_for_copy
 from kvorum.snapshot.snap_file import encode_snap_file
@@ -49,8 +50,8 @@ _POLLS: Final = 6000
 """How often to check whether the store can be committed; together one minute."""
 _MORE_BYTES_PER_RECORD: Final = 12
 """How much larger a record is in bbolt than in LMDB. For the smallest records, that is a third."""
-_EXPORT_ATTEMPTS: Final = 4
-"""Two defragmentations and a leader's snapshot may replace the database while an export starts."""
+_READER_ATTEMPTS: Final = 4
+"""Two defragmentations and a leader's snapshot may replace the database while a program starts to read it."""
 
 
 class TransferError(ValueError):
@@ -71,6 +72,27 @@ async def commit_applied(store: Store) -> None:
             return
         await asyncio.sleep(_POLL_SECONDS)
     raise TransferError("a log entry with very many keys is being applied")
+
+
+async def _run_reader(
+    store: Store, module: str, arguments: Sequence[str], files: Sequence[int] = ()
+) -> process.ProcessResult:
+    """Run a program that reads everything applied so far. Run it again if the database is replaced first.
+
+    After its ``arguments``, the program gets the database's path, map size and identity, and then ``files``.
+    """
+    backend, reader = store.backend, object()
+    try:
+        for _ in range(_READER_ATTEMPTS):
+            await commit_applied(store)
+            numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
+            done = await process.run(module, [*arguments, backend.path, *map(str, numbers)], files)
+            if done.code != DATABASE_REPLACED:
+                break
+            backend.restarted_readers.add(reader)
+    finally:
+        backend.restarted_readers.discard(reader)
+    return done
 
 
 @final
@@ -220,21 +242,8 @@ class SnapshotSource:
 
     async def _export(self, v2_form: str, file: IO[bytes] | None = None) -> tuple[ExportResult, bytes]:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.V2_FORMS``)."""
-        backend = self._store.backend
         files = [] if file is None else [file.fileno()]
-        reader = object()
-        try:
-            for _ in range(_EXPORT_ATTEMPTS):
-                await commit_applied(self._store)
-                numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
-                done = await process.run(
-                    "kvorum.snapshot.export_bbolt", [v2_form, backend.path, *map(str, numbers)], files
-                )
-                if done.code != DATABASE_REPLACED:
-                    break
-                backend.restarted_readers.add(reader)
-        finally:
-            backend.restarted_readers.discard(reader)
+        done = await _run_reader(self._store, "kvorum.snapshot.export_bbolt", [v2_form], files)
         if done.code:
             raise OSError(f"cannot export the database: {done.error}")
         exported, v2 = ExportResult.from_line(done.first_line), done.rest
@@ -438,12 +447,10 @@ class SnapshotSink:
         return total + size
 
     async def _convert(self, source: str, target: str, message: str, keep_v2: bool) -> None:
-        arguments = [source, target, message]
-        backend = self._store.backend
-        if keep_v2:
-            await commit_applied(self._store)
-            arguments += [backend.path, *map(str, (backend.map_bytes, *FileIdentity.of(backend.path)))]
-        done = await process.run("kvorum.snapshot.import_bbolt", arguments)
+        module, arguments = "kvorum.snapshot.import_bbolt", [source, target, message]
+        done = await (
+            _run_reader(self._store, module, arguments) if keep_v2 else process.run(module, arguments)
+        )
         if done.code:
             raise TransferError(f"{await self._in_thread(_why_not_converted, source)}: {done.error}")
         records, seconds = done.first_line.split()

@@ -13,7 +13,7 @@ from typing import Final
 
 from kvorum.mvcc.backend import lock_path
 from kvorum.mvcc.lmdb_files import FileIdentity
-from kvorum.snapshot import compact_copy, export_bbolt, import_bbolt
+from kvorum.snapshot import child, compact_copy, export_bbolt, import_bbolt
 
 
 def run(arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
@@ -32,7 +32,7 @@ def run(arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
 def _export(arguments: Sequence[str]) -> int:
     v2_form, path, map_bytes, data, lock, descriptor = arguments
     if not os.path.exists(path) or FileIdentity.of(path) != (int(data), int(lock)):
-        return export_bbolt.DATABASE_REPLACED
+        return child.DATABASE_REPLACED
     with _readable(path) as (copy, identity):
         return export_bbolt.main((v2_form, copy, map_bytes, *identity, str(os.dup(int(descriptor)))))
 

@@ -9,6 +9,8 @@ import os
 import threading
 from typing import Final
 
+DATABASE_REPLACED: Final = 3
+"""The exit code of a process that was to read the member's database, but has found another file."""
 _NICENESS: Final = 10
 
 

@@ -23,7 +23,7 @@ from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
 from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
 from kvorum.snapshot.bbolt_writer import BboltWriter
-from kvorum.snapshot.child import end_with_member
+from kvorum.snapshot.child import DATABASE_REPLACED, end_with_member
 from kvorum.snapshot.schema import (
     BUCKETS,
     CLUSTER_VERSION,
@@ -36,7 +36,6 @@ from kvorum.snapshot.schema import (
 )
 from kvorum.v2.store.dump import check_size, pack_records, save_json
 
-DATABASE_REPLACED: Final = 3
 V2_FORMS: Final[dict[str, Callable[[CommittedReader], bytes]]] = {
     "json": save_json,
     "members": lambda view: save_json(view, members_only=True),

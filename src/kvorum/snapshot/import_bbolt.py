@@ -21,11 +21,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from kvorum.mvcc.backend import CONF_STATE, CONSISTENT_INDEX, TERM, BackendError
-from kvorum.mvcc.lmdb_files import BulkWriter, CommittedReader, FileIdentity
+from kvorum.mvcc.lmdb_files import BulkWriter, CommittedReader, FileIdentity, FileReplacedError
 from kvorum.raft.codec import encode_conf_state
 from kvorum.snapshot.bbolt_format import BboltError
 from kvorum.snapshot.bbolt_reader import BboltReader
-from kvorum.snapshot.child import end_with_member
+from kvorum.snapshot.child import DATABASE_REPLACED, end_with_member
 from kvorum.snapshot.import_members import adopt_members
 from kvorum.snapshot.schema import (
     BUCKETS,
@@ -158,6 +158,8 @@ def main(argv: Sequence[str]) -> int:
                 taken = import_database(source, target, position, snapshot.data if is_newer else own)
         else:
             taken = import_database(source, target, position, snapshot.data)
+    except FileReplacedError:
+        return DATABASE_REPLACED
     except (*IMPORT_ERRORS, SnapFileError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
