@@ -269,7 +269,7 @@ class Backend:
         self._failure: BackendError | None = None
         self._handed_out: Final[dict[bytes, Table]] = {}
         self.restarted_readers: Final[set[object]] = set()
-        """Hashes and exports that had to begin again. The next defragmentation waits for their end."""
+        """Long readers that had to begin again. The next defragmentation waits for their end."""
         self.snapshots: dict[BackendSnapshot, None] = {}
         self.changed: set[tuple[bytes, bytes]] | None = None
         """Table and key of the records that change, while a defragmentation needs them (``defragment.py``).
@@ -525,6 +525,14 @@ class Backend:
         """Bytes of pages that hold data in the open transaction. ``size`` also counts free pages."""
         return self._size_of(self._tables.values())
 
+    @property
+    def size_without_v2(self) -> int:
+        """The same without the tables of the v2 tree, to which the quota does not apply."""
+        return self._size_of(self._tables_without_v2())
+
+    def _tables_without_v2(self) -> list[_Database]:
+        return [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
+
     def _size_of(self, tables: Iterable[_Database]) -> int:
         """Return the bytes of the pages of some tables, and of the file's own pages."""
         stats = [self.txn.stat(db) for db in (None, *tables)]
@@ -542,7 +550,7 @@ class Backend:
         if self.size + cost_bytes < quota_bytes:
             return True
         if not self._in_use:
-            tables = [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
+            tables = self._tables_without_v2()
             self._in_use = max(self._size_of(tables) - len(tables) * self._page_bytes, self._page_bytes)
         return self._in_use + cost_bytes < quota_bytes
 

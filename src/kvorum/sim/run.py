@@ -278,10 +278,10 @@ class Run:
     def _check_sizes(self) -> None:
         """Check that members stopped taking writes when the database reached its quota."""
         profile = self._profile
-        if not profile.quota_bytes or profile.v2_clients:
+        if not profile.quota_bytes:
             return
         for member in self._cluster.up:
-            size = member.require().node.store.backend.size_in_use
+            size = member.require().node.store.backend.size_without_v2
             if size > profile.quota_bytes + QUOTA_MARGIN_BYTES:
                 raise ViolationError("quota", f"{member.name} holds {size} bytes")
 
