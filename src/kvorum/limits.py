@@ -738,7 +738,7 @@ MAX_JWT_BYTES: Final = 16_384
 
 # --- TLS ----------------------------------------------------------------------------------------------------
 MAX_TLS_HANDSHAKES: Final = 1024
-"""Unfinished handshakes of one listener, some 50 KiB each. One more evicts the oldest (etcd: no bound)."""
+"""Unfinished handshakes of one listener, 50 to 600 KiB each. One more evicts the oldest (etcd: no bound)."""
 TLS_HANDSHAKE_BYTES: Final = 16 * 1024
 """What a client may send in a handshake. Ordinary certificates of that size take 24 ms (Go: 256 KiB)."""
 TLS_HANDSHAKES_PER_TURN: Final = 4

@@ -1,11 +1,12 @@
-"""No last record of a client keeps its session of TLS 1.2 in the server's full cache."""
+"""No record of TLS 1.2 begins another handshake, or keeps its session in the server's full cache."""
 
 import hmac
 import os
 import ssl
 import struct
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +26,7 @@ Encrypt = Callable[[int, bytes], bytes]
 
 
 def connect(context: ssl.SSLContext, channel: Channel) -> Encrypt:
-    """Make a handshake, and derive the client's key as RFC 5246 does in section 6.3."""
+    """Make a handshake."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
     from_server, is_done = b"", False
@@ -35,19 +36,25 @@ def connect(context: ssl.SSLContext, channel: Channel) -> Encrypt:
         is_done = channel.handshake(outgoing.read())
         from_server += (output := channel.take_output())
         incoming.write(output)
+    return partial(seal, derive_keys(context, from_server), 1)
+
+
+def derive_keys(context: ssl.SSLContext, from_server: bytes) -> bytes:
+    """Return the keys of the client's last session, as RFC 5246 derives them in section 6.3."""
     client_random, secret = map(bytes.fromhex, Path(context.keylog_filename).read_text().split()[-2:])
     seed = chain = b"key expansion" + from_server[11:43] + client_random
     keys = b""
     for _ in range(2):
         chain = hmac.digest(secret, chain, "sha256")
         keys += hmac.digest(secret, chain + seed, "sha256")
+    return keys
 
-    def encrypt(kind: int, content: bytes) -> bytes:
-        nonce, covered = os.urandom(8), struct.pack(">QBHH", 1, kind, 0x303, len(content))
-        body = nonce + AESGCM(keys[:16]).encrypt(keys[32:36] + nonce, content, covered)
-        return struct.pack(">BHH", kind, 0x303, len(body)) + body
 
-    return encrypt
+def seal(keys: bytes, number: int, kind: int, content: bytes) -> bytes:
+    """Return an encrypted record of the client. The last one of the handshake has the number 0."""
+    nonce, covered = os.urandom(8), struct.pack(">QBHH", number, kind, 0x303, len(content))
+    body = nonce + AESGCM(keys[:16]).encrypt(keys[32:36] + nonce, content, covered)
+    return struct.pack(">BHH", kind, 0x303, len(body)) + body
 
 
 def half_a_hello(encrypt: Encrypt) -> bytes:
@@ -107,6 +114,28 @@ def test_a_renegotiation_ends_the_session_without_an_answer(
         assert not channel.take_output()
         channel.leave_cache()
     assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
+
+
+@pytest.mark.parametrize("hellos", [0, 3900])
+def test_the_last_record_of_a_handshake_cannot_begin_more(
+    contexts: tuple[ssl.SSLContext, ssl.SSLContext], hellos: int
+) -> None:
+    """OpenSSL would keep these hellos, and answer them in the event loop when the first data arrives."""
+    server, context = contexts
+    channel, client = (
+        Channel(server, server_side=True),
+        Channel(context, server_side=False, server_name="localhost"),
+    )
+    client.handshake(b"")
+    channel.handshake(client.take_output())
+    client.handshake(from_server := channel.take_output())
+    flight, keys = client.take_output(), derive_keys(context, from_server)
+    nonce, covered = keys[32:36] + flight[-40:-32], struct.pack(">QBHH", 0, HANDSHAKE, 0x303, 16)
+    finished = AESGCM(keys[:16]).decrypt(nonce, flight[-32:], covered)
+    last = seal(keys, 0, HANDSHAKE, finished + b"\x01\x00\x00\x00" * hellos)
+    assert not channel.handshake(flight[:-45])
+    with pytest.raises(ssl.SSLError) if hellos else nullcontext():
+        assert channel.handshake(last)
 
 
 def test_an_unfinished_handshake_is_not_continued(contexts: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:

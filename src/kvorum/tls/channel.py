@@ -19,6 +19,11 @@ _ALERT: Final = 21
 """The type of the record that ends a session of TLS 1.2."""
 _HANDSHAKE: Final = 22
 """The type of a handshake's records. TLS 1.3 hides it, so after the handshake it is a renegotiation."""
+_CHANGE_CIPHER_SPEC: Final = 20
+"""The type of the record after which a handshake of TLS 1.2 has only one more message, Finished."""
+_FINISHED_BYTES: Final = 512
+"""The largest record for that message; with the longest padding it has 341 bytes. OpenSSL would keep further
+messages of the record, and handle them later as renegotiations."""
 _BROKEN_RECORD: Final = b"\x17\x03\x03\x00\x40" + bytes(0x40)
 """A record of data that cannot be decrypted."""
 
@@ -61,8 +66,8 @@ class Channel:
     """
 
     __slots__ = (
-        "_at", "_handshake_bytes", "_incoming", "_is_established", "_missing", "_outgoing", "_received",
-        "_useful", "_useless", "ended", "has_more", "session",
+        "_at", "_handshake_bytes", "_has_changed_cipher", "_incoming", "_is_established", "_missing",
+        "_outgoing", "_received", "_useful", "_useless", "ended", "has_more", "session",
     )  # fmt: skip
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
@@ -77,6 +82,7 @@ class Channel:
         self._missing = 0
         """The number of bytes that complete the record at ``_at``; 0 before its header."""
         self._handshake_bytes = 0
+        self._has_changed_cipher = False
         self._is_established = False
         self._useful = self._useless = 0
         """The latest records with data, and those without."""
@@ -92,7 +98,10 @@ class Channel:
         """
         self.add(data)
         while True:
+            is_start = not self._missing
             piece = self._next_piece()
+            if piece and is_start:
+                self._check_handshake_record(piece[0], len(piece) + self._missing)
             self._incoming.write(piece)
             self._handshake_bytes += len(piece)
             if self._handshake_bytes > limits.TLS_HANDSHAKE_BYTES and self.session.server_side:
@@ -105,6 +114,14 @@ class Channel:
             else:
                 self._is_established = True
                 return True
+
+    def _check_handshake_record(self, kind: int, size: int) -> None:
+        """Raise ssl.SSLError if a record has space for more than the end of a handshake of TLS 1.2."""
+        if self._has_changed_cipher and size > _FINISHED_BYTES:
+            cipher = self.session.cipher()  # the session has no version yet
+            if cipher is not None and cipher[1] != "TLSv1.3":
+                raise _RenegotiationError
+        self._has_changed_cipher |= kind == _CHANGE_CIPHER_SPEC
 
     def decrypt(self) -> bytes:
         """Return the plain bytes of the next complete records, possibly none. Raises ssl.SSLError.
