@@ -1,11 +1,14 @@
 """The endpoints of members that are not ready."""
 
 import asyncio
+import time
 from contextlib import closing
 
 import pytest
 
 from kvorum.embed import Cluster, LoopMember, Member
+from kvorum.embed.member import START_SECONDS
+from tests.support.ports import free_port
 
 ANY_PORT = "http://127.0.0.1:0"
 
@@ -59,3 +62,18 @@ def test_a_member_in_the_loop_can_advertise_its_free_port_under_another_name() -
             await etcd.async_client().put("a", "1")
 
     asyncio.run(run())
+
+
+def test_a_timeout_ends_the_start_of_a_member_that_waits_for_its_peer() -> None:
+    own = f"http://127.0.0.1:{free_port()}"
+    member = Member(listen_peer_urls=own, initial_cluster=f"default={own},missing=http://127.0.0.1:1")
+
+    async def run() -> None:
+        async with asyncio.timeout(1), member:
+            pass
+
+    began = time.monotonic()
+    with pytest.raises(TimeoutError):
+        asyncio.run(run())
+    assert time.monotonic() - began < START_SECONDS / 2
+    assert not member.running

@@ -6,10 +6,13 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from queue import SimpleQueue
-from typing import Self
+from typing import Final, Self
 
 from kvorum.embed.endpoints import Served
 from kvorum.own_thread import in_own_thread
+
+_INTERRUPT_SECONDS: Final = 0.1
+"""How often a cancelled start is interrupted. The first time, there may be no process yet."""
 
 
 class Started(Served, ABC):
@@ -22,6 +25,9 @@ class Started(Served, ABC):
     @abstractmethod
     def close(self) -> None:
         """Stop it, and remove temporary data."""
+
+    def _interrupt_start(self) -> None:
+        """Make a ``start`` in another thread fail soon, if it may wait for long."""
 
     def __enter__(self) -> Self:
         try:
@@ -49,7 +55,8 @@ class Started(Served, ABC):
                 started.set()
 
         def close() -> None:
-            started.wait()
+            while not started.wait(_INTERRUPT_SECONDS):
+                self._interrupt_start()
             self.close()
 
         starting = in_own_thread(start, "kvorum-start")

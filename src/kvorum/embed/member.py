@@ -386,6 +386,9 @@ class Member(Started):
             reason += f" (it logs to {self._flags['log-outputs']})"
         raise StartError("\n".join((f"{self.name} {reason}; the end of its log:", *self._lines)))
 
+    def _interrupt_start(self) -> None:
+        self._signal(signal.SIGTERM)  # it may wait for other members that do not come
+
     def _signal(self, number: signal.Signals) -> None:
         if self._process is not None:
             self._process.send_signal(number)
