@@ -21,7 +21,7 @@ from kvorum.client.address import Address, parse_address
 from kvorum.client.calls import ClientStream, SingleCall
 from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.deadlines import Deadlines, repeat_seconds
-from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of
+from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of, is_temporary
 from kvorum.client.http2 import End
 from kvorum.client.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
@@ -44,7 +44,9 @@ _WAITING: Final = frozenset(("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Camp
 """Calls that wait for other clients without a limit. They count as streams of their connection."""
 _PROPOSAL_DROPPED: Final = "raft proposal dropped"
 """The error of a leader of etcd that hands over to another member. Its code is UNKNOWN, and the request is in
-no log."""
+no log. The call is repeated at the same member: a follower would forward it, and get no answer."""
+_EXCEEDED: Final = End(DEADLINE_EXCEEDED, "context deadline exceeded")
+"""The end of a call at the client's own deadline."""
 
 
 @final
@@ -186,11 +188,13 @@ class MemberPool:
         deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
         elsewhere = endpoint is None and len(self._endpoints) > 1
         may_ask_others = elsewhere and repeatable and path == _RANGE and not self._one_member
-        repeats = 0
+        repeats, most_repeats = 0, limits.REPEATS if deadline is None else inf
+        connection: MemberConnection | None = None
         while True:
-            connection = (self._pick() if endpoint is None else None) or await self._connect(
-                endpoint, deadline
-            )
+            if connection is None or not connection.usable:
+                connection = (self._pick() if endpoint is None else None) or await self._connect(
+                    endpoint, deadline
+                )
             call = SingleCall(self._loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
@@ -218,17 +222,31 @@ class MemberPool:
                 if call.answer is None:
                     raise EtcdError(INTERNAL, "the member ended the call without a message")
                 return call.answer
+            _check_size(end, call, request)
             if end.message == _PROPOSAL_DROPPED:
                 end = End(UNAVAILABLE, end.message, unprocessed=True)
-            if end.code in (UNAVAILABLE, DEADLINE_EXCEEDED) or is_from_learner(end.message):
-                self.avoid(connection)
-            too_large = f"grpc: received message larger than max ({len(request)} "
-            if end.message.startswith(too_large) and not call.need:  # a large answer has the same text
-                raise RequestTooLargeError(end.code, end.message)  # the member has not even read it
+            else:
+                if self._cannot_serve(end) or end.code == DEADLINE_EXCEEDED or is_from_learner(end.message):
+                    self.avoid(connection)
+                connection = None
             repeats += 1
-            if not _may_repeat(end, repeatable, elsewhere) or (deadline is None and repeats > limits.REPEATS):
+            if repeats > most_repeats or not self._may_repeat(end, repeatable, elsewhere):
                 raise _error(end)
             await self._pause(repeats, deadline, end)
+
+    def _cannot_serve(self, end: End) -> bool:
+        """Return whether the member has failed. A pool for many users passes overload on to them instead."""
+        if self._one_member or end is _EXCEEDED:
+            return end.code == UNAVAILABLE
+        return is_temporary(end.code, end.message)
+
+    def _may_repeat(self, end: End, repeatable: bool, elsewhere: bool) -> bool:
+        """Return whether a failed call may be sent again. ``elsewhere``: whether other members can get it."""
+        return (
+            end.unprocessed
+            or (repeatable and self._cannot_serve(end))
+            or (elsewhere and is_from_learner(end.message))
+        )
 
     def _ask_others(self, call: SingleCall, connection: MemberConnection) -> None:
         """Let other members answer a read whose patience has ended."""
@@ -435,26 +453,24 @@ class MemberPool:
 def _exceed(call: SingleCall, connection: MemberConnection) -> None:
     """End a call at its deadline."""
     connection.cancel(call)
-    call.ended(End(DEADLINE_EXCEEDED, "context deadline exceeded"))
+    call.ended(_EXCEEDED)
+
+
+def _check_size(end: End, call: SingleCall, request: bytes) -> None:
+    """Raise RequestTooLargeError if the member has not even read the request."""
+    too_large = f"grpc: received message larger than max ({len(request)} "
+    if end.message.startswith(too_large) and not call.need:  # a large answer has the same text
+        raise RequestTooLargeError(end.code, end.message)
 
 
 def _is_answer(end: End) -> bool:
     """Return whether another member would end a read in the same way."""
-    return not (end.unprocessed or end.code == UNAVAILABLE or is_from_learner(end.message))
+    return not (end.unprocessed or is_temporary(end.code, end.message) or is_from_learner(end.message))
 
 
 def is_from_learner(message: str) -> bool:
     """Return whether an error is a learner's refusal. Its code differs between the releases of etcd."""
     return message == ERR_NOT_SUPPORTED_FOR_LEARNER.message
-
-
-def _may_repeat(end: End, repeatable: bool, elsewhere: bool) -> bool:
-    """Return whether a failed call may be sent again. ``elsewhere``: whether another member can get it."""
-    return (
-        end.unprocessed
-        or (repeatable and end.code == UNAVAILABLE)
-        or (elsewhere and is_from_learner(end.message))
-    )
 
 
 def _problems(endpoints: Sequence[_Endpoint]) -> str:

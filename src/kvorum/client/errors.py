@@ -13,7 +13,7 @@ from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, UNAUTHENTICATED,
 __all__ = [
     "AuthenticationError", "CompactedError", "ConflictError", "DeadlineExceededError", "EtcdError",
     "FutureRevisionError", "KeyNotFoundError", "LeaseNotFoundError", "NoSpaceError", "PermissionDeniedError",
-    "RequestTooLargeError", "UnavailableError", "cleanup_errors", "error_of",
+    "RequestTooLargeError", "UnavailableError", "cleanup_errors", "error_of", "is_temporary",
 ]  # fmt: skip
 
 
@@ -75,7 +75,14 @@ class RequestTooLargeError(EtcdError):
     """The request is larger than ``--max-request-bytes``."""
 
 
+_TEMPORARY: Final[dict[str, type[EtcdError]]] = {
+    known.ERR_REQUEST_TOO_MANY_REQUESTS.message: UnavailableError,
+    "raft: stopped": UnavailableError,  # the member was removed from its cluster
+    "context deadline exceeded": DeadlineExceededError,  # the member's own timeout, as without a leader
+}
+"""Errors that another member or a later attempt may not give. Their codes differ between releases of etcd."""
 _BY_MESSAGE: Final[dict[str, type[EtcdError]]] = {
+    **_TEMPORARY,
     known.ERR_COMPACTED.message: CompactedError,
     known.ERR_FUTURE_REV.message: FutureRevisionError,
     known.ERR_KEY_NOT_FOUND.message: KeyNotFoundError,
@@ -96,6 +103,11 @@ _BY_CODE: Final[dict[int, type[EtcdError]]] = {
     UNAUTHENTICATED: AuthenticationError,
     UNAVAILABLE: UnavailableError,
 }
+
+
+def is_temporary(code: int, message: str) -> bool:
+    """Return whether a status is about the member's present state, and not about the request."""
+    return code == UNAVAILABLE or message in _TEMPORARY
 
 
 def error_of(code: int, message: str) -> EtcdError:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, final
 from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
 from kvorum.client.deadlines import repeat_seconds
-from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of
+from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of, is_temporary
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
@@ -323,7 +323,7 @@ class AsyncWatch:
         except FutureRevisionError:
             has_gone_back = before <= reached
         except EtcdError as error:
-            if error.code in _TRANSIENT:  # the watch itself reports the other errors, if they concern it
+            if _is_transient(error):  # the watch itself reports the other errors, if they concern it
                 raise
             has_gone_back = False
         if has_gone_back:
@@ -375,7 +375,7 @@ class AsyncWatch:
             # etcd 3.5.1 says this also if the token is too old.
             self._has_new_login = needs_login = self._session.forget_login()
         if not needs_login:
-            is_transient = error.code in _TRANSIENT or is_from_learner(error.message)
+            is_transient = _is_transient(error) or is_from_learner(error.message)
             if not is_transient or (call is None and not self._created):
                 self._closed = True
                 raise error
@@ -436,3 +436,7 @@ def _refusal(response: pb.WatchResponse) -> EtcdError:
     if message and code in CODE_NAMES:
         return error_of(CODE_NAMES.index(code), message)
     return error_of(UNKNOWN, response.cancel_reason or "the member has cancelled the watch")
+
+
+def _is_transient(error: EtcdError) -> bool:
+    return error.code in _TRANSIENT or is_temporary(error.code, error.message)

@@ -96,7 +96,7 @@ class AsyncLock:
         return self._place is not None
 
     async def release(self) -> None:
-        """Give the lock back.
+        """Give the lock back. If no member answers, the client logs a warning, and the lock expires.
 
         Raises:
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.

@@ -67,7 +67,7 @@ class Lock(Blocking[AsyncLock]):
         return self._portal.take(self._inner.acquire(wait_seconds=wait_seconds), self._inner.release)
 
     def release(self) -> None:
-        """Give the lock back.
+        """Give the lock back. If no member answers, the client logs a warning, and the lock expires.
 
         Raises:
             LeaseNotFoundError: The lock may have been lost before. Another client may have had it.
