@@ -116,7 +116,7 @@ def test_a_renegotiation_ends_the_session_without_an_answer(
     assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
 
 
-@pytest.mark.parametrize("hellos", [0, 3900])
+@pytest.mark.parametrize("hellos", [0, 1, 116, 3900])
 def test_the_last_record_of_a_handshake_cannot_begin_more(
     contexts: tuple[ssl.SSLContext, ssl.SSLContext], hellos: int
 ) -> None:

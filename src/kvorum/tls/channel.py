@@ -113,6 +113,7 @@ class Channel:
                     return False
             else:
                 self._is_established = True
+                self._check_rest_of_record()
                 return True
 
     def _check_handshake_record(self, kind: int, size: int) -> None:
@@ -122,6 +123,15 @@ class Channel:
             if cipher is not None and cipher[1] != "TLSv1.3":
                 raise _RenegotiationError
         self._has_changed_cipher |= kind == _CHANGE_CIPHER_SPEC
+
+    def _check_rest_of_record(self) -> None:
+        """Raise ssl.SSLError if the record that has ended a handshake of TLS 1.2 also begins another one."""
+        if self.session.version() != "TLSv1.3":
+            written = self._outgoing.pending
+            with suppress(ssl.SSLWantReadError):
+                self.session.read(1)  # OpenSSL has no further record, and answers each hello with an alert
+            if self._outgoing.pending != written:
+                raise _RenegotiationError
 
     def decrypt(self) -> bytes:
         """Return the plain bytes of the next complete records, possibly none. Raises ssl.SSLError.
