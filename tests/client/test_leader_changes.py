@@ -67,7 +67,7 @@ def test_a_member_that_does_not_answer_a_new_connection_is_chosen_last() -> None
         asyncio.run(run(cluster))
 
 
-PASSING = [
+TEMPORARY = [
     ("8", "etcdserver: too many requests", UnavailableError),
     ("2", "etcdserver: too many requests", UnavailableError),
     ("2", "raft: stopped", UnavailableError),
@@ -77,8 +77,8 @@ PASSING = [
 """What Kvorum and etcd 3.4 to 3.7 answer when they are overloaded, are removed, or have no leader."""
 
 
-@pytest.mark.parametrize(("status", "text", "kind"), PASSING)
-def test_a_passing_refusal_ends_a_write_but_not_a_revocation(
+@pytest.mark.parametrize(("status", "text", "kind"), TEMPORARY)
+def test_a_temporary_refusal_ends_a_write_but_not_a_revocation(
     status: str, text: str, kind: type[EtcdError]
 ) -> None:
     paths: list[str] = []
