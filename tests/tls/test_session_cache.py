@@ -116,9 +116,13 @@ def test_a_renegotiation_ends_the_session_without_an_answer(
     assert server.session_stats()["number"] == MAX_CACHED_SESSIONS
 
 
-@pytest.mark.parametrize("hellos", [0, 1, 116, 3900])
+@pytest.mark.parametrize(
+    "hellos",
+    [b"\x01\x00\x01\x00", *(b"\x01\x00\x00\x00" * count for count in (0, 1, 116, 3900))],
+    ids=["a part", "none", "1", "116", "3900"],
+)
 def test_the_last_record_of_a_handshake_cannot_begin_more(
-    contexts: tuple[ssl.SSLContext, ssl.SSLContext], hellos: int
+    contexts: tuple[ssl.SSLContext, ssl.SSLContext], hellos: bytes
 ) -> None:
     """OpenSSL would keep these hellos, and answer them in the event loop when the first data arrives."""
     server, context = contexts
@@ -132,7 +136,7 @@ def test_the_last_record_of_a_handshake_cannot_begin_more(
     flight, keys = client.take_output(), derive_keys(context, from_server)
     nonce, covered = keys[32:36] + flight[-40:-32], struct.pack(">QBHH", 0, HANDSHAKE, 0x303, 16)
     finished = AESGCM(keys[:16]).decrypt(nonce, flight[-32:], covered)
-    last = seal(keys, 0, HANDSHAKE, finished + b"\x01\x00\x00\x00" * hellos)
+    last = seal(keys, 0, HANDSHAKE, finished + hellos)
     assert not channel.handshake(flight[:-45])
     with pytest.raises(ssl.SSLError) if hellos else nullcontext():
         assert channel.handshake(last)

@@ -130,7 +130,8 @@ class Channel:
             written = self._outgoing.pending
             with suppress(ssl.SSLWantReadError):
                 self.session.read(1)  # OpenSSL has no further record, and answers each hello with an alert
-            if self._outgoing.pending != written:
+            # A session has no version while OpenSSL waits for the rest of a hello.
+            if self._outgoing.pending != written or self.session.version() is None:
                 raise _RenegotiationError
 
     def decrypt(self) -> bytes:
