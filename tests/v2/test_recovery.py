@@ -1,13 +1,20 @@
 """A member that missed v2 writes gets the v2 tree from another one: snapshots of etcd 3.7 have none."""
 
-from contextlib import closing
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Final
 
 import grpc
 
+from kvorum import limits
 from kvorum.layout import DATABASE_FILE
 from kvorum.mvcc.store import Store
+from kvorum.v2.recovery import STATE_PATH, TREE_PATH
 from kvorum.v2.store.store import V2Store
 from tests.auth.users import http_call
 from tests.support.cluster import LOOSE, Cluster, forming
@@ -160,6 +167,15 @@ def test_a_member_of_etcd_that_cannot_send_its_tree_may_have_a_newer_one(tmp_pat
         assert read_when_complete(late, "/before") == 200
 
 
+def forget_writes(member: Member) -> None:
+    """Remove the members and the key ``/missed`` from the tree of a stopped member."""
+    store = Store.open(str(member.data_dir / "member" / "snap" / DATABASE_FILE), clock=lambda: 0.0)
+    tree = V2Store(store, lambda: 0)
+    tree.delete("/0/members", recursive=True)
+    tree.delete("/1/missed")
+    store.close()
+
+
 def test_a_directory_of_an_old_version_may_have_a_tree_that_lacks_writes(tmp_path: Path) -> None:
     """After a snapshot of etcd 3.7 it kept the tree without the members, and without a record of that."""
     with forming(tmp_path, [kvorum()] * 2, FLAGS) as cluster:
@@ -167,15 +183,56 @@ def test_a_directory_of_an_old_version_may_have_a_tree_that_lacks_writes(tmp_pat
         write(first, "/missed")
         cluster.wait_level()
         late.stop()
-        store = Store.open(str(late.data_dir / "member" / "snap" / DATABASE_FILE), clock=lambda: 0.0)
-        tree = V2Store(store, lambda: 0)
-        tree.delete("/0/members", recursive=True)
-        tree.delete("/1/missed")
-        store.close()
+        forget_writes(late)
         late.start()
         assert read_when_complete(late, "/missed") == 200
         with keys_of((first, late)) as clients:
             same_everywhere(clients)
+        late.stop()  # a kill may lose the commit of the new tree
+
+
+@contextmanager
+def hanging_source(port: int) -> Iterator[threading.Event]:
+    """Offer a complete tree at a peer port, and answer nothing after the request for it. Yield that event."""
+    asked, ended = threading.Event(), threading.Event()
+
+    class Source(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            if self.path == TREE_PATH:
+                asked.set()
+            if asked.is_set():
+                ended.wait()
+            elif self.path == STATE_PATH:
+                self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 8\r\n\r\ncomplete")
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Source) as server, ThreadPoolExecutor(1) as threads:
+        threads.submit(server.serve_forever)
+        try:
+            yield asked
+        finally:
+            ended.set()
+            server.shutdown()
+
+
+def test_a_member_takes_the_tree_of_another_one_if_the_source_hangs(tmp_path: Path) -> None:
+    with forming(tmp_path, [kvorum()] * 3, FLAGS) as cluster:
+        hung, other, late = sorted(cluster.members, key=cluster.id_of)  # the order in which they are asked
+        cluster.lead(other)
+        write(other, "/missed")
+        cluster.wait_level()
+        late.stop()
+        forget_writes(late)
+        hung.kill()
+        with hanging_source(hung.peer_port) as asked:
+            late.start()
+            wait_until(asked.is_set, "the member asks for the tree")
+            started = time.monotonic()
+            late.wait_log("got the v2 tree of another member", limits.V2_TREE_SECONDS * 2)
+            assert time.monotonic() - started < limits.V2_TREE_SECONDS / 2
+        assert read_when_complete(late, "/missed") == 200
         late.stop()  # a kill may lose the commit of the new tree
 
 

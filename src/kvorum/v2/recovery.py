@@ -201,7 +201,7 @@ class TreeRecovery:
 
     async def _copy_tree(self, member: MemberInfo) -> bool:
         """Get a member's tree and put it in place. Returns whether the own tree is complete then."""
-        response = await self._get(member, TREE_PATH, limits.V2_TREE_SECONDS, limits.V2_TREE_BYTES)
+        response = await self._get_tree(member)
         if response is None or response.status != 200:
             return False
         try:
@@ -213,6 +213,22 @@ class TreeRecovery:
             self._log.warn("invalid v2 tree", remote_peer_id=hex_id(member.id), error=repr(error))
             return False
         return tree.lacks_after is None and await self._replace(tree, index)
+
+    async def _get_tree(self, member: MemberInfo) -> PeerResponse | None:
+        """Get a member's tree. Returns None if the transfer fails, or if the member stops answering.
+
+        The member sends nothing while it exports a large tree. So only a second request shows that it hangs.
+        """
+        transfer = asyncio.create_task(
+            self._get(member, TREE_PATH, limits.V2_TREE_SECONDS, limits.V2_TREE_BYTES)
+        )
+        try:
+            while True:
+                await asyncio.wait([transfer], timeout=limits.V2_TREE_RETRY_SECONDS)
+                if transfer.done() or await self._complete_up_to(member) != _COMPLETE:
+                    return transfer.result() if transfer.done() else None
+        finally:
+            transfer.cancel()
 
     def _load(self, data: bytes) -> V2Store:
         """Load a tree; runs in a thread."""
