@@ -184,6 +184,14 @@ def test_revocation_lists(encoding: Encoding, tmp_path: Path) -> None:
     assert RevocationList.load(str(tmp_path / "list")).refusal((fine,)) == "x509: malformed crl"
 
 
+def test_a_revocation_list_of_an_unknown_version_refuses_all_certificates(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    path = authority.revoke([], Encoding.DER, "list")
+    path.write_bytes(path.read_bytes().replace(b"\x02\x01\x01", b"\x02\x01\x02", 1))
+    shown = Certificate.parse(authority.issue("good").certificate.public_bytes(Encoding.DER))
+    assert RevocationList.load(str(path)).refusal((shown,)) == "x509: malformed crl"
+
+
 def test_creating_self_signed_certificates(tmp_path: Path) -> None:
     info = self_signed(TlsInfo(), tmp_path, ["127.0.0.1", "localhost"], 3, Logger([]))
     key, cert = Path(info.key_file), Path(info.cert_file)

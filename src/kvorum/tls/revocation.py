@@ -27,7 +27,7 @@ class RevocationList:
             return RevocationList(_parse(read_file(path)))
         except TlsError as error:
             return RevocationList(frozenset(), str(error))
-        except ValueError:
+        except Exception:  # cryptography has errors that are not ValueError, such as InvalidVersion
             return RevocationList(frozenset(), "x509: malformed crl")
 
     def refusal(self, certificates: tuple[Certificate, ...]) -> str:
