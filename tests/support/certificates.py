@@ -39,14 +39,20 @@ class Pair:
 class Authority:
     """A CA. All its files are in one directory. With a ``parent``, it is an intermediate one."""
 
-    def __init__(self, directory: Path, name: str = "authority", parent: "Authority | None" = None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        name: str = "authority",
+        parent: "Authority | None" = None,
+        ends: datetime.timedelta = 30 * DAY,
+    ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory: Final = directory
         self._key: Final[ec.EllipticCurvePrivateKey] = ec.generate_private_key(ec.SECP256R1())
         self._name: Final[x509.Name] = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         signer = parent or self
         self.certificate: Final = (
-            _builder(self._name, signer._name, self._key.public_key(), -DAY, 30 * DAY)
+            _builder(self._name, signer._name, self._key.public_key(), -DAY, ends)
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
             .sign(signer._key, hashes.SHA256())
         )

@@ -31,7 +31,7 @@ from kvorum.tls.dial import ClientTls, HandshakeError
 from kvorum.urls import Url, parse_url
 from tests.http.serving import HOST, Serving, read_all, serving
 from tests.peer.test_transport import Run, run
-from tests.support.certificates import Authority, Pair
+from tests.support.certificates import DAY, Authority, Pair
 from tests.support.examples import examples
 from tests.support.waiting import wait_until
 
@@ -249,12 +249,20 @@ def test_too_many_bytes_before_the_handshake(server: Serving, authority: Authori
     refusals(server, "rejected connection on client endpoint")
 
 
-def test_an_expired_certificate_ends_session_resumption(authority: Authority, server_pair: Pair) -> None:
-    """TLS 1.2 resumes a session without verifying the certificate again, but we check its dates."""
-    brief = authority.issue("brief", ends=datetime.timedelta(seconds=4))
+@pytest.mark.parametrize("expiring", ["own", "intermediate"])
+def test_an_expired_certificate_ends_session_resumption(
+    authority: Authority, server_pair: Pair, expiring: str, tmp_path: Path
+) -> None:
+    """TLS 1.2 resumes a session without verifying the certificates again, but we check their dates."""
+    ends = {"own": DAY, "intermediate": DAY, expiring: datetime.timedelta(seconds=4)}
+    intermediate = Authority(tmp_path, "intermediate", authority, ends["intermediate"])
+    pair = intermediate.issue("brief", ends=ends["own"])
+    unused = Authority(tmp_path, "expired long ago", ends=-DAY / 2)
+    pair.cert.write_bytes(pair.cert.read_bytes() + intermediate.path.read_bytes() + unused.path.read_bytes())
+    brief = pair if expiring == "own" else intermediate
     tls = ServerTls.load(info(authority, server_pair), Logger([]))
     with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
-        context = authority.context(brief)
+        context = authority.context(pair)
         context.maximum_version = ssl.TLSVersion.TLSv1_2
 
         def come(session: ssl.SSLSession | None) -> tuple[ssl.SSLSession | None, bool, bytes]:

@@ -9,6 +9,7 @@ connection comes from. It must not be revoked (``revocation.py``). Order and tex
 import socket
 import ssl
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from typing import Any, Final
 
 from kvorum.golang import quote
@@ -39,6 +40,18 @@ def shown_certificates(session: ssl.SSLObject) -> tuple[Certificate, ...]:
     if not ders:
         raise ValueError("a certificate was requested, but the peer sent none")
     return tuple(map(Certificate.parse, ders))
+
+
+def expired_during_session(session: ssl.SSLObject, certificates: tuple[Certificate, ...]) -> bool:
+    """Return whether a certificate of a resumed session has expired since the first handshake.
+
+    A certificate that had expired before was not part of the verified chain.
+    """
+    resumed = session.session if session.session_reused else None
+    if resumed is None:
+        return False
+    began = datetime.fromtimestamp(resumed.time, UTC)
+    return any(one.expired() and not one.expired(began) for one in certificates)
 
 
 def name_refusal(info: TlsInfo, certificate: Certificate) -> str:

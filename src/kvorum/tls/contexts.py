@@ -5,8 +5,8 @@ A context trusts every certificate in the authority file, root or not, as Go's c
 Clients cannot resume TLS 1.3 sessions. A resumed session would admit a client without verifying its
 certificate again, and etcd's clients keep their connections open anyway. In TLS 1.2, Python cannot switch
 resumption off. But a session is valid only for the context that made it, and a new certificate or authority
-file creates a new context. The certificate's dates and the revocation list are checked again. With such a
-list, clients get no tickets, because a ticket lacks the intermediate certificates.
+file creates a new context. The revocation list and the dates of the client's certificates are checked again.
+Clients with certificates get no tickets, because a ticket lacks the intermediate certificates.
 
 Source: etcd ``client/pkg/transport/listener.go``, ``client/pkg/tlsutil``; Go ``crypto/tls.X509KeyPair``.
 """
@@ -56,11 +56,10 @@ def _server_context(info: TlsInfo) -> ServerContext:
     _prepare(context, info)
     load_pair(context, info.cert_file, info.key_file)
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
-    if info.crl_file:
-        context.options |= ssl.OP_NO_TICKET
     context.num_tickets = 0
     context.set_alpn_protocols(list(ALPN))
     if info.asks_for_certificates:
+        context.options |= ssl.OP_NO_TICKET
         context.verify_mode = ssl.CERT_REQUIRED
         _trust(context, info, ssl.Purpose.CLIENT_AUTH)
     return context

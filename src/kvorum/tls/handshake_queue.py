@@ -30,7 +30,12 @@ from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
 from kvorum.receive_queue import ReceiveQueue
 from kvorum.tls.certificate import Certificate
-from kvorum.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
+from kvorum.tls.certificate_policy import (
+    address_refusal,
+    expired_during_session,
+    name_refusal,
+    shown_certificates,
+)
 from kvorum.tls.channel import Channel
 from kvorum.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
 from kvorum.tls.contexts import ServerContext, check_pairs, server_context
@@ -393,7 +398,7 @@ class PendingHandshake(asyncio.Protocol):
             return
         self._certificates = certificates
         refusal = name_refusal(tls.info, certificates[0]) if certificates else ""
-        if not refusal and certificates and channel.session.session_reused and certificates[0].expired():
+        if not refusal and certificates and expired_during_session(channel.session, certificates):
             refusal = "tls: failed to verify client certificate: x509: certificate has expired"
         if refusal:
             self.refuse(refusal)
