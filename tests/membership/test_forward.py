@@ -496,6 +496,8 @@ class Promoting:
     ) -> Answer:
         assert not repeatable
         self.posted += 1
+        if not self._outcomes:
+            await asyncio.Event().wait()  # the leader hangs
         outcome = self._outcomes.pop(0)
         if isinstance(outcome, Exception):
             raise outcome
@@ -528,6 +530,33 @@ def test_a_promotion_is_sent_once(lost: Exception | Answer, is_applied: bool) ->
             with pytest.raises(EtcdError) as late:
                 await promotion
             assert late.value == errors.ERR_TIMEOUT()
+
+    asyncio.run(scenario())
+
+
+def test_a_promotion_at_a_leader_that_hangs_delays_no_other_change() -> None:
+    """The operator must be able to remove that leader."""
+    confirmed: list[str] = []
+
+    async def confirm(change: str) -> None:
+        confirmed.append(change)
+
+    async def scenario() -> None:
+        follower = Promoting([])
+        reconfigure = follower.machine.reconfigure
+        changes = [
+            asyncio.ensure_future(change)
+            for change in (
+                reconfigure.promote_member(9, lambda: confirm("promotion")),
+                reconfigure.promote_member(9, lambda: confirm("second promotion")),
+                reconfigure.update_member(3, ["http://b:1"], lambda: confirm("update")),
+            )
+        ]
+        await follower.forward(0.1)
+        assert confirmed == ["promotion", "update"]
+        assert follower.posted == 1
+        for change in changes:
+            change.cancel()
 
     asyncio.run(scenario())
 

@@ -175,6 +175,8 @@ class Reconfigure:
         self._waiting: Final[dict[int, _Waiter]] = {}
         self._one_at_a_time: Final = asyncio.Lock()
         """A client's change holds it from its confirmation until it is applied or refused."""
+        self._one_forwarded: Final = asyncio.Lock()
+        """A forwarded promotion holds this one instead, so that a hung leader delays no other change."""
         self._waiting_for_turn = 0
         self._stopped = False
         self.to_leader: LeaderClient | None = None
@@ -227,7 +229,8 @@ class Reconfigure:
             EtcdError: ERR_LEARNER_NOT_READY, ERR_MEMBER_NOT_LEARNER, ERR_MEMBER_NOT_FOUND; or the error of a
                 timeout.
         """
-        return await self._in_turn(confirm, partial(self._promote, member_id, token))
+        turn = self._one_at_a_time if self._raft.is_leader else self._one_forwarded
+        return await self._in_turn(turn, confirm, partial(self._promote, member_id, token))
 
     async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
@@ -280,20 +283,22 @@ class Reconfigure:
             check()
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
-        return await self._in_turn(confirm, partial(self._propose_and_wait, change, check))
+        return await self._in_turn(
+            self._one_at_a_time, confirm, partial(self._propose_and_wait, change, check)
+        )
 
     async def _in_turn(
-        self, confirm: Confirm | None, change: Callable[[], Awaitable[list[MemberInfo]]]
+        self, turn: asyncio.Lock, confirm: Confirm | None, change: Callable[[], Awaitable[list[MemberInfo]]]
     ) -> list[MemberInfo]:
         """Confirm and make a client's change in its turn. Its access may end while it waits for others."""
         if confirm is None:
             return await change()
-        await self._wait_turn()
+        await self._wait_turn(turn)
         try:
             await self._confirm(confirm)
             return await change()
         finally:
-            self._one_at_a_time.release()
+            turn.release()
 
     async def _confirm(self, confirm: Confirm) -> None:
         started = self._timers.time()
@@ -302,8 +307,8 @@ class Reconfigure:
         except errors.ERR_TIMEOUT:
             raise self._host.timeout_error(started) from None
 
-    async def _wait_turn(self) -> None:
-        """Wait until the changes of earlier calls have ended, and take ``_one_at_a_time``.
+    async def _wait_turn(self, turn: asyncio.Lock) -> None:
+        """Wait until the changes of earlier calls have ended, and acquire ``turn``.
 
         Raises:
             EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS, or the error of a timeout.
@@ -314,7 +319,7 @@ class Reconfigure:
         self._waiting_for_turn += 1
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                await self._one_at_a_time.acquire()
+                await turn.acquire()
         except TimeoutError:
             raise self._host.timeout_error(started) from None
         finally:
