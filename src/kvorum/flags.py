@@ -117,6 +117,8 @@ class Flag:
         raise ValueError(problem[0])
 
     def _urls(self, text: str) -> Value:
+        if any("@" in part and "://" not in part for part in text.split(",")[1:]):
+            raise ValueError("write a comma in a password as %2C")  # other errors would show a part of it
         if self.kind == ORIGINS:
             return ("*",) if text in ("*", "") else tuple(str(url) for url in parse_urls(text.split(",")))
         if not text:

@@ -167,6 +167,11 @@ def parse_urls(texts: Iterable[str]) -> tuple[Url, ...]:
     return tuple(sorted((parse_url(text) for text in texts), key=str))
 
 
+def check_syntax(text: str) -> None:
+    """Raise ValueError if Go cannot parse a URL."""
+    _split(text)
+
+
 def _split(text: str) -> tuple[str, str, str]:
     """Return scheme, authority and path. Raises ValueError with the texts of Go's ``url.Parse``."""
     text_part = text.partition("#")[0]

@@ -84,7 +84,13 @@ def test_a_member_reveals_no_secret(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "url", ["http://user:s3cret@host", "http://user:s3cret/@host:1", "ftp://user:s3cret@h:1"]
+    "url",
+    [
+        "http://user:s3cret@host",
+        "http://user:s3cret/@host:1",
+        "ftp://user:s3cret@h:1",
+        "http://u:s3cret,x@h:1",
+    ],
 )
 def test_a_refused_setting_is_shown_without_its_secret(url: str) -> None:
     for arguments, variable in (([f"--listen-client-urls={url}"], ""), ([], url)):
@@ -104,6 +110,7 @@ def test_a_refused_setting_is_shown_without_its_secret(url: str) -> None:
     ("variables", "last_line"),
     [
         ({"DISCOVERY": "http://u:s3cret@127.0.0.1:1/t"}, "retry connecting"),
+        ({"DISCOVERY": "http://u:s3cret/x@127.0.0.1:1/t"}, "invalid port"),
         (
             {"DISCOVERY": "http://127.0.0.1:1/t", "DISCOVERY_PROXY": "u:s3cret@127.0.0.1:1"},
             "retry connecting",

@@ -37,7 +37,7 @@ from kvorum.discovery.errors import (
 from kvorum.discovery.http import HttpAnswer, HttpClient, HttpRequester, parse_proxy
 from kvorum.golang import MAX_UINT64
 from kvorum.logging import Logger, hex_id
-from kvorum.urls import parse_cluster
+from kvorum.urls import check_syntax, parse_cluster
 
 _KEY_NOT_FOUND: Final = 100
 _NODE_EXIST: Final = 105
@@ -89,6 +89,10 @@ class V2Discovery:
         self, url: str, member_id: int, client: HttpRequester, log: Logger, backoff: Backoff | None = None
     ) -> None:
         """``member_id`` is the ID to register, or 0 for a client that doesn't register."""
+        try:
+            check_syntax(url)
+        except ValueError as error:
+            raise DiscoveryError(str(error)) from None
         parts = urlsplit(url)
         self._server: Final = f"{parts.scheme}://{parts.netloc}"
         self._token: Final = posixpath.normpath(f"/{parts.path}").replace("//", "/")
