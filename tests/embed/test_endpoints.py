@@ -77,3 +77,22 @@ def test_a_timeout_ends_the_start_of_a_member_that_waits_for_its_peer() -> None:
         asyncio.run(run())
     assert time.monotonic() - began < START_SECONDS / 2
     assert not member.running
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_timeout_ends_a_start_that_waits_for_the_disk(size: int) -> None:
+    """Such a member does not react to SIGTERM."""
+    started = Member() if size == 1 else Cluster(size)
+    members = [started] if isinstance(started, Member) else started.members
+    for member in members:
+        member.slow_disk(2 * START_SECONDS)
+
+    async def run() -> None:
+        async with asyncio.timeout(2), started:
+            pass
+
+    began = time.monotonic()
+    with pytest.raises(TimeoutError):
+        asyncio.run(run())
+    assert time.monotonic() - began < START_SECONDS / 2
+    assert not any(member.running for member in members)

@@ -90,6 +90,10 @@ class Cluster(Started):
         self._has_served = True
         return self
 
+    def _interrupt_start(self) -> None:
+        for member in self.members:
+            member._interrupt_start()
+
     def _start(self, members: Sequence[Member]) -> None:
         for member in members:
             member.start(wait=False)

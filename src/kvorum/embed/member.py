@@ -387,7 +387,7 @@ class Member(Started):
         raise StartError("\n".join((f"{self.name} {reason}; the end of its log:", *self._lines)))
 
     def _interrupt_start(self) -> None:
-        self._signal(signal.SIGTERM)  # it may wait for other members that do not come
+        self._signal(signal.SIGKILL)  # it may wait for other members, or for a failpoint that delays SIGTERM
 
     def _signal(self, number: signal.Signals) -> None:
         if self._process is not None:
