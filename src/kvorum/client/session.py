@@ -13,7 +13,7 @@ from kvorum.client.calls import ClientStream
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions
 from kvorum.client.deadlines import repeat_seconds
-from kvorum.client.errors import EtcdError
+from kvorum.client.errors import EtcdError, UnavailableError
 from kvorum.client.renewals import Renewals
 from kvorum.client.tracing import CallTracing
 from kvorum.errors import (
@@ -129,7 +129,7 @@ class ClientSession:
             request: The request message.
             response: The class of the response.
             timeout_seconds: The longest time, or None for no limit.
-            repeatable: Whether the call only reads.
+            repeatable: Whether the members may execute the call twice.
             endpoint: The member to call, or None for any.
 
         Raises:
@@ -137,15 +137,18 @@ class ClientSession:
         """
         path = path_of(method)
         body = request.SerializeToString()
-        if self._settings.tracing is None:
-            answer = decode(
-                response, await self._call(path, body, b"", timeout_seconds, repeatable, endpoint)
-            )
-        else:
-            with self._settings.tracing.call(path) as fields:
-                answer = decode(
-                    response, await self._call(path, body, fields, timeout_seconds, repeatable, endpoint)
-                )
+        try:
+            if self._settings.tracing is None:
+                data = await self._call(path, body, b"", timeout_seconds, repeatable, endpoint)
+                answer = decode(response, data)
+            else:
+                with self._settings.tracing.call(path) as fields:
+                    data = await self._call(path, body, fields, timeout_seconds, repeatable, endpoint)
+                    answer = decode(response, data)
+        except UnavailableError as error:
+            if repeatable and issubclass(response, (*_WRITES, pb.LeaseGrantResponse)):
+                error.unprocessed = False  # the error describes only the last attempt
+            raise
         if isinstance(answer, _WRITES):
             self.revision = max(self.revision, answer.header.revision)
         return answer

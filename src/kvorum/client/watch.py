@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
+from kvorum.client import limits
 from kvorum.client.calls import ClientStream, second_reader
 from kvorum.client.channel import is_from_learner
 from kvorum.client.deadlines import repeat_seconds
@@ -376,7 +377,8 @@ class AsyncWatch:
             self._has_new_login = needs_login = self._session.forget_login()
         if not needs_login:
             is_transient = _is_transient(error) or is_from_learner(error.message)
-            if not is_transient or (call is None and not self._created):
+            is_last = call is None or (self._timeout_seconds is None and self._failures >= limits.REPEATS)
+            if not is_transient or (is_last and not self._created):
                 self._closed = True
                 raise error
             if call is not None:

@@ -1,8 +1,10 @@
 """Elections: one of several clients is the leader, and all can see which."""
 
+import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client import limits
 from kvorum.client.errors import CompactedError, DeadlineExceededError, FutureRevisionError, UnavailableError
 from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.operations import Comparison, Get, Put
@@ -193,6 +195,7 @@ class AsyncLeaders:
             except (UnavailableError, DeadlineExceededError):
                 if not self._begun:
                     raise
+                await asyncio.sleep(limits.LONGEST_REPEAT_SECONDS)  # a learner refuses at once
         raise StopAsyncIteration
 
     def _unread(self, _: KeyValue) -> None:

@@ -150,8 +150,11 @@ class Place:
 
     async def _join(self) -> None:
         """Get a lease, and create the key. Repeat that if the lease has expired meanwhile."""
-        while not await self._create():
+        for _ in range(limits.REPEATS):
+            if await self._create():
+                return
             await self.leave()
+        raise lost()  # the endpoints may belong to different clusters
 
     async def _create(self) -> bool:
         """Create the key. Its name is new each time, so the members may get the request twice."""

@@ -1,6 +1,7 @@
 """A copy of the keys under a prefix, which a watch keeps up to date."""
 
 import asyncio
+import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 R = TypeVar("R")
+_LOGGER: Final = logging.getLogger(__name__)
 
 
 @final
@@ -176,7 +178,7 @@ class Mirror(Generic[T]):
 
     async def _follow(self) -> None:
         """Apply all changes. Read the keys again if the store lacks the history that the watch needs."""
-        must_load = not self.revision
+        must_load, has_warned = not self.revision, False
         while True:
             try:
                 if must_load:
@@ -185,6 +187,7 @@ class Mirror(Generic[T]):
                 watch = self._watch = self._client.watch(self._range, start_revision=self.revision + 1)
                 watch._note_revision(self.revision)
                 async with watch:
+                    has_warned = False
                     while True:
                         events = await watch.batch()
                         self._apply(events, watch.revision)
@@ -192,7 +195,10 @@ class Mirror(Generic[T]):
                 must_load = True
             except FutureRevisionError:  # an older backup was restored
                 must_load, self.revision = True, 0
-            except (UnavailableError, DeadlineExceededError):
+            except (UnavailableError, DeadlineExceededError) as error:
+                if not has_warned:
+                    has_warned = True
+                    _LOGGER.warning("the copy of the prefix %.100r is out of date: %s", self._prefix, error)
                 await asyncio.sleep(limits.LONGEST_REPEAT_SECONDS)
             except EtcdError as error:
                 self._error = error

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, final
 
+from kvorum.client import limits
 from kvorum.client.errors import DeadlineExceededError, LeaseNotFoundError
 from kvorum.client.keys import Text, prefix
 from kvorum.client.operations import Comparison, Delete, Put, Txn, lease_of
@@ -165,14 +166,16 @@ class AsyncJob:
 
     async def _claim(self, items: Sequence[bytes]) -> KeyValue | None:
         """Try to get one of some items. The lease begins with the first attempt, not with the wait."""
-        if not self._lease.remaining:
-            await revoke(self._lease)
-            await self._lease.grant()
-        try:
-            return await self._items.take(items, lambda item: [Put(self._items.claim(item), "", self._lease)])
-        except LeaseNotFoundError:
-            await revoke(self._lease)  # the next attempt gets another one
-            return None
+        lease = self._lease
+        for _ in range(limits.REPEATS):
+            if not lease.remaining:
+                await revoke(lease)
+                await lease.grant()
+            try:
+                return await self._items.take(items, lambda item: [Put(self._items.claim(item), "", lease)])
+            except LeaseNotFoundError:
+                await revoke(lease)  # the next attempt gets another one
+        raise lost()  # the endpoints may belong to different clusters
 
     async def _finish(self) -> None:
         """Delete the item. The members may get the request twice, because the second one changes nothing."""
