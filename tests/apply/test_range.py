@@ -1,5 +1,6 @@
 """Compares limits, bounds and orders of ranges with a simple implementation, for random requests."""
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -84,6 +85,39 @@ def test_ranges_agree_with_a_simple_implementation(store: Store, request_: Range
     revision, body = ranges.execute(store.read(), request_)
     assert revision == store.revision
     assert RangeResponse.FromString(body) == expected(store, request_)
+
+
+@pytest.fixture(scope="module")
+def large_store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
+    """A store of several steps, in scattered order. Its overwritten and deleted values would sort first."""
+    store = Store.open(str(tmp_path_factory.mktemp("range") / "db"), clock=lambda: 0.0)
+    chance = random.Random(1)
+    for number in chance.sample(range(6 * STEP_KEYS), 6 * STEP_KEYS):
+        key = b"%05d" % number
+        for value in [chance.choice((b"", b"z"))] * (number % 3 == 0) + [b"%d" % chance.randrange(40)]:
+            with store.write() as txn:
+                txn.put(key, value)
+        if number % 7 == 0:
+            with store.write() as txn:
+                txn.delete_range(key, b"")
+    yield store
+    store.close()
+
+
+@pytest.mark.parametrize("order", ["ASCEND", "DESCEND"])
+@pytest.mark.parametrize("limit", [1, 100, 700])
+@pytest.mark.parametrize("lowest", [0, 4 * STEP_KEYS])
+def test_the_first_of_many_values(large_store: Store, order: str, limit: int, lowest: int) -> None:
+    request = RangeRequest(
+        key=b"\0",
+        range_end=b"\0",
+        limit=limit,
+        sort_order=order,
+        sort_target="VALUE",
+        min_mod_revision=lowest,
+    )
+    body = ranges.execute(large_store.read(), request)[1]
+    assert RangeResponse.FromString(body) == expected(large_store, request)
 
 
 def test_a_count_continues_when_its_revision_is_compacted(tmp_path: Path) -> None:

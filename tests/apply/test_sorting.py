@@ -73,6 +73,15 @@ def test_the_top_items_do_not_depend_on_the_input_order(different: int, descendi
     assert [kv for part in best.parts() for kv in part] == expected
 
 
+def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
+    """Long values are sorted before that."""
+    best, late = TopItems(value_of, False, 2), encode(b"c", 1, 1, 1, b"z", 0)
+    best.add([encode(b"a", 1, 1, 1, bytes(1 << 20), 0)])
+    assert best.is_candidate(late)
+    best.add([encode(b"b", 1, 1, 1, bytes(1 << 20), 0)])
+    assert not best.is_candidate(late)
+
+
 @pytest.mark.parametrize("descending", [False, True])
 @pytest.mark.parametrize("limit", [1, 120])
 def test_long_top_items_are_discarded_in_steps(

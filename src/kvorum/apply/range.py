@@ -298,7 +298,10 @@ def _read_by_value(scan: Scan, r: RangeRequest, limit: int, wanted: int, page: _
         else Sorter(value_of, descending, limit and limit + 1, size=len)
     )
     while True:
-        kvs = scan.read_unordered() if few else scan.read(min(wanted, STEP_KEYS))
+        if isinstance(sorter, TopItems):
+            kvs = scan.read_unordered(sorter.is_candidate)
+        else:
+            kvs = scan.read(min(wanted, STEP_KEYS))
         wanted -= len(kvs)
         sorter.add(_within_bounds(kvs, r, mod_revision_of, create_revision_of) if is_bounded(r) else kvs)
         if isinstance(sorter, TopItems):

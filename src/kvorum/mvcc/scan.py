@@ -7,6 +7,7 @@ replaces the store, the scan raises ``StoreReplacedError``, and its reader must 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.mvcc.backend import take_batch
@@ -208,11 +209,15 @@ class Scan:
         self._check_replaced()
         return fetch_batch(self._store, [state[:REVISION_BYTES] for state in states])
 
-    def read_unordered(self) -> list[bytes]:
+    def read_unordered(self, wanted: Callable[[bytes], bool] | None = None) -> list[bytes]:
         """Return the next KeyValues, in any order. Do not combine it with the other ways to read.
 
         If the range is a large part of the store, this is much faster than ``read``, because the records are
         read in the order in which they are stored.
+
+        Args:
+            wanted: returns False for a record that may be left out, which saves its lookup in the index.
+                It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
 
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
@@ -227,6 +232,8 @@ class Scan:
         self._at_end = last or records[-1][0] >= self._bound
         if records:
             self._position = records[-1][0] + b"\0"
+        if wanted is not None:
+            records = [record for record in records if wanted(record[1])]
         keys = [key_of(kv) for _, kv in records]
         newest = self._store.index.newest_at(keys, self._bound)
         start, end = self._start, self._end

@@ -213,7 +213,7 @@ class TopItems:
         limit: the number of key-values to return, ``MOST_TOP_ITEMS`` at most. A sort handles twice as many.
     """
 
-    __slots__ = ("_added_bytes", "_bytes", "_descending", "_field", "_found", "_limit", "_sorter")
+    __slots__ = ("_added_bytes", "_bytes", "_descending", "_field", "_found", "_last", "_limit", "_sorter")
 
     def __init__(self, field: Callable[[bytes], Any], descending: bool, limit: int) -> None:
         self._field: Final = field
@@ -223,6 +223,17 @@ class TopItems:
         self._sorter: Sorter[bytes] | None = None
         self._bytes = self._added_bytes = 0
         """The size of those that were chosen last, and of those added since."""
+        self._last: tuple[Any, bytes] | None = None
+        """The field and key of the last chosen one, once ``limit`` were chosen."""
+
+    def is_candidate(self, kv: bytes) -> bool:
+        """Return False if ``limit`` added key-values come before this one, so that it need not be added."""
+        if self._last is None:
+            return True
+        field, (last_field, last_key) = self._field(kv), self._last
+        if field == last_field:
+            return key_of(kv) < last_key
+        return bool(field > last_field) == self._descending
 
     def add(self, kvs: list[bytes]) -> None:
         """Add key-values, at most ``RUN_SIZE``."""
@@ -244,6 +255,8 @@ class TopItems:
         self._found.sort(key=key_of)
         self._found.sort(key=self._field, reverse=self._descending)
         del self._found[self._limit :]
+        if len(self._found) == self._limit:
+            self._last = self._field(self._found[-1]), key_of(self._found[-1])
         self._bytes, self._added_bytes = sum(map(len, self._found)), 0
 
     def _new_sorter(self) -> Sorter[bytes]:
