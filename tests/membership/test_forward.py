@@ -534,8 +534,8 @@ def test_a_promotion_is_sent_once(lost: Exception | Answer, is_applied: bool) ->
     asyncio.run(scenario())
 
 
-def test_a_promotion_at_a_leader_that_hangs_delays_no_other_change() -> None:
-    """The operator must be able to remove that leader."""
+def test_a_promotion_at_a_leader_that_hangs_delays_other_changes_briefly() -> None:
+    """The operator must be able to remove that leader. A healthy one drops a change that comes at once."""
     confirmed: list[str] = []
 
     async def confirm(change: str) -> None:
@@ -548,11 +548,12 @@ def test_a_promotion_at_a_leader_that_hangs_delays_no_other_change() -> None:
             asyncio.ensure_future(change)
             for change in (
                 reconfigure.promote_member(9, lambda: confirm("promotion")),
-                reconfigure.promote_member(9, lambda: confirm("second promotion")),
                 reconfigure.update_member(3, ["http://b:1"], lambda: confirm("update")),
             )
         ]
-        await follower.forward(0.1)
+        await follower.forward(0.5)
+        assert confirmed == ["promotion"]
+        await follower.forward(1.0)
         assert confirmed == ["promotion", "update"]
         assert follower.posted == 1
         for change in changes:

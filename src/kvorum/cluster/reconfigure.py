@@ -19,6 +19,7 @@ Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyCo
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, final
@@ -57,6 +58,8 @@ Confirm = Callable[[], Awaitable[None]]
 Check = Callable[[], None]
 """Raises EtcdError if a change endangers the quorum of the current members."""
 _NO_CHANGE: Final = ConfChange(CONF_CHANGE_UPDATE_NODE, NONE)
+_FORWARDED_TURN_SECONDS: Final = 1.0
+"""How long a forwarded promotion delays other changes. The leader may hang, and one of them may remove it."""
 _VERSIONS_WITHOUT_PATHS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Clusters that may have members of etcd before 3.5.13. These need ``host:port`` also for a Unix socket."""
 
@@ -175,8 +178,6 @@ class Reconfigure:
         self._waiting: Final[dict[int, _Waiter]] = {}
         self._one_at_a_time: Final = asyncio.Lock()
         """A client's change holds it from its confirmation until it is applied or refused."""
-        self._one_forwarded: Final = asyncio.Lock()
-        """A forwarded promotion holds this one instead, so that a hung leader delays no other change."""
         self._waiting_for_turn = 0
         self._stopped = False
         self.to_leader: LeaderClient | None = None
@@ -229,8 +230,8 @@ class Reconfigure:
             EtcdError: ERR_LEARNER_NOT_READY, ERR_MEMBER_NOT_LEARNER, ERR_MEMBER_NOT_FOUND; or the error of a
                 timeout.
         """
-        turn = self._one_at_a_time if self._raft.is_leader else self._one_forwarded
-        return await self._in_turn(turn, confirm, partial(self._promote, member_id, token))
+        promote = partial(self._promote, member_id, token)
+        return await self._in_turn(confirm, promote, is_forwarded=not self._raft.is_leader)
 
     async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
@@ -283,22 +284,25 @@ class Reconfigure:
             check()
         if not change.member_id:  # not an ID: such a change is invalid in the log
             raise errors.ERR_MEMBER_NOT_FOUND
-        return await self._in_turn(
-            self._one_at_a_time, confirm, partial(self._propose_and_wait, change, check)
-        )
+        return await self._in_turn(confirm, partial(self._propose_and_wait, change, check))
 
     async def _in_turn(
-        self, turn: asyncio.Lock, confirm: Confirm | None, change: Callable[[], Awaitable[list[MemberInfo]]]
+        self,
+        confirm: Confirm | None,
+        change: Callable[[], Awaitable[list[MemberInfo]]],
+        *,
+        is_forwarded: bool = False,
     ) -> list[MemberInfo]:
         """Confirm and make a client's change in its turn. Its access may end while it waits for others."""
         if confirm is None:
             return await change()
-        await self._wait_turn(turn)
-        try:
+        await self._wait_turn()
+        with ExitStack() as turn:
+            turn.callback(self._one_at_a_time.release)
             await self._confirm(confirm)
+            if is_forwarded:
+                self._timers.call_later(_FORWARDED_TURN_SECONDS, turn.close)
             return await change()
-        finally:
-            turn.release()
 
     async def _confirm(self, confirm: Confirm) -> None:
         started = self._timers.time()
@@ -307,8 +311,8 @@ class Reconfigure:
         except errors.ERR_TIMEOUT:
             raise self._host.timeout_error(started) from None
 
-    async def _wait_turn(self, turn: asyncio.Lock) -> None:
-        """Wait until the changes of earlier calls have ended, and acquire ``turn``.
+    async def _wait_turn(self) -> None:
+        """Wait until the changes of earlier calls have ended, and take ``_one_at_a_time``.
 
         Raises:
             EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS, or the error of a timeout.
@@ -319,7 +323,7 @@ class Reconfigure:
         self._waiting_for_turn += 1
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                await turn.acquire()
+                await self._one_at_a_time.acquire()
         except TimeoutError:
             raise self._host.timeout_error(started) from None
         finally:

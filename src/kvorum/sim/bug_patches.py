@@ -716,7 +716,7 @@ def skip_catching_up(_original: Function) -> Function:
 def take_no_turn(_original: Function) -> Function:
     """Confirm a change of members at once, although it may then wait for other changes."""
 
-    async def in_turn(_reconfigure: Any, _turn: object, confirm: Function | None, change: Function) -> Any:
+    async def in_turn(_reconfigure: Any, confirm: Function | None, change: Function, **_: object) -> Any:
         if confirm is not None:
             await confirm()
         return await change()
