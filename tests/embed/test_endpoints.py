@@ -1,6 +1,7 @@
 """The endpoints of members that are not ready."""
 
 import asyncio
+import threading
 import time
 from contextlib import closing
 
@@ -9,6 +10,7 @@ import pytest
 from kvorum.embed import Cluster, LoopMember, Member
 from kvorum.embed.member import START_SECONDS
 from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 ANY_PORT = "http://127.0.0.1:0"
 
@@ -96,3 +98,25 @@ def test_a_timeout_ends_a_start_that_waits_for_the_disk(size: int) -> None:
         asyncio.run(run())
     assert time.monotonic() - began < START_SECONDS / 2
     assert not any(member.running for member in members)
+
+
+def test_a_cancellation_ends_the_wait_for_the_first_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The members are ready and then killed. The test only delays the start at that moment."""
+    is_ready, leader = threading.Event(), Cluster.leader
+
+    def late_leader(cluster: Cluster) -> Member:
+        is_ready.set()
+        wait_until(lambda: not any(member.running for member in cluster.members), "the members have ended")
+        return leader(cluster)
+
+    async def run() -> None:
+        starting = asyncio.create_task(Cluster(3).__aenter__())
+        await asyncio.to_thread(is_ready.wait, START_SECONDS)
+        began = time.monotonic()
+        starting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await starting
+        assert time.monotonic() - began < START_SECONDS / 2
+
+    monkeypatch.setattr(Cluster, "leader", late_leader)
+    asyncio.run(run())

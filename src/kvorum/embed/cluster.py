@@ -51,6 +51,8 @@ class Cluster(Started):
         if size > 1 and not given.keys().isdisjoint(("data-dir", "wal-dir")):
             raise ValueError("the members of a Cluster cannot share a directory; their data is temporary")
         self._has_served = False
+        self._is_interrupted = False
+        """Whether a cancelled block has killed the members during their start."""
         self._group_of: Mapping[Member, int] = {}
         """The groups of the present partition."""
         self._metrics_ports: Final = [ReservedPort() for _ in range(size)]
@@ -91,6 +93,7 @@ class Cluster(Started):
         return self
 
     def _interrupt_start(self) -> None:
+        self._is_interrupted = True
         for member in self.members:
             member._interrupt_start()
 
@@ -120,7 +123,7 @@ class Cluster(Started):
 
     def close(self) -> None:
         """Kill all members, close the clients, and remove the data."""
-        self._has_served = False
+        self._has_served = self._is_interrupted = False
         self._close_clients()
         for member in self.members:
             if not member._is_inherited:
@@ -140,7 +143,7 @@ class Cluster(Started):
         """
         deadline = time.monotonic() + timeout
         slept = 0.0  # a test may have replaced the clock, or ``time.sleep``
-        while time.monotonic() < deadline and slept < timeout:
+        while time.monotonic() < deadline and slept < timeout and not self._is_interrupted:
             for member, port in zip(self.members, self._metrics_ports, strict=True):
                 if member.running and not member.paused and _leads(port, self._allowed_host):
                     return member
