@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from kvorum.client import AsyncClient, LeaseNotFoundError, UnavailableError, limits
-from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NOT_SUPPORTED_FOR_LEARNER
+from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import KeyValue
 from tests.client.scripted import Served, serving
@@ -111,6 +111,27 @@ def test_a_new_watch_without_a_timeout_is_repeated_as_often_as_other_calls() -> 
                 async with client.watch("a"):
                     pass
             assert sum(len(one.requests) for one in served) == 1 + limits.REPEATS
+
+    asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
+
+
+def test_a_new_watch_without_a_timeout_waits_for_a_leader() -> None:
+    """A read waits at the member, but a watch is refused at once."""
+    refusals = [ERR_NO_LEADER.message] * (limits.REPEATS + 1)
+
+    def answer(served: Served, stream_id: int, path: str) -> None:
+        if refusals:
+            served.reply(stream_id, status="14", text=refusals.pop())
+        else:
+            served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
+
+    async def run() -> None:
+        async with (
+            serving(answer) as (endpoint, _),
+            AsyncClient(endpoint, timeout=None) as client,
+            client.watch("a") as watch,
+        ):
+            assert watch.revision == HEADER.revision
 
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 

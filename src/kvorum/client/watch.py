@@ -21,6 +21,7 @@ from kvorum.errors import (
     DEADLINE_EXCEEDED,
     ERR_COMPACTED,
     ERR_FUTURE_REV,
+    ERR_NO_LEADER,
     INTERNAL,
     PERMISSION_DENIED,
     UNAVAILABLE,
@@ -377,8 +378,7 @@ class AsyncWatch:
             self._has_new_login = needs_login = self._session.forget_login()
         if not needs_login:
             is_transient = _is_transient(error) or is_from_learner(error.message)
-            is_last = call is None or (self._timeout_seconds is None and self._failures >= limits.REPEATS)
-            if not is_transient or (is_last and not self._created):
+            if not is_transient or (not self._created and (call is None or self._is_last_attempt(error))):
                 self._closed = True
                 raise error
             if call is not None:
@@ -386,6 +386,11 @@ class AsyncWatch:
         self._failures += 1
         if self._failures > 1:
             await self._unless_closed(asyncio.sleep(repeat_seconds(self._failures)))
+
+    def _is_last_attempt(self, error: EtcdError) -> bool:
+        """Return whether a new watch without a timeout gives up. It waits for a leader without a limit."""
+        is_counted = self._timeout_seconds is None and error.message != ERR_NO_LEADER.message
+        return is_counted and self._failures >= limits.REPEATS
 
     def _take(self, response: pb.WatchResponse) -> Sequence[Event]:
         """Return the events of a response, and note where to continue.
