@@ -313,6 +313,22 @@ def test_a_test_may_run_a_loop_of_its_own(project: pytest.Pytester) -> None:
     project.runpytest_subprocess("-W", "ignore").assert_outcomes(passed=1)
 
 
+def test_the_async_client_says_that_it_cannot_run_with_trio(project: pytest.Pytester) -> None:
+    project.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.anyio
+        @pytest.mark.parametrize("anyio_backend", ["asyncio", "trio", ("trio", {})])
+        async def test_put(async_etcd_client):
+            await async_etcd_client.put("a", "1")
+        """
+    )
+    result = project.runpytest_subprocess()
+    result.assert_outcomes(passed=1, errors=2)
+    result.stdout.fnmatch_lines("*async_etcd_client needs asyncio. Define a fixture*")
+
+
 def test_a_module_may_override_the_member(project: pytest.Pytester) -> None:
     project.makepyfile(OWN_MEMBER)
     project.runpytest_subprocess().assert_outcomes(passed=1)
