@@ -91,9 +91,9 @@ class V2Discovery:
         """``member_id`` is the ID to register, or 0 for a client that doesn't register."""
         try:
             check_syntax(url)
+            parts = urlsplit(url)
         except ValueError as error:
             raise DiscoveryError(str(error)) from None
-        parts = urlsplit(url)
         self._server: Final = f"{parts.scheme}://{parts.netloc}"
         self._token: Final = posixpath.normpath(f"/{parts.path}").replace("//", "/")
         self._own_name: Final = hex_id(member_id)

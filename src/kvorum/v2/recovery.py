@@ -218,6 +218,7 @@ class TreeRecovery:
         """Get a member's tree. Returns None if the transfer fails, or if the member stops answering.
 
         The member sends nothing while it exports a large tree. So only a second request shows that it hangs.
+        If only its export hangs, the transfer fails after V2_TREE_SECONDS.
         """
         transfer = asyncio.create_task(
             self._get(member, TREE_PATH, limits.V2_TREE_SECONDS, limits.V2_TREE_BYTES)
