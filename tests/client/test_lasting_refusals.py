@@ -116,12 +116,12 @@ def test_a_new_watch_without_a_timeout_is_repeated_as_often_as_other_calls() -> 
 
 
 def test_a_new_watch_without_a_timeout_waits_for_a_leader() -> None:
-    """A read waits at the member, but a watch is refused at once."""
-    refusals = [ERR_NO_LEADER.message] * (limits.REPEATS + 1)
+    """A read waits at the member, but a watch is refused at once. These refusals use up no repeats."""
+    refusals = [ERR_NO_LEADER.message] * (limits.REPEATS + 1) + [TOO_MANY]
 
     def answer(served: Served, stream_id: int, path: str) -> None:
         if refusals:
-            served.reply(stream_id, status="14", text=refusals.pop())
+            served.reply(stream_id, status="14", text=refusals.pop(0))
         else:
             served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
 

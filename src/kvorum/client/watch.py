@@ -130,6 +130,8 @@ class AsyncWatch:
         self._patient_until: float | None = None
         """When a member that has not answered on a new stream is left, if it is silent."""
         self._failures = 0
+        self._member_failures = 0
+        """The failures other than "no leader". A watch waits for a leader without a limit."""
         self._failure: tuple[int, str] | None = None
         """The code and message of the last error."""
         self._has_new_login = False
@@ -293,7 +295,7 @@ class AsyncWatch:
 
     def _be_patient(self) -> None:
         """Give the member time to answer. Each failure adds some, for very slow links."""
-        seconds = patience_seconds(self._timeout_seconds) * (self._failures + 1)
+        seconds = patience_seconds(self._timeout_seconds) * (self._member_failures + 1)
         has_others = len(self._session.channel.addresses) > 1
         self._patient_until = asyncio.get_running_loop().time() + seconds if has_others else None
 
@@ -372,13 +374,16 @@ class AsyncWatch:
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
         self._failure = error.code, error.message
+        if error.message != ERR_NO_LEADER.message:
+            self._member_failures += 1
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:
             # etcd 3.5.1 says this also if the token is too old.
             self._has_new_login = needs_login = self._session.forget_login()
         if not needs_login:
             is_transient = _is_transient(error) or is_from_learner(error.message)
-            if not is_transient or (not self._created and (call is None or self._is_last_attempt(error))):
+            is_last = self._timeout_seconds is None and self._member_failures > limits.REPEATS
+            if not is_transient or (not self._created and (call is None or is_last)):
                 self._closed = True
                 raise error
             if call is not None:
@@ -386,11 +391,6 @@ class AsyncWatch:
         self._failures += 1
         if self._failures > 1:
             await self._unless_closed(asyncio.sleep(repeat_seconds(self._failures)))
-
-    def _is_last_attempt(self, error: EtcdError) -> bool:
-        """Return whether a new watch without a timeout gives up. It waits for a leader without a limit."""
-        is_counted = self._timeout_seconds is None and error.message != ERR_NO_LEADER.message
-        return is_counted and self._failures >= limits.REPEATS
 
     def _take(self, response: pb.WatchResponse) -> Sequence[Event]:
         """Return the events of a response, and note where to continue.
@@ -410,7 +410,7 @@ class AsyncWatch:
             del events[-len(self._fragments) :]
         if response.created:
             self._created = True
-            self._failures = 0
+            self._failures = self._member_failures = 0
             self._has_new_login = False
             if not self._next:
                 self._next = response.header.revision + 1
