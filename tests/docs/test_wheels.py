@@ -18,6 +18,8 @@ from tests.support.client import Client
 from tests.support.process import Member, Program, clean_environment
 
 pytestmark = pytest.mark.slow
+compiles = pytest.mark.timeout(900)
+"""Compiling takes two minutes on two free cores, and more than five beside other tests."""
 
 MODULE: Final = "import kvorum.raft.core; print(kvorum.raft.core.__file__)"
 """Prints a path that ends with ``.so`` if the modules are compiled."""
@@ -55,6 +57,7 @@ def check_member(home: Path, directory: Path) -> None:
         member.close()
 
 
+@compiles
 def test_both_packages_serve_and_pip_prefers_the_compiled_one(tmp_path: Path) -> None:
     run("make", "wheels")
     (pure,) = ROOT.glob("dist/*-py3-none-any.whl")
@@ -91,6 +94,7 @@ def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> 
     check_member(home, tmp_path / "member")
 
 
+@compiles
 def test_an_installation_compiles_and_says_so(tmp_path: Path) -> None:
     home = tmp_path / "installed"
     assert "with compiled modules" in run("make", "install", f"INTO={home}")
