@@ -73,6 +73,27 @@ def test_the_top_items_do_not_depend_on_the_input_order(different: int, descendi
     assert [kv for part in best.parts() for kv in part] == expected
 
 
+@pytest.mark.parametrize("descending", [False, True])
+def test_no_step_reads_the_first_items_of_all_long_runs(descending: bool) -> None:
+    """Each field may have a megabyte, and a gigabyte of items has more than a hundred runs."""
+    fields = 0
+
+    def field(item: int) -> int:
+        nonlocal fields
+        fields += 1
+        return item
+
+    sorter = Sorter(field, descending, 0, size=lambda _: RUN_BYTES)
+    for item in range(100):
+        sorter.add([item])
+    found: list[int] = []
+    fields = 0
+    for part in sorter.parts():
+        assert fields <= 2
+        found, fields = [*found, *part], 0
+    assert found == sorted(range(100), reverse=descending)
+
+
 def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
     """Long values are sorted before that."""
     best, late = TopItems(value_of, False, 2), encode(b"c", 1, 1, 1, b"z", 0)

@@ -13,7 +13,8 @@ one item at a time, which takes longer in total.
 import gc
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
-from heapq import merge
+from heapq import heappop, heappush
+from itertools import islice
 from typing import Any, Final, Generic, TypeVar, final
 
 from kvorum.mvcc.keyvalue import key_of
@@ -129,9 +130,21 @@ class Sorter(Generic[Item]):
         """Yield parts that end after some bytes."""
         assert self._size
         runs = [reversed(run) if self._descending else iter(run) for run in self._runs]
+        heads: list[tuple[Any, int, Item]] = []
+
+        def push_next(number: int) -> None:
+            for item in islice(runs[number], 1):
+                field = self._field(item)
+                heappush(heads, (_Reversed(field) if self._descending else field, number, item))
+
+        for number in range(len(runs)):  # ``heapq.merge`` would copy and compare all these in one step
+            push_next(number)
+            yield []
         part: list[Item] = []
         size = 0
-        for item in merge(*runs, key=self._field, reverse=self._descending):
+        while heads:
+            _, number, item = heappop(heads)
+            push_next(number)
             part.append(item)
             size += self._size(item)
             if size >= PART_BYTES or len(part) >= _LONG_PART:
