@@ -534,7 +534,7 @@ def test_a_promotion_is_sent_once(lost: Exception | Answer, is_applied: bool) ->
     asyncio.run(scenario())
 
 
-def test_a_promotion_at_a_leader_that_hangs_delays_other_changes_briefly() -> None:
+def test_a_promotion_at_a_leader_that_hangs_delays_other_changes_only_until_the_election() -> None:
     """The operator must be able to remove that leader. A healthy one drops a change that comes at once."""
     confirmed: list[str] = []
 
@@ -551,10 +551,12 @@ def test_a_promotion_at_a_leader_that_hangs_delays_other_changes_briefly() -> No
                 reconfigure.update_member(3, ["http://b:1"], lambda: confirm("update")),
             )
         ]
-        await follower.forward(0.5)
-        assert confirmed == ["promotion"]
-        await follower.forward(1.0)
-        assert confirmed == ["promotion", "update"]
+        for leader, expected in ((LEADER, ["promotion"]), (3, ["promotion", "update"])):
+            follower.leader = leader
+            await follower.forward(2.0)
+            reconfigure.tick(follower.machine.clock.time())
+            await settle()
+            assert confirmed == expected
         assert follower.posted == 1
         for change in changes:
             change.cancel()

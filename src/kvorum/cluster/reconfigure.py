@@ -58,8 +58,6 @@ Confirm = Callable[[], Awaitable[None]]
 Check = Callable[[], None]
 """Raises EtcdError if a change endangers the quorum of the current members."""
 _NO_CHANGE: Final = ConfChange(CONF_CHANGE_UPDATE_NODE, NONE)
-_FORWARDED_TURN_SECONDS: Final = 1.0
-"""How long a forwarded promotion delays other changes. The leader may hang, and one of them may remove it."""
 _VERSIONS_WITHOUT_PATHS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Clusters that may have members of etcd before 3.5.13. These need ``host:port`` also for a Unix socket."""
 
@@ -178,6 +176,8 @@ class Reconfigure:
         self._waiting: Final[dict[int, _Waiter]] = {}
         self._one_at_a_time: Final = asyncio.Lock()
         """A client's change holds it from its confirmation until it is applied or refused."""
+        self._forwarded: tuple[int, ExitStack] | None = None
+        """The leader that got the last forwarded promotion, and the turn of that promotion."""
         self._waiting_for_turn = 0
         self._stopped = False
         self.to_leader: LeaderClient | None = None
@@ -301,8 +301,21 @@ class Reconfigure:
             turn.callback(self._one_at_a_time.release)
             await self._confirm(confirm)
             if is_forwarded:
-                self._timers.call_later(_FORWARDED_TURN_SECONDS, turn.close)
+                self._forwarded = self._other_leader(), turn
             return await change()
+
+    def _other_leader(self) -> int:
+        """Return the leader's ID, or NONE if there is no leader or this member leads."""
+        leader = None if self.to_leader is None else self.to_leader.leader()
+        return NONE if leader is None else leader.id
+
+    def _end_forwarded_turn(self) -> None:
+        """End the turn of a promotion whose leader is gone. The next change may remove that member."""
+        if self._forwarded is not None:
+            leader, turn = self._forwarded
+            if leader != self._other_leader():
+                self._forwarded = None
+                turn.close()  # does nothing if the promotion has ended
 
     async def _confirm(self, confirm: Confirm) -> None:
         started = self._timers.time()
@@ -396,6 +409,7 @@ class Reconfigure:
 
     def tick(self, now: float) -> None:
         """Propose the changes that found no leader, and time out the overdue ones; called on every tick."""
+        self._end_forwarded_turn()
         for request_id, waiter in list(self._waiting.items()):
             if waiter.started + self._timeout_seconds <= now:
                 self._answer(request_id, self._host.timeout_error(waiter.started))
