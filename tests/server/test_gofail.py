@@ -1,11 +1,12 @@
 """Failpoints can be set as in etcd's fault tests: with gofail's terms, over HTTP and in the environment."""
 
+import http.client
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -157,3 +158,23 @@ def test_two_names_of_one_place_are_independent() -> None:
     failpoint.set_terms("raftBeforeSaveWaitWalSync", "off")
     assert failpoint.clear_terms("raftBeforeSaveWaitWalSync")
     assert failpoint.hit("wal_before_write")
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+@pytest.mark.parametrize("host", ["127.0.0.1", "[::1]"])
+def test_a_web_page_cannot_change_a_failpoint(method: str, host: str, tmp_path: Path) -> None:
+    address = f"{host}:{free_port()}"
+    environment = {"GOFAIL_HTTP": address, "GOFAIL_FAILPOINTS": f"{APPLY}=sleep(1)"}
+    with (
+        closing(Member(kvorum(), tmp_path / "data", env=environment)) as member,
+        closing(http.client.HTTPConnection(address, timeout=10)) as connection,
+    ):
+        member.start()
+        connection.request(
+            method, f"/{APPLY}", "sleep(2)" * (method == "PUT"), {"Origin": "http://a.example"}
+        )
+        with connection.getresponse() as response:
+            assert response.status == 403
+        connection.close()
+        connection.request("GET", f"/{APPLY}")
+        assert connection.getresponse().read() == b"sleep(1)\n"

@@ -6,6 +6,7 @@ disables one. The interface is served only if ``GOFAIL_HTTP`` names an address. 
 because a failpoint may block the member's event loop. Source: gofail ``runtime/http.go``.
 """
 
+import socket
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -40,6 +41,15 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
         self.wfile.flush()
 
+    def parse_request(self) -> bool:
+        """Read the head of a request. Refuse it if a web page has sent it."""
+        is_valid = super().parse_request()
+        if is_valid and "Origin" in self.headers:
+            self.close_connection = True
+            self._answer(403, "a web page may not use failpoints\n")
+            return False
+        return is_valid
+
     def do_GET(self) -> None:
         """List all failpoints, or return one."""
         name = self.path[1:]
@@ -61,7 +71,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_PUT(self) -> None:
         """Set one or several failpoints."""
         length = self.headers.get("Content-Length", "0")
-        if not length.isdecimal() or int(length) > MAX_BODY_BYTES:
+        if not length.isdecimal() or len(length) > 20 or int(length) > MAX_BODY_BYTES:
             self.close_connection = True
             self._answer(400, "failed ReadAll in PUT\n")
             return
@@ -101,12 +111,18 @@ class _Handler(BaseHTTPRequestHandler):
         self._answer(405, "Method not allowed\n")
 
 
+@final
+class _Ipv6Server(ThreadingHTTPServer):
+    address_family = socket.AF_INET6
+
+
 def serve(address: str) -> None:
     """Serve failpoints at ``host:port`` until the process ends. If that fails, end the process."""
     host, _, port = address.rpartition(":")
+    kind = _Ipv6Server if ":" in host else ThreadingHTTPServer
     try:
-        server = ThreadingHTTPServer((host.strip("[]"), int(port)), _Handler)
-    except (OSError, ValueError) as error:
+        server = kind((host.strip("[]"), int(port)), _Handler)
+    except (OSError, OverflowError, ValueError) as error:
         sys.stdout.write(f"listen tcp {address}: {error}\n")
         raise SystemExit(1) from None
     threading.Thread(target=server.serve_forever, name="kvorum-gofail", daemon=True).start()
