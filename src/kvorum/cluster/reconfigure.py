@@ -176,8 +176,8 @@ class Reconfigure:
         self._waiting: Final[dict[int, _Waiter]] = {}
         self._one_at_a_time: Final = asyncio.Lock()
         """A client's change holds it from its confirmation until it is applied or refused."""
-        self._forwarded: tuple[int, ExitStack] | None = None
-        """The leader that got the last forwarded promotion, and the turn of that promotion."""
+        self._promotion: tuple[int, ExitStack] | None = None
+        """The leader to which the last promotion was forwarded, or NONE, and that promotion's turn."""
         self._waiting_for_turn = 0
         self._stopped = False
         self.to_leader: LeaderClient | None = None
@@ -230,8 +230,7 @@ class Reconfigure:
             EtcdError: ERR_LEARNER_NOT_READY, ERR_MEMBER_NOT_LEARNER, ERR_MEMBER_NOT_FOUND; or the error of a
                 timeout.
         """
-        promote = partial(self._promote, member_id, token)
-        return await self._in_turn(confirm, promote, is_forwarded=not self._raft.is_leader)
+        return await self._in_turn(confirm, partial(self._promote, member_id, token), is_promotion=True)
 
     async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
@@ -291,7 +290,7 @@ class Reconfigure:
         confirm: Confirm | None,
         change: Callable[[], Awaitable[list[MemberInfo]]],
         *,
-        is_forwarded: bool = False,
+        is_promotion: bool = False,
     ) -> list[MemberInfo]:
         """Confirm and make a client's change in its turn. Its access may end while it waits for others."""
         if confirm is None:
@@ -300,8 +299,8 @@ class Reconfigure:
         with ExitStack() as turn:
             turn.callback(self._one_at_a_time.release)
             await self._confirm(confirm)
-            if is_forwarded:
-                self._forwarded = self._other_leader(), turn
+            if is_promotion:
+                self._promotion = self._other_leader(), turn
             return await change()
 
     def _other_leader(self) -> int:
@@ -309,12 +308,12 @@ class Reconfigure:
         leader = None if self.to_leader is None else self.to_leader.leader()
         return NONE if leader is None else leader.id
 
-    def _end_forwarded_turn(self) -> None:
+    def _end_turn_of_promotion(self) -> None:
         """End the turn of a promotion whose leader is gone. The next change may remove that member."""
-        if self._forwarded is not None:
-            leader, turn = self._forwarded
+        if self._promotion is not None:
+            leader, turn = self._promotion
             if leader != self._other_leader():
-                self._forwarded = None
+                self._promotion = None
                 turn.close()  # does nothing if the promotion has ended
 
     async def _confirm(self, confirm: Confirm) -> None:
@@ -409,7 +408,7 @@ class Reconfigure:
 
     def tick(self, now: float) -> None:
         """Propose the changes that found no leader, and time out the overdue ones; called on every tick."""
-        self._end_forwarded_turn()
+        self._end_turn_of_promotion()
         for request_id, waiter in list(self._waiting.items()):
             if waiter.started + self._timeout_seconds <= now:
                 self._answer(request_id, self._host.timeout_error(waiter.started))
