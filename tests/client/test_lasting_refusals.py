@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections import Counter
+from contextlib import AsyncExitStack
 from typing import Final
 
 import pytest
@@ -115,9 +116,13 @@ def test_a_new_watch_without_a_timeout_is_repeated_as_often_as_other_calls() -> 
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 
 
-def test_a_new_watch_without_a_timeout_waits_for_a_leader() -> None:
-    """A read waits at the member, but a watch is refused at once. These refusals use up no repeats."""
-    refusals = [ERR_NO_LEADER.message] * (limits.REPEATS + 1) + [TOO_MANY]
+def test_a_new_watch_without_a_timeout_waits_for_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A read waits at the member, but a watch is refused at once: by voters, and in turn by a learner."""
+    monkeypatch.setattr(limits, "REPEATS", 2)
+    refusals = [ERR_NO_LEADER.message] * 3 + [
+        ERR_NOT_SUPPORTED_FOR_LEARNER.message,
+        ERR_NO_LEADER.message,
+    ] * 3
 
     def answer(served: Served, stream_id: int, path: str) -> None:
         if refusals:
@@ -134,6 +139,25 @@ def test_a_new_watch_without_a_timeout_waits_for_a_leader() -> None:
             assert watch.revision == HEADER.revision
 
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
+
+
+def test_a_new_watch_passes_three_members_that_hang_within_its_timeout() -> None:
+    hung: list[Served] = []
+
+    def answer(served: Served, stream_id: int, path: str) -> None:
+        if len(hung) < 3:
+            hung.append(served)
+            served.silent = True
+        else:
+            served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
+
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            endpoints = [(await stack.enter_async_context(serving(answer)))[0] for _ in range(7)]
+            async with AsyncClient(endpoints, timeout=11) as client, client.watch("a") as watch:
+                assert watch.revision == HEADER.revision
+
+    asyncio.run(run())
 
 
 def test_a_cached_prefix_warns_if_it_cannot_watch(caplog: pytest.LogCaptureFixture) -> None:

@@ -131,7 +131,9 @@ class AsyncWatch:
         """When a member that has not answered on a new stream is left, if it is silent."""
         self._failures = 0
         self._member_failures = 0
-        """The failures other than "no leader". A watch waits for a leader without a limit."""
+        """The failures since the last "no leader". A watch waits for a leader without a limit."""
+        self._silences = 0
+        """How often a member has not answered in time since the watch was last confirmed."""
         self._failure: tuple[int, str] | None = None
         """The code and message of the last error."""
         self._has_new_login = False
@@ -294,10 +296,10 @@ class AsyncWatch:
         return await call.read()
 
     def _be_patient(self) -> None:
-        """Give the member time to answer. Each failure adds some, for very slow links."""
-        seconds = patience_seconds(self._timeout_seconds) * (self._member_failures + 1)
-        has_others = len(self._session.channel.addresses) > 1
-        self._patient_until = asyncio.get_running_loop().time() + seconds if has_others else None
+        """Give the member time to answer. The time grows once all were silent, for very slow links."""
+        members = len(self._session.channel.addresses)
+        seconds = patience_seconds(self._timeout_seconds) * (self._silences // members + 1)
+        self._patient_until = asyncio.get_running_loop().time() + seconds if members > 1 else None
 
     async def _resume(self) -> None:
         """Wait for the next stream. It also opens while a reader that polls is away."""
@@ -374,8 +376,9 @@ class AsyncWatch:
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
         self._failure = error.code, error.message
-        if error.message != ERR_NO_LEADER.message:
-            self._member_failures += 1
+        self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
+        if error.message == _NOT_BEGUN:
+            self._silences += 1
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:
             # etcd 3.5.1 says this also if the token is too old.
@@ -410,7 +413,7 @@ class AsyncWatch:
             del events[-len(self._fragments) :]
         if response.created:
             self._created = True
-            self._failures = self._member_failures = 0
+            self._failures = self._member_failures = self._silences = 0
             self._has_new_login = False
             if not self._next:
                 self._next = response.header.revision + 1
