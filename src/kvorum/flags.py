@@ -117,13 +117,22 @@ class Flag:
         raise ValueError(problem[0])
 
     def _urls(self, text: str) -> Value:
-        if any("@" in part and "://" not in part for part in text.split(",")[1:]):
-            raise ValueError("write a comma in a password as %2C")  # other errors would show a part of it
         if self.kind == ORIGINS:
-            return ("*",) if text in ("*", "") else tuple(str(url) for url in parse_urls(text.split(",")))
+            return ("*",) if text in ("*", "") else tuple(str(url) for url in _parse_url_list(text))
         if not text:
             return self.default_value
-        return parse_urls(text.split(","))
+        return _parse_url_list(text)
+
+
+def _parse_url_list(text: str) -> tuple[Url, ...]:
+    """Parse URLs that are separated by commas. Raises ValueError."""
+    parts = text.split(",")
+    try:
+        return parse_urls(parts)
+    except ValueError:
+        if any("@" in part and "://" not in part for part in parts[1:]):
+            raise ValueError("write a comma in a password as %2C") from None  # the error shows a part of it
+        raise
 
 
 _NUMBERS: Final = frozenset((BOOL, UINT, UINT32, INT))

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.flag_table import FLAGS
 from kvorum.redaction import without_credentials, without_secrets
 from tests.auth.users import http_ask
 from tests.support import process
@@ -104,6 +105,12 @@ def test_a_refused_setting_is_shown_without_its_secret(url: str) -> None:
         assert done.returncode
         assert "invalid value" in done.stderr
         assert "s3cret" not in done.stderr
+
+
+def test_the_name_of_a_socket_is_not_taken_for_a_password() -> None:
+    urls = FLAGS["listen-client-urls"].parse("http://127.0.0.1:1,unix:/run/etcd@1.socket")
+    assert isinstance(urls, tuple)
+    assert str(urls[1]) == "unix:///run/etcd@1.socket"
 
 
 @pytest.mark.parametrize(
