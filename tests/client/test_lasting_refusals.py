@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections import Counter
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Final
 
@@ -141,6 +142,13 @@ def test_a_new_watch_without_a_timeout_waits_for_a_leader(monkeypatch: pytest.Mo
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 
 
+async def begin_watch_at_one_of_seven(answer: Callable[[Served, int, str], None], seconds: float) -> None:
+    async with AsyncExitStack() as stack:
+        endpoints = [(await stack.enter_async_context(serving(answer)))[0] for _ in range(7)]
+        async with AsyncClient(endpoints, timeout=seconds) as client, client.watch("a") as watch:
+            assert watch.revision == HEADER.revision
+
+
 def test_a_new_watch_passes_three_members_that_hang_within_its_timeout() -> None:
     hung: list[Served] = []
 
@@ -151,13 +159,18 @@ def test_a_new_watch_passes_three_members_that_hang_within_its_timeout() -> None
         else:
             served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
 
-    async def run() -> None:
-        async with AsyncExitStack() as stack:
-            endpoints = [(await stack.enter_async_context(serving(answer)))[0] for _ in range(7)]
-            async with AsyncClient(endpoints, timeout=11) as client, client.watch("a") as watch:
-                assert watch.revision == HEADER.revision
+    asyncio.run(begin_watch_at_one_of_seven(answer, seconds=11))
 
-    asyncio.run(run())
+
+def test_a_new_watch_begins_if_all_members_answer_after_its_patience() -> None:
+    """The watch leaves a member after 2 s. Each answer takes 2.5 s, as on a very slow link."""
+
+    def answer(served: Served, stream_id: int, path: str) -> None:
+        served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
+        served.silent = True
+        asyncio.get_running_loop().call_later(2.5, served.transport.write, served.http.data_to_send())
+
+    asyncio.run(begin_watch_at_one_of_seven(answer, seconds=10))
 
 
 def test_a_cached_prefix_warns_if_it_cannot_watch(caplog: pytest.LogCaptureFixture) -> None:

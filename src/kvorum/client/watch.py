@@ -132,6 +132,8 @@ class AsyncWatch:
         self._failures = 0
         self._member_failures = 0
         """The failures since the last "no leader". A watch waits for a leader without a limit."""
+        self._left: tuple[ClientStream, float] | None = None
+        """The last stream that the watch has left because its member was silent, and the time of that."""
         self._silences = 0
         """How often a member has not answered in time since the watch was last confirmed."""
         self._failure: tuple[int, str] | None = None
@@ -290,10 +292,22 @@ class AsyncWatch:
                     async with asyncio.timeout_at(self._patient_until):
                         await call.wait_readable()
             elif is_silent(call.connection, patience_seconds(self._timeout_seconds)):
-                raise error_of(UNAVAILABLE, _NOT_BEGUN)
+                self._leave_unless_slow(call)
             else:
                 self._be_patient()
         return await call.read()
+
+    def _leave_unless_slow(self, call: ClientStream) -> None:
+        """Raise UnavailableError for a silent member, or wait once more if the previous one was only slow."""
+        now = asyncio.get_running_loop().time()
+        if self._left is not None:
+            previous, left_at = self._left
+            if previous.connection.silent_seconds < now - left_at:
+                self._left = None
+                self._be_patient()
+                return
+        self._left = call, now
+        raise error_of(UNAVAILABLE, _NOT_BEGUN)
 
     def _be_patient(self) -> None:
         """Give the member time to answer. The time grows once all were silent, for very slow links."""
@@ -414,6 +428,7 @@ class AsyncWatch:
         if response.created:
             self._created = True
             self._failures = self._member_failures = self._silences = 0
+            self._left = None
             self._has_new_login = False
             if not self._next:
                 self._next = response.header.revision + 1
