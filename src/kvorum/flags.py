@@ -130,7 +130,7 @@ def _parse_url_list(text: str) -> tuple[Url, ...]:
     try:
         return parse_urls(parts)
     except ValueError:
-        if any("@" in part and "://" not in part for part in parts[1:]):
+        if any("@" in part and ":/" not in part for part in parts[1:]):
             raise ValueError("write a comma in a password as %2C") from None  # the error shows a part of it
         raise
 

@@ -111,6 +111,8 @@ def test_the_name_of_a_socket_is_not_taken_for_a_password() -> None:
     urls = FLAGS["listen-client-urls"].parse("http://127.0.0.1:1,unix:/run/etcd@1.socket")
     assert isinstance(urls, tuple)
     assert str(urls[1]) == "unix:///run/etcd@1.socket"
+    with pytest.raises(ValueError, match="host:port"):
+        FLAGS["listen-client-urls"].parse("http://no-port,unix:/run/etcd@1.socket")
 
 
 @pytest.mark.parametrize(
