@@ -14,6 +14,7 @@ import grpc
 import pytest
 
 from kvorum import failpoint
+from kvorum.member import gofail
 from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.inside import running_inside
@@ -178,3 +179,10 @@ def test_a_web_page_cannot_change_a_failpoint(method: str, host: str, tmp_path: 
         connection.close()
         connection.request("GET", f"/{APPLY}")
         assert connection.getresponse().read() == b"sleep(1)\n"
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1:99999", "\xe4" * 70 + ":1"], ids=["port", "host"])
+def test_an_invalid_address_gets_one_line(address: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        gofail.serve(address)
+    assert capsys.readouterr().out.startswith(f"listen tcp {address}: ")

@@ -122,7 +122,7 @@ def serve(address: str) -> None:
     kind = _Ipv6Server if ":" in host else ThreadingHTTPServer
     try:
         server = kind((host.strip("[]"), int(port)), _Handler)
-    except (OSError, OverflowError, ValueError) as error:
+    except (OSError, OverflowError, TypeError, ValueError) as error:
         sys.stdout.write(f"listen tcp {address}: {error}\n")
         raise SystemExit(1) from None
     threading.Thread(target=server.serve_forever, name="kvorum-gofail", daemon=True).start()
