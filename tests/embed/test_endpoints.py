@@ -66,18 +66,21 @@ def test_a_member_in_the_loop_can_advertise_its_free_port_under_another_name() -
     asyncio.run(run())
 
 
-def test_a_timeout_ends_the_start_of_a_member_that_waits_for_its_peer() -> None:
-    own = f"http://127.0.0.1:{free_port()}"
-    member = Member(listen_peer_urls=own, initial_cluster=f"default={own},missing=http://127.0.0.1:1")
-
+def check_that_a_timeout_ends_the_start(started: Member | Cluster, seconds: float) -> None:
     async def run() -> None:
-        async with asyncio.timeout(1), member:
+        async with asyncio.timeout(seconds), started:
             pass
 
     began = time.monotonic()
     with pytest.raises(TimeoutError):
         asyncio.run(run())
     assert time.monotonic() - began < START_SECONDS / 2
+
+
+def test_a_timeout_ends_the_start_of_a_member_that_waits_for_its_peer() -> None:
+    own = f"http://127.0.0.1:{free_port()}"
+    member = Member(listen_peer_urls=own, initial_cluster=f"default={own},missing=http://127.0.0.1:1")
+    check_that_a_timeout_ends_the_start(member, 1)
     assert not member.running
 
 
@@ -88,15 +91,7 @@ def test_a_timeout_ends_a_start_that_waits_for_the_disk(size: int) -> None:
     members = [started] if isinstance(started, Member) else started.members
     for member in members:
         member.slow_disk(2 * START_SECONDS)
-
-    async def run() -> None:
-        async with asyncio.timeout(2), started:
-            pass
-
-    began = time.monotonic()
-    with pytest.raises(TimeoutError):
-        asyncio.run(run())
-    assert time.monotonic() - began < START_SECONDS / 2
+    check_that_a_timeout_ends_the_start(started, 2)
     assert not any(member.running for member in members)
 
 
