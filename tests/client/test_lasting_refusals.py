@@ -3,7 +3,6 @@
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Final
 
@@ -142,35 +141,28 @@ def test_a_new_watch_without_a_timeout_waits_for_a_leader(monkeypatch: pytest.Mo
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
 
 
-async def begin_watch_at_one_of_seven(answer: Callable[[Served, int, str], None], seconds: float) -> None:
-    async with AsyncExitStack() as stack:
-        endpoints = [(await stack.enter_async_context(serving(answer)))[0] for _ in range(7)]
-        async with AsyncClient(endpoints, timeout=seconds) as client, client.watch("a") as watch:
-            assert watch.revision == HEADER.revision
-
-
-def test_a_new_watch_passes_three_members_that_hang_within_its_timeout() -> None:
-    hung: list[Served] = []
+@pytest.mark.parametrize(
+    "delays",
+    [[None, None, None, 0, 0, 0, 0], [2.5] * 7, [None, None, 2.5]],
+    ids=["three hang", "all are slow", "two hang and one is slow"],
+)
+def test_a_new_watch_begins_within_its_timeout(delays: list[float | None]) -> None:
+    """The members answer after these seconds, in the order in which they are asked. The patience is 2 s."""
+    delay_of: dict[Served, float | None] = {}
 
     def answer(served: Served, stream_id: int, path: str) -> None:
-        if len(hung) < 3:
-            hung.append(served)
-            served.silent = True
-        else:
+        if (delay := delay_of.setdefault(served, delays[len(delay_of) % len(delays)])) is not None:
             served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
-
-    asyncio.run(begin_watch_at_one_of_seven(answer, seconds=11))
-
-
-def test_a_new_watch_begins_if_all_members_answer_after_its_patience() -> None:
-    """The watch leaves a member after 2 s. Each answer takes 2.5 s, as on a very slow link."""
-
-    def answer(served: Served, stream_id: int, path: str) -> None:
-        served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
+            asyncio.get_running_loop().call_later(delay, served.transport.write, served.http.data_to_send())
         served.silent = True
-        asyncio.get_running_loop().call_later(2.5, served.transport.write, served.http.data_to_send())
 
-    asyncio.run(begin_watch_at_one_of_seven(answer, seconds=10))
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            endpoints = [(await stack.enter_async_context(serving(answer)))[0] for _ in delays]
+            async with AsyncClient(endpoints, timeout=10) as client, client.watch("a") as watch:
+                assert watch.revision == HEADER.revision
+
+    asyncio.run(run())
 
 
 def test_a_cached_prefix_warns_if_it_cannot_watch(caplog: pytest.LogCaptureFixture) -> None:

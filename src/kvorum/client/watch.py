@@ -310,9 +310,9 @@ class AsyncWatch:
         raise error_of(UNAVAILABLE, _NOT_BEGUN)
 
     def _be_patient(self) -> None:
-        """Give the member time to answer. The time grows once all were silent, for very slow links."""
+        """Give the member time to answer. The time grows once a majority was silent, for very slow links."""
         members = len(self._session.channel.addresses)
-        seconds = patience_seconds(self._timeout_seconds) * (self._silences // members + 1)
+        seconds = patience_seconds(self._timeout_seconds) * (self._silences // (members // 2 + 1) + 1)
         self._patient_until = asyncio.get_running_loop().time() + seconds if members > 1 else None
 
     async def _resume(self) -> None:
