@@ -15,7 +15,7 @@ from tests.support.process import Member
 AFTER_MAIN = """
 import asyncio, concurrent.futures.thread, shutil, sys, threading
 from contextlib import suppress
-from kvorum.client import Client, Tls, UnavailableError
+from kvorum.client import Client, DeadlineExceededError, Tls, UnavailableError
 from kvorum.embed import Member
 
 async def embed():
@@ -28,7 +28,7 @@ def work(url, used, right):
     with Client(url, tls=Tls(ca=used), timeout=0.2) as client:
         shutil.copy(right, used)
         while True:
-            with suppress(UnavailableError):
+            with suppress(UnavailableError, DeadlineExceededError):
                 return print(client.put("a", "1").revision > 0)
 
 threading.Thread(target=work, args=sys.argv[1:]).start()
