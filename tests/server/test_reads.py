@@ -15,6 +15,7 @@ from kvorum.request_ids import RequestIdGenerator
 from kvorum.server.reads import READ_INDEX_RETRY_SECONDS, READS_PER_ROUND, HealthCheck, LinearizableReads
 from tests.support.client import Client
 from tests.support.inside import running_inside
+from tests.support.turns import fixed_work, least_time
 from tests.support.waiting import wait_until
 
 
@@ -65,6 +66,29 @@ def test_health_checks_wait_only_until_this_member_has_the_entries() -> None:
     assert c.answers == [("healthy", None)]
     c.reads.run(5)
     assert c.answers == [("healthy", None), ("a", None)]
+
+
+def test_answered_health_checks_take_no_room_from_other_reads() -> None:
+    c = Conversation()
+    c.reads.wait(HealthCheck(lambda error: c.answers.append(("healthy", error))))
+    c.reads.confirmed(c.request(0.0), 5)
+    c.reads.run_health_checks(5)
+    assert c.answers == [("healthy", None)]
+    assert c.reads.bytes == 0
+
+
+def test_waiting_reads_are_searched_for_health_checks_once() -> None:
+    """The search runs in each turn of a long entry, while more and more reads wait."""
+    c = Conversation()
+    for _ in range(20_000):
+        c.ask("a")
+        c.reads.confirmed(c.request(0.0), 5)
+    assert least_time(lambda: c.reads.run_health_checks(5)) < fixed_work() / 100
+    c.reads.run(5)  # answers a part of the searched reads
+    c.reads.wait(HealthCheck(lambda error: c.answers.append(("healthy", error))))
+    c.reads.confirmed(c.request(0.0), 6)
+    c.reads.run_health_checks(6)
+    assert c.answers == [("a", None)] * READS_PER_ROUND + [("healthy", None)]
 
 
 def test_a_read_that_arrives_after_the_request_waits_for_the_next_one() -> None:

@@ -83,6 +83,7 @@ class LinearizableReads:
         "_ids",
         "_log",
         "_schedule_round",
+        "_searched",
         "_timeout_seconds",
         "_waiting",
         "_waiting_bytes",
@@ -111,6 +112,8 @@ class LinearizableReads:
         """The memory of all reads here."""
         self._asked: _Batch | None = None
         self._confirmed: Final[deque[_Batch]] = deque()
+        self._searched = 0
+        """The number of batches at the start of ``_confirmed`` whose health checks have run."""
         self._failed: Final[deque[tuple[Read, errors.EtcdError]]] = deque()
         self.failed_total = 0
         self.slow_total = 0
@@ -183,6 +186,7 @@ class LinearizableReads:
             left -= len(reads)
             if not batch.reads:
                 confirmed.popleft()
+                self._searched = max(0, self._searched - 1)
                 self.bytes -= batch.size
             self._succeed(reads)
 
@@ -191,13 +195,16 @@ class LinearizableReads:
 
         A member that does not have these entries yet is not healthy. ``committed`` is the last that it has.
         """
-        for batch in self._confirmed:
-            if batch.index > committed:
-                break
+        confirmed = self._confirmed
+        while self._searched < len(confirmed) and (batch := confirmed[self._searched]).index <= committed:
             checks = [read for read in batch.reads if isinstance(read, HealthCheck)]
-            if checks:
-                batch.reads = [read for read in batch.reads if not isinstance(read, HealthCheck)]
-                self._succeed(checks)
+            batch.reads = [read for read in batch.reads if not isinstance(read, HealthCheck)]
+            if batch.reads:
+                self._searched += 1
+            else:
+                del confirmed[self._searched]
+                self.bytes -= batch.size
+            self._succeed(checks)
 
     def _succeed(self, reads: Sequence[Read]) -> None:
         for read in reads:
@@ -228,7 +235,7 @@ class LinearizableReads:
         waiting, self._waiting = self._waiting, []
         waiting += [read for read, _ in self._failed]
         self._failed.clear()
-        self.bytes = self._waiting_bytes = 0
+        self.bytes = self._waiting_bytes = self._searched = 0
         for reads in (*(batch.reads for batch in batches), waiting):
             self._fail(reads, error)
 
