@@ -413,6 +413,8 @@ BULK_COMMIT_RECORDS: Final = 100_000
 MIN_KEYS_TO_FREEZE: Final = 65_536
 """When this many keys (or an eighth of all) have been added, the store hides itself from the garbage
 collector. A collection visits each key, which stops the process for 25 ms at a million keys."""
+STEPS_TO_FREEZE: Final = 64
+"""A transaction with that many changes does the same after this many steps, or about 32,000 keys."""
 
 # --- process ------------------------------------------------------------------------------------------------
 COLLECTION_THRESHOLDS: Final = (700, 10, 3)

@@ -1,5 +1,6 @@
 """Garbage collections block the event loop only for a short time, however many objects there are."""
 
+import asyncio
 import gc
 import time
 from collections.abc import Callable, Iterator
@@ -15,7 +16,8 @@ from kvorum.member import garbage
 from kvorum.member.garbage import keep_collections_short
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse
-from tests.support.client import Client
+from kvorum.server import requests
+from tests.support.client import Client, op_delete, op_put
 from tests.support.inside import running_inside
 from tests.support.turns import fixed_work
 
@@ -41,6 +43,39 @@ def longest_collection(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[],
     gc.callbacks[:] = callbacks
     gc.set_threshold(*thresholds)
     gc.unfreeze()
+
+
+@pytest.mark.usefixtures("longest_collection")
+@pytest.mark.parametrize("is_undone", [False, True], ids=["applied", "undone"])
+def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: bool) -> None:
+    """A collection visits each item of a list, but only the number of lists decides when it is due."""
+    keys = 4 * limits.MIN_KEYS_TO_FREEZE
+    operations = [op_delete(b"key/", b"\0"), *[op_put(b"key/0", b"", ignore_value=True)] * is_undone]
+
+    def count_visible() -> int:
+        lists = (found for found in gc.get_objects() if type(found) is list and found)
+        return sum(len(found) for found in lists if type(found[0]) is bytes and b"key/" in found[0])
+
+    async def delete() -> int:
+        with inside.node.store.write() as txn:
+            for number in range(keys):
+                txn.put(b"key/%d" % number, b"")
+        inside.node.watch_hub.notify(txn.main, txn.changes)
+        inside.node.store.commit()
+        answered: asyncio.Future[object] = inside.loop.create_future()
+        inside.node.propose(
+            requests.TXN, pb.TxnRequest(success=operations).SerializeToString(), answered.set_result
+        )
+        most = 0
+        while inside.node.store.paused or not answered.done():
+            await asyncio.sleep(0.05)
+            most = max(most, count_visible())
+        return most
+
+    with running_inside(tmp_path) as inside:
+        most = asyncio.run_coroutine_threadsafe(delete(), inside.loop).result()
+        assert len(inside.node.store.index) == keys * is_undone
+    assert 0 < most < keys * 0.6
 
 
 def test_most_collections_scan_few_objects(

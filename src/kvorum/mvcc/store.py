@@ -36,6 +36,7 @@ from kvorum.limits import (
     INITIAL_MAP_BYTES,
     MAP_HEADROOM_BYTES,
     MIN_KEYS_TO_FREEZE,
+    STEPS_TO_FREEZE,
 )
 from kvorum.mvcc.backend import (
     CHANGE_OVERHEAD_BYTES,
@@ -77,6 +78,7 @@ class Store:
         "_consistent_written",
         "_freeze_above",
         "_has_part",
+        "_large_steps",
         "_meta",
         "_restored_keys",
         "_writing",
@@ -140,6 +142,8 @@ class Store:
         self.is_awaited = False
         """Whether a job has found the store paused, and waits. ``ApplyQueue`` resets it."""
         self._freeze_above = 0
+        self._large_steps = 0
+        """Steps of the open transaction since it has very many changes."""
         self._compactions: list[Compaction] = []
         self.consistent_index = 0
         """Index of the last applied Raft entry."""
@@ -331,6 +335,19 @@ class Store:
         if failpoint.enabled:
             failpoint.hit("backend_after_part")
         return True
+
+    def freeze_changes(self) -> None:
+        """Exclude a very large transaction from garbage collection. Call it after each of its steps.
+
+        A deletion puts its keys into few new lists. So a collection is seldom due, and then visits them all.
+        """
+        writing = self._writing
+        if writing is not None and len(writing.changes) >= MIN_KEYS_TO_FREEZE:
+            if not self._large_steps % STEPS_TO_FREEZE:
+                self._freeze_keys()
+            self._large_steps += 1
+        else:
+            self._large_steps = 0
 
     def _freeze_keys(self, generation: int = 1) -> None:
         """Exclude the keys from garbage collection: scanning them would free nothing."""

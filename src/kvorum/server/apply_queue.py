@@ -252,6 +252,7 @@ class ApplyQueue:
                 node.reads.run(node.applied_index)
                 self._loop.schedule_round()
                 return
+            node.store.freeze_changes()
             if node.store.commit_part(entry.index - 1, last_term) or time() > end:
                 break
         node.reads.run_health_checks(self._raft.commit)
