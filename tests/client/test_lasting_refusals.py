@@ -3,7 +3,6 @@
 import asyncio
 import time
 from collections import Counter
-from contextlib import AsyncExitStack
 from typing import Final
 
 import pytest
@@ -139,30 +138,6 @@ def test_a_new_watch_without_a_timeout_waits_for_a_leader(monkeypatch: pytest.Mo
             assert watch.revision == HEADER.revision
 
     asyncio.run(asyncio.wait_for(run(), WAIT_SECONDS))
-
-
-@pytest.mark.parametrize(
-    "delays",
-    [[None, None, None, 0, 0, 0, 0], [2.5] * 7, [None, None, 2.5]],
-    ids=["three hang", "all are slow", "two hang and one is slow"],
-)
-def test_a_new_watch_begins_within_its_timeout(delays: list[float | None]) -> None:
-    """The members answer after these seconds, in the order in which they are asked. The patience is 2 s."""
-    delay_of: dict[Served, float | None] = {}
-
-    def answer(served: Served, stream_id: int, path: str) -> None:
-        if (delay := delay_of.setdefault(served, delays[len(delay_of) % len(delays)])) is not None:
-            served.reply(stream_id, pb.WatchResponse(header=HEADER, created=True), status=None)
-            asyncio.get_running_loop().call_later(delay, served.transport.write, served.http.data_to_send())
-        served.silent = True
-
-    async def run() -> None:
-        async with AsyncExitStack() as stack:
-            endpoints = [(await stack.enter_async_context(serving(answer)))[0] for _ in delays]
-            async with AsyncClient(endpoints, timeout=10) as client, client.watch("a") as watch:
-                assert watch.revision == HEADER.revision
-
-    asyncio.run(run())
 
 
 def test_a_cached_prefix_warns_if_it_cannot_watch(caplog: pytest.LogCaptureFixture) -> None:

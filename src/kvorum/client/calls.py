@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
@@ -98,8 +99,8 @@ class ClientStream(ClientCall):
             EtcdError: The call ended with an error.
             RuntimeError: Another task waits for a message.
         """
-        if not self._messages:
-            await self.wait_readable()
+        while not self.is_readable:
+            await wait_readable((self,))
         if self._messages:
             message = self._messages.popleft()
             self._connection.read(self, len(message))
@@ -113,17 +114,6 @@ class ClientStream(ClientCall):
     def is_readable(self) -> bool:
         """Whether ``read`` returns or raises at once."""
         return bool(self._messages) or self._end is not None
-
-    async def wait_readable(self) -> None:
-        """Wait for a message or the end of the call. Raises RuntimeError if another task waits."""
-        while not self.is_readable:
-            if self._reader is not None:
-                raise second_reader()
-            self._reader = self._loop.create_future()
-            try:
-                await self._reader
-            finally:
-                self._reader = None
 
     def message(self, data: bytes) -> None:
         """Queue a message for the reader."""
@@ -144,6 +134,23 @@ class ClientStream(ClientCall):
     def _wake(self) -> None:
         if self._reader is not None and not self._reader.done():
             self._reader.set_result(None)
+
+
+async def wait_readable(streams: Sequence[ClientStream]) -> None:
+    """Wait until one of the streams has a message or has ended. Raises RuntimeError if another task waits."""
+    for stream in streams:
+        if stream.is_readable:
+            return
+        if stream._reader is not None:
+            raise second_reader()
+    reader = streams[0]._loop.create_future()
+    for stream in streams:
+        stream._reader = reader
+    try:
+        await reader
+    finally:
+        for stream in streams:
+            stream._reader = None
 
 
 def second_reader() -> RuntimeError:

@@ -15,7 +15,8 @@ from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError,
 from kvorum.client.keys import Keys, key_range
 from kvorum.client.results import KeyValue, key_value
 from kvorum.client.session import decode
-from kvorum.client.slow_read import is_silent, patience_seconds
+from kvorum.client.slow_read import patience_seconds
+from kvorum.client.watch_attempts import WatchAttempts
 from kvorum.errors import (
     CODE_NAMES,
     DEADLINE_EXCEEDED,
@@ -101,6 +102,8 @@ class AsyncWatch:
         timeout_seconds: float | None,
     ) -> None:
         self._call: ClientStream | None = None
+        """The stream on which a member has answered."""
+        self._attempts: Final = WatchAttempts(patience_seconds(timeout_seconds))
         self._session: Final = session
         self._timeout_seconds: Final = timeout_seconds
         start, end = key_range(keys)
@@ -127,15 +130,9 @@ class AsyncWatch:
         """Opens the stream after a failed one."""
         self._created = False
         """Whether a member has confirmed the watch. From then on, it is continued for as long as it takes."""
-        self._patient_until: float | None = None
-        """When a member that has not answered on a new stream is left, if it is silent."""
         self._failures = 0
         self._member_failures = 0
         """The failures since the last "no leader". A watch waits for a leader without a limit."""
-        self._left: tuple[ClientStream, float] | None = None
-        """The last stream that the watch has left because its member was silent, and the time of that."""
-        self._silences = 0
-        """How often a member has not answered in time since the watch was last confirmed."""
         self._failure: tuple[int, str] | None = None
         """The code and message of the last error."""
         self._has_new_login = False
@@ -170,8 +167,9 @@ class AsyncWatch:
                     await self._unless_closed(self._skip_until(self._written))
                 self._written = 0
         except TimeoutError:
+            error = self._timeout_error()
             self.close()
-            raise self._timeout_error() from None
+            raise error from None
         except EtcdError:
             self.close()
             raise
@@ -234,13 +232,15 @@ class AsyncWatch:
         self._closed = True
         if self._call is not None:
             self._call.cancel()
+        self._attempts.cancel()
         for task in (self._work, self._resuming):
             if task is not None:
                 task.cancel()
 
     def __del__(self) -> None:
-        if self._call is not None and not self._call.closed:
-            self._call.abandon()
+        for call in (self._call, *self._attempts.streams.values()):
+            if call is not None and not call.closed:
+                call.abandon()
 
     # -- within --------------------------------------------------------------------------------------------
 
@@ -262,11 +262,8 @@ class AsyncWatch:
         call = self._call
         try:
             if call is None:
-                if self._resuming is not None and self._resuming.done() and not self._closed:
-                    self._resuming.result()  # a reader that polls may never wait long enough for its error
-                await self._unless_closed(self._resume() if self._created else self._begin())
-                call = self._call
-            message = None if call is None else await self._read(call)
+                call = self._call = await self._open()
+            message = None if call is None else await call.read()
             if message is not None:
                 response = decode(pb.WatchResponse, message)
                 if response.canceled:
@@ -282,38 +279,19 @@ class AsyncWatch:
             await self._recover(error, call)
             return ()
 
-    async def _read(self, call: ClientStream) -> bytes | None:
-        """Return the next message of a stream. Raises UnavailableError if its member hangs at first."""
-        while self._patient_until is not None:
-            if call.is_readable:
-                self._patient_until = None
-            elif asyncio.get_running_loop().time() < self._patient_until:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout_at(self._patient_until):
-                        await call.wait_readable()
-            elif is_silent(call.connection, patience_seconds(self._timeout_seconds)):
-                self._leave_unless_slow(call)
-            else:
-                self._be_patient()
-        return await call.read()
-
-    def _leave_unless_slow(self, call: ClientStream) -> None:
-        """Raise UnavailableError for a silent member, or wait once more if the previous one was only slow."""
-        now = asyncio.get_running_loop().time()
-        if self._left is not None:
-            previous, left_at = self._left
-            if previous.connection.silent_seconds < now - left_at:
-                self._left = None
-                self._be_patient()
-                return
-        self._left = call, now
-        raise error_of(UNAVAILABLE, _NOT_BEGUN)
-
-    def _be_patient(self) -> None:
-        """Give the member time to answer. The time grows once a majority was silent, for very slow links."""
-        members = len(self._session.channel.addresses)
-        seconds = patience_seconds(self._timeout_seconds) * (self._silences // (members // 2 + 1) + 1)
-        self._patient_until = asyncio.get_running_loop().time() + seconds if members > 1 else None
+    async def _open(self) -> ClientStream | None:
+        """Ask members for the watch. Return the first stream with an answer, or None after ``close``."""
+        while not self._closed:
+            if self._attempts.needs_another:
+                if self._resuming is not None and self._resuming.done():
+                    self._resuming.result()  # a reader that polls may never wait long enough for its error
+                await self._unless_closed(self._resume() if self._created else self._begin())
+            if self._resuming is not None:
+                self._resuming.cancel()  # it has ended, or an earlier attempt has got an answer
+                self._resuming = None
+            if not self._closed and (call := await self._attempts.take_answered(self._session.channel)):
+                return call
+        return None
 
     async def _resume(self) -> None:
         """Wait for the next stream. It also opens while a reader that polls is away."""
@@ -324,11 +302,12 @@ class AsyncWatch:
 
     async def _begin(self) -> None:
         start_revision = await self._revision_to_resume() if self._created else self._next
-        self._call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
-        self._be_patient()
+        call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
         self._fragments.clear()
-        self._create.start_revision = start_revision
-        self._call.write(pb.WatchRequest(create_request=self._create).SerializeToString())
+        if start_revision != self._create.start_revision:
+            self._attempts.cancel()
+            self._create.start_revision = start_revision
+        self._attempts.add(call, pb.WatchRequest(create_request=self._create).SerializeToString())
 
     async def _revision_to_resume(self) -> int:
         """Return the next revision, or the one before it if that was compacted, so that the watch fails.
@@ -358,12 +337,13 @@ class AsyncWatch:
         )
 
     def _timeout_error(self) -> EtcdError:
-        """Return the error for a watch that has not begun in time, and avoid its member."""
+        """Return the error for a watch that has not begun in time, and avoid its members."""
+        self._attempts.avoid_members(self._session.channel)
         if self._call is not None:
             self._session.channel.avoid(self._call.connection)
         if self._failure:
             return error_of(*self._failure)
-        if self._call is None:
+        if self._call is None and not self._attempts.streams:
             return self._session.channel.no_answer()
         return error_of(UNAVAILABLE, _NOT_BEGUN)
 
@@ -391,8 +371,6 @@ class AsyncWatch:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
         self._failure = error.code, error.message
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
-        if error.message == _NOT_BEGUN:
-            self._silences += 1
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:
             # etcd 3.5.1 says this also if the token is too old.
@@ -401,7 +379,7 @@ class AsyncWatch:
             is_transient = _is_transient(error) or is_from_learner(error.message)
             is_last = self._timeout_seconds is None and self._member_failures > limits.REPEATS
             if not is_transient or (not self._created and (call is None or is_last)):
-                self._closed = True
+                self.close()
                 raise error
             if call is not None:
                 self._session.channel.avoid(call.connection)
@@ -427,8 +405,8 @@ class AsyncWatch:
             del events[-len(self._fragments) :]
         if response.created:
             self._created = True
-            self._failures = self._member_failures = self._silences = 0
-            self._left = None
+            self._failures = self._member_failures = 0
+            self._attempts.cancel()
             self._has_new_login = False
             if not self._next:
                 self._next = response.header.revision + 1
