@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from operator import index
 from typing import TYPE_CHECKING, Any, SupportsIndex, TypeVar, final, overload
 
 from google.protobuf.message import Message
@@ -12,7 +13,7 @@ from kvorum.client.admin import AsyncLeases, AsyncMaintenance, AsyncMembers, Asy
 from kvorum.client.connection import ConnectionOptions
 from kvorum.client.keys import KeyRange, Keys, Text, encode, key_range
 from kvorum.client.lease import AsyncLease
-from kvorum.client.operations import Comparison, Delete, Get, Operation, Put, SortBy, Txn, only_reads
+from kvorum.client.operations import Comparison, Delete, Get, Operation, SortBy, Txn, only_reads
 from kvorum.client.recipes.barrier import AsyncBarrier
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.election import AsyncElection
@@ -156,8 +157,10 @@ class AsyncClient:
             revision: Return the key as it was at this revision. 0 is now.
             serializable: Read from any member without asking the others. The result may be old.
         """
-        found = await self._range(Get(encode(key), revision=revision, serializable=serializable).message())
-        return key_value(found.kvs[0]) if found.kvs else None
+        # ``Get`` would take a seventh of the call's time.
+        request = pb.RangeRequest(key=encode(key), revision=revision, serializable=serializable)
+        kvs = (await self._range(request)).kvs
+        return key_value(kvs[0]) if kvs else None
 
     async def range(
         self,
@@ -230,7 +233,7 @@ class AsyncClient:
             lease: The lease that the key shall belong to, or its ID. Without it, the key belongs to none.
             previous: Return the key-value that is replaced.
         """
-        request = Put(key, encode(value), lease, previous).message()
+        request = pb.PutRequest(key=encode(key), value=encode(value), lease=index(lease), prev_kv=previous)
         return put_result(await self._session.call("KV/Put", request, pb.PutResponse, self._timeout))
 
     async def get_json(self, key: Text, default: Any = None) -> Any:

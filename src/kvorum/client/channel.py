@@ -102,7 +102,7 @@ class MemberPool:
     ) -> None:
         self._options: Final = options
         self._max_message_bytes: Final = max_message_bytes
-        self._loop: Final = asyncio.get_running_loop()
+        self.loop: Final = asyncio.get_running_loop()
         self._endpoints: Final = [_Endpoint(address) for address in addresses]
         self._others: Final[dict[Address, _Endpoint]] = {}
         """Members that were named in a call, and are no endpoints of the client."""
@@ -110,8 +110,8 @@ class MemberPool:
         """Connections that get no further calls, but may still have some."""
         self._one_member: Final = one_member
         self._longest_wait_seconds: Final = longest_wait_seconds
-        self._deadlines: Final = Deadlines(self._loop, _exceed)
-        self._patience: Final = Deadlines(self._loop, self._ask_others)
+        self._deadlines: Final = Deadlines(self.loop, _exceed)
+        self._patience: Final = Deadlines(self.loop, self._ask_others)
         self._last = 0
         """The index of the endpoint that got the last call."""
         self._closed = False
@@ -185,7 +185,7 @@ class MemberPool:
         """
         if timeout_seconds == inf:
             timeout_seconds = None
-        deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
+        deadline = None if timeout_seconds is None else self.loop.time() + timeout_seconds
         elsewhere = endpoint is None and len(self._endpoints) > 1
         may_ask_others = elsewhere and repeatable and path == _RANGE and not self._one_member
         repeats, most_repeats = 0, limits.REPEATS if deadline is None else inf
@@ -195,7 +195,7 @@ class MemberPool:
                 connection = (self._pick() if endpoint is None else None) or await self._connect(
                     endpoint, deadline
                 )
-            call = SingleCall(self._loop.create_future(), self._max_message_bytes)
+            call = SingleCall(self.loop.create_future(), self._max_message_bytes)
             call.can_cancel = path != _TXN
             call.is_stream = path in _WAITING
             connection.start(call, path, metadata, request, last=True)
@@ -203,9 +203,7 @@ class MemberPool:
             if may_ask_others:
                 call.range_request = request, metadata
                 call.patience_seconds = patience_seconds(timeout_seconds)
-                patience_slot = self._patience.add(
-                    call, connection, self._loop.time() + call.patience_seconds
-                )
+                patience_slot = self._patience.add(call, connection, self.loop.time() + call.patience_seconds)
             try:
                 end = await call.future
             except asyncio.CancelledError:
@@ -263,7 +261,7 @@ class MemberPool:
         if not usable:
             return None
         endpoint = min(usable, key=lambda endpoint: endpoint.avoid_until)
-        other, call = endpoint.connection, SingleCall(self._loop.create_future(), self._max_message_bytes)
+        other, call = endpoint.connection, SingleCall(self.loop.create_future(), self._max_message_bytes)
         assert other is not None
 
         def avoid_if_failed(ended: asyncio.Future[End]) -> None:
@@ -298,25 +296,25 @@ class MemberPool:
         Raises:
             EtcdError: No member answers in time.
         """
-        deadline = None if timeout_seconds is None else self._loop.time() + timeout_seconds
+        deadline = None if timeout_seconds is None else self.loop.time() + timeout_seconds
         return (self._pick() if endpoint is None else None) or await self._connect(endpoint, deadline)
 
     def avoid(self, connection: MemberConnection) -> None:
         """Prefer other members for some seconds, because this one cannot serve."""
         for endpoint in self._endpoints:
             if endpoint.connection is connection:
-                endpoint.avoid_until = self._loop.time() + limits.AVOID_SECONDS
+                endpoint.avoid_until = self.loop.time() + limits.AVOID_SECONDS
 
     def connect_all(self) -> None:
         """Connect again to the members that have no connection, so that a failover need not wait for that."""
-        now = self._loop.time()
+        now = self.loop.time()
         for endpoint in self._endpoints:
             if endpoint.usable() is None:
                 self._connect_soon(endpoint, now)
 
     def replace_connections(self, attempt_ended: Callable[[], None]) -> None:
         """Connect again to all members. Each connection stays in use until its replacement is ready."""
-        now = self._loop.time()
+        now = self.loop.time()
         for endpoint in self._endpoints:
             self._connect_soon(endpoint, now)
             if endpoint.connecting is not None:
@@ -342,7 +340,7 @@ class MemberPool:
         endpoints = self._endpoints
         if len(endpoints) == 1 and (connection := endpoints[0].usable()) is not None:
             return connection
-        now = self._loop.time()
+        now = self.loop.time()
         first = self._last if self._one_member else self._last + 1
         avoided = None
         for number in range(first, first + len(endpoints)):
@@ -372,7 +370,7 @@ class MemberPool:
             EtcdError: The client was closed. The code is not UNAVAILABLE, so that watches end.
         """
         endpoints = self._endpoints if name is None else [self._named(name)]
-        latest = self._loop.time() + self._longest_wait_seconds
+        latest = self.loop.time() + self._longest_wait_seconds
         latest = latest if deadline is None else min(latest, deadline)
         for endpoint in endpoints:
             if endpoint.retry_at > latest or endpoint.wrong_tls:
@@ -380,7 +378,7 @@ class MemberPool:
         while True:
             if self._closed:
                 raise EtcdError(CANCELLED, "the client was closed")
-            now = self._loop.time()
+            now = self.loop.time()
             connection = self._pick() if name is None else endpoints[0].usable()
             if connection is not None:
                 return connection
@@ -412,7 +410,7 @@ class MemberPool:
     def _connect_soon(self, endpoint: _Endpoint, now: float) -> None:
         """Start to connect to an endpoint, unless that has just failed."""
         if endpoint.connecting is None and endpoint.retry_at <= now and not self._closed:
-            task = self._loop.create_task(self._open(endpoint))
+            task = self.loop.create_task(self._open(endpoint))
             if not task.done():  # an eager task may have failed already
                 endpoint.connecting = task
 
@@ -432,7 +430,7 @@ class MemberPool:
                 endpoint.wrong_tls = isinstance(error, ssl.SSLCertVerificationError | TlsRequiredError)
             pause = limits.FIRST_RETRY_SECONDS * 2 ** min(endpoint.failures, 10)
             endpoint.failures += 1
-            endpoint.retry_at = self._loop.time() + min(pause, limits.LONGEST_RETRY_SECONDS)
+            endpoint.retry_at = self.loop.time() + min(pause, limits.LONGEST_RETRY_SECONDS)
         finally:
             endpoint.connecting = None
 
@@ -445,7 +443,7 @@ class MemberPool:
         if repeats < len(self._endpoints):
             return
         seconds = repeat_seconds(repeats)
-        if deadline is not None and self._loop.time() + seconds >= deadline:
+        if deadline is not None and self.loop.time() + seconds >= deadline:
             raise _error(end)
         await asyncio.sleep(seconds)
 

@@ -9,7 +9,13 @@ from typing import Final, NamedTuple, cast, final
 from kvorum import host_names
 from kvorum.client.address import Address
 from kvorum.client.http2 import ClientCall, ClientEngine
-from kvorum.client.limits import CLOSE_SECONDS, CONNECT_SECONDS, KEEPALIVE_SECONDS, KEEPALIVE_TIMEOUT_SECONDS
+from kvorum.client.limits import (
+    CALLS_PER_WRITE,
+    CLOSE_SECONDS,
+    CONNECT_SECONDS,
+    KEEPALIVE_SECONDS,
+    KEEPALIVE_TIMEOUT_SECONDS,
+)
 from kvorum.client.security import context_of
 from kvorum.rpc.frames import encode_fields
 
@@ -56,6 +62,8 @@ class MemberConnection(asyncio.Protocol):
         self.ready: Final[asyncio.Future[None]] = self._loop.create_future()
         self._transport: asyncio.Transport | None = None
         self._flushing = False
+        self._new_calls = 0
+        """The calls that have begun since the last write."""
         self._heads: Final[dict[str, bytes]] = {}
         """The header blocks of the methods that were called."""
         self._closed: Final = asyncio.Event()
@@ -155,7 +163,10 @@ class MemberConnection(asyncio.Protocol):
         if head is None:
             head = self._heads[path] = self._head(path)
         self.engine.start(call, head + metadata, message, last=last)
-        if not self._flushing:
+        self._new_calls += 1
+        if self._new_calls >= CALLS_PER_WRITE:
+            self._flush()
+        elif not self._flushing:
             self._flush_soon()
         if self._timer is None:
             self._watch_silence()
@@ -294,7 +305,8 @@ class MemberConnection(asyncio.Protocol):
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Write what all calls of this turn have to send."""
+        """Write what the calls have to send."""
+        self._new_calls = 0
         self._flushing = False
         out = self.engine.out
         if out and self._transport is not None:

@@ -1,8 +1,8 @@
 """The client side of an HTTP/2 connection with gRPC calls (RFC 9113), without socket and clock.
 
 ``ClientEngine.start`` begins a call, and ``receive`` takes the member's bytes and calls the methods of the
-calls. The bytes to send collect in ``out``. The connection (``connection.py``) writes them once per turn of
-the event loop.
+calls. The bytes to send collect in ``out``. The connection (``connection.py``) writes those of many calls
+together.
 
 Flow control:
 

@@ -11,6 +11,9 @@ FRAME_BYTES: Final = 1024 * 1024
 UNSENT_CALLS: Final = 256
 """Open calls whose requests wait until the connection has room. Further calls do not begin, so their timeouts
 cost no reset, and another member can get them if the connection ends."""
+CALLS_PER_WRITE: Final = 64
+"""New calls after which the client writes without waiting for the end of the loop's turn. The member then
+works on them while the client prepares the next ones. Otherwise each side would wait for the other."""
 MESSAGE_BYTES: Final = 2**31 - 1
 """The largest message of a member, as in etcd's client. A range of all keys is one message."""
 

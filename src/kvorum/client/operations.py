@@ -6,7 +6,7 @@
         otherwise=[Get("job")],
     )
 
-The operations are also what ``get``, ``put`` and ``delete`` send.
+The operations are also what ``range`` and ``delete`` send.
 """
 
 from collections.abc import Mapping, Sequence

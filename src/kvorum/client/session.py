@@ -181,18 +181,19 @@ class ClientSession:
     ) -> bytes:
         """Make a call with the user's token and these header fields. Log in again if the token is old."""
         channel = self.channel
-        started = _now()
+        started, left = channel.loop.time(), timeout_seconds
         attempts = limits.LOGINS + limits.REPEATS
         for attempt in range(1, attempts + 1):
             token = self._token
-            if token is None:
+            if token is None or attempt > 1:
                 token = await self.login(channel, _remaining(timeout_seconds, started))
+                left = _remaining(timeout_seconds, started)
             try:
                 return await channel.unary(
                     path,
                     body,
                     metadata=token + fields,
-                    timeout_seconds=_remaining(timeout_seconds, started),
+                    timeout_seconds=left,
                     repeatable=repeatable,
                     endpoint=endpoint,
                 )
