@@ -115,6 +115,11 @@ class ClientStream(ClientCall):
         """Whether ``read`` returns or raises at once."""
         return bool(self._messages) or self._end is not None
 
+    @property
+    def has_reader(self) -> bool:
+        """Whether a task waits for a message."""
+        return self._reader is not None
+
     def message(self, data: bytes) -> None:
         """Queue a message for the reader."""
         self._messages.append(data)
@@ -136,14 +141,20 @@ class ClientStream(ClientCall):
             self._reader.set_result(None)
 
 
-async def wait_readable(streams: Sequence[ClientStream]) -> None:
-    """Wait until one of the streams has a message or has ended. Raises RuntimeError if another task waits."""
+async def wait_readable(streams: Sequence[ClientStream], task: asyncio.Task[None] | None = None) -> None:
+    """Wait until one of the streams has a message or has ended, or until ``task`` is done.
+
+    Raises:
+        RuntimeError: Another task waits for one of the streams.
+    """
     for stream in streams:
         if stream.is_readable:
             return
-        if stream._reader is not None:
+        if stream.has_reader:
             raise second_reader()
-    reader = streams[0]._loop.create_future()
+    reader = asyncio.get_running_loop().create_future()
+    if task is not None:
+        task.add_done_callback(lambda _: None if reader.done() else reader.set_result(None))
     for stream in streams:
         stream._reader = reader
     try:

@@ -309,7 +309,7 @@ class MemberConnection(asyncio.Protocol):
         self._new_calls = 0
         self._flushing = False
         out = self.engine.out
-        if out and self._transport is not None:
+        if out and self._transport is not None and not self._transport.is_closing():
             self._transport.write(b"".join(out))
         out.clear()
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.client import limits
-from kvorum.client.calls import ClientStream, second_reader
+from kvorum.client.calls import ClientStream, second_reader, wait_readable
 from kvorum.client.channel import is_from_learner
 from kvorum.client.deadlines import repeat_seconds
 from kvorum.client.errors import CompactedError, EtcdError, FutureRevisionError, error_of, is_temporary
@@ -257,7 +257,7 @@ class AsyncWatch:
 
     async def _receive(self) -> Sequence[Event]:
         """Return the events of the next response. Continue the watch at another member if it has ended."""
-        if self._work is not None:
+        if self._work is not None or self._attempts.has_reader:
             raise second_reader()
         call = self._call
         try:
@@ -289,7 +289,7 @@ class AsyncWatch:
             if self._resuming is not None:
                 self._resuming.cancel()  # it has ended, or an earlier attempt has got an answer
                 self._resuming = None
-            if not self._closed and (call := await self._attempts.take_answered(self._session.channel)):
+            if self._attempts.streams and (call := await self._attempts.take_answered(self._session.channel)):
                 return call
         return None
 
@@ -357,14 +357,14 @@ class AsyncWatch:
             self._next = written + 1
 
     async def _unless_closed(self, work: Coroutine[Any, Any, None]) -> None:
-        """Do something that ``close`` ends."""
+        """Do something that ends early after ``close``, or if an earlier attempt gets an answer."""
         task = self._work = asyncio.create_task(work)
         try:
-            await asyncio.wait((task,))
+            await wait_readable([*self._attempts.streams.values()], task)
         finally:
             self._work = None
             task.cancel()
-        if not task.cancelled():
+        if task.done() and not task.cancelled():
             task.result()
 
     async def _recover(self, error: EtcdError, call: ClientStream | None) -> None:
@@ -375,7 +375,9 @@ class AsyncWatch:
         if error.code == PERMISSION_DENIED and not self._has_new_login:
             # etcd 3.5.1 says this also if the token is too old.
             self._has_new_login = needs_login = self._session.forget_login()
-        if not needs_login:
+        if needs_login:
+            self._attempts.cancel()  # they have the same token
+        else:
             is_transient = _is_transient(error) or is_from_learner(error.message)
             is_last = self._timeout_seconds is None and self._member_failures > limits.REPEATS
             if not is_transient or (not self._created and (call is None or is_last)):

@@ -29,6 +29,11 @@ class WatchAttempts:
         """Whether the watch should ask one more member."""
         return self._patient_until is None and self._answered() is None
 
+    @property
+    def has_reader(self) -> bool:
+        """Whether a task waits for the streams."""
+        return any(stream.has_reader for stream in self.streams.values())
+
     def add(self, stream: ClientStream, request: bytes) -> None:
         """Send the request on a new stream, unless its member has the request already."""
         if self.streams.setdefault(stream.connection, stream) is stream:
