@@ -62,11 +62,19 @@ LONG += $(addprefix tests/, api/test_many_waiters.py crash e2e/test_auth_etcdctl
 	e2e/test_etcdctl.py e2e/test_hostile.py e2e/test_watch_guarantees.py rpc/test_buffer_limit.py \
 	server/test_defragmentation.py server/test_garbage.py server/test_long_reads.py server/test_long_requests.py \
 	server/test_long_writes.py v2/test_bad_input.py v2/test_slow_clients.py)
+LONG += $(addprefix tests/, api/test_ended_calls.py e2e/test_lease_steps.py gateway/test_websocket.py \
+	rpc/test_engine_floods.py rpc/test_grpc_hostile.py rpc/test_idle_memory.py tls/test_slow_certificates.py \
+	v2/store/test_deep_keys.py wal/test_damage.py watch/test_large_revisions.py)
+# Fourth: tests that start a new interpreter for each case, and further comparisons with etcd and its programs.
+LONG += $(addprefix tests/, config/test_optional_packages.py e2e/test_lifecycle.py e2e/test_wire_differential.py \
+	embed/test_ephemeral.py embed/test_member.py http/test_dashboards.py membership/test_like_etcd.py \
+	peer/test_requests.py server/test_gofail.py tls/test_start.py v2/store/test_dump.py v2/test_examples.py \
+	v2/test_python_etcd.py wal/test_failpoint.py)
 
-test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; four to six minutes on two cores
+test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; two to six minutes on two cores
 	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)
 
-test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; seven to ten minutes
+test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; five to fifteen minutes
 	$(PYTEST) $(LONG)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.

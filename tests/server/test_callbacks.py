@@ -27,8 +27,8 @@ from tests.support.waiting import wait_until
 def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
     with running_inside(tmp_path_factory.mktemp("callbacks") / "d") as running:
         with Client(running.endpoint) as client:
-            for number in range(2000):  # more than one slice of hashing
-                client.put(b"key %d" % number, b"v" * 1000)
+            for first in range(0, 2000, 100):  # more than one slice of hashing
+                client.txn(success=[op_put(b"key %d" % (first + at), b"v" * 1000) for at in range(100)])
         yield running
 
 

@@ -26,7 +26,7 @@ from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import HttpRequest, HttpResponse
 from kvorum.rpc.listener import Listener
 from kvorum.tls import ServerTls, TlsInfo, common_name
-from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
+from kvorum.tls.channel import Channel
 from kvorum.tls.dial import ClientTls, HandshakeError
 from kvorum.urls import Url, parse_url
 from tests.http.serving import HOST, Serving, read_all, serving
@@ -303,16 +303,18 @@ def test_a_refused_session_cannot_be_resumed(authority: Authority, server_pair: 
 
 @pytest.mark.parametrize("end", ["by the server", "with close_notify", "inside a record", "refused name"])
 def test_few_sessions_are_cached(
-    authority: Authority, server_pair: Pair, client_pair: Pair, end: str
+    authority: Authority, server_pair: Pair, client_pair: Pair, end: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A client of TLS 1.2 without tickets could fill OpenSSL's cache with 3 GiB of certificates."""
+    limit = 8
+    monkeypatch.setattr("kvorum.tls.channel.MAX_CACHED_SESSIONS", limit)
     context = authority.context(client_pair)
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_TICKET
     names = ("another",) if end == "refused name" else ()
     tls = ServerTls.load(info(authority, server_pair, allowed_cns=names), Logger([]))
     with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
-        for _ in range(MAX_CACHED_SESSIONS + 50):
+        for _ in range(limit + 50):
             if end == "by the server":
                 assert who(server, context) == b"None"
                 continue
@@ -321,7 +323,7 @@ def test_few_sessions_are_cached(
                     os.write(connection.fileno(), b"\x17\x03\x03\x10\x00half")
                 else:
                     connection.unwrap()
-        wait_until(lambda: tls.context.latest.session_stats()["number"] < MAX_CACHED_SESSIONS + 10)
+        wait_until(lambda: tls.context.latest.session_stats()["number"] < limit + 10)
 
 
 def test_a_further_certificate_that_cannot_be_parsed(authority: Authority, server_pair: Pair) -> None:

@@ -14,13 +14,15 @@ import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from kvorum.tls import TlsInfo
-from kvorum.tls.channel import MAX_CACHED_SESSIONS, Channel
+from kvorum.tls.channel import Channel
 from kvorum.tls.contexts import server_context
 from kvorum.tls.go_error_texts import explain
 from tests.support.certificates import Authority
 
 HANDSHAKE: Final = 22
 DATA: Final = 23
+MAX_CACHED_SESSIONS: Final = 8
+"""The real limit would need hundreds of handshakes for each test."""
 Encrypt = Callable[[int, bytes], bytes]
 """Returns the client's first record after its handshake, from a type and the content."""
 
@@ -76,8 +78,9 @@ def without_its_last_zero(encrypt: Encrypt) -> bytes:
 
 
 @pytest.fixture
-def contexts(tmp_path: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+def contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """The contexts of a server, and of a client of TLS 1.2 without tickets."""
+    monkeypatch.setattr("kvorum.tls.channel.MAX_CACHED_SESSIONS", MAX_CACHED_SESSIONS)
     authority = Authority(tmp_path)
     pair = authority.issue("server")
     server = server_context(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)))
