@@ -15,10 +15,11 @@ Invariants (``check_invariants``): no block is empty; keys ascend strictly withi
 """
 
 from bisect import bisect_left, insort
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Final, final
 
+from kvorum.large_dict import LargeDict
 from kvorum.steps import interruptible
 
 LOAD: Final = 512
@@ -321,7 +322,7 @@ def number_of(name: bytes) -> int:
     return int.from_bytes(name, "big", signed=True)
 
 
-def group_keys(numbers: Mapping[bytes, int]) -> dict[bytes, KeySet]:
+def group_keys(numbers: LargeDict[int]) -> dict[bytes, KeySet]:
     """Return the keys of each number, by its name."""
     found: dict[bytes, list[bytes]] = {}
     for key, number in interruptible(numbers.items()):

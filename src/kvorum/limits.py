@@ -413,8 +413,6 @@ BULK_COMMIT_RECORDS: Final = 100_000
 MIN_KEYS_TO_FREEZE: Final = 65_536
 """When this many keys (or an eighth of all) have been added, the store hides itself from the garbage
 collector. A collection visits each key, which stops the process for 25 ms at a million keys."""
-STEPS_TO_FREEZE: Final = 64
-"""A transaction with that many changes does the same after this many steps, or about 32,000 keys."""
 
 # --- process ------------------------------------------------------------------------------------------------
 COLLECTION_THRESHOLDS: Final = (700, 10, 3)
@@ -424,6 +422,9 @@ LONG_COLLECTION_SECONDS: Final = 0.010
 """After a full collection that took longer, the objects that are left are not scanned again."""
 MIN_BLOCKS_TO_SCAN_AGAIN: Final = 1_000_000
 """Number of memory blocks in use at which excluded objects are scanned again. They use some 100 MB."""
+GROWTH_DURING_LARGE_WORK: Final = 16
+"""Growth of the memory blocks at which excluded objects are scanned again during a very large transaction. At
+other times it is 2. The events of a deletion take about four times the blocks of its keys."""
 SWITCH_INTERVAL_SECONDS: Final = 0.0005
 """How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
 batch."""

@@ -11,6 +11,7 @@ from kvorum.auth import coverage
 from kvorum.auth.identity import Identity
 from kvorum.auth.store import AuthStore
 from kvorum.keyset import KeySet, group_keys
+from kvorum.large_dict import LargeDict
 from kvorum.lease.lessor import Lessor
 from kvorum.proto.auth_pb2 import Permission
 from tests.auth.users import Users
@@ -102,7 +103,11 @@ def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
         leases = range(1, 41)
         for lease in leases:
             user.grant(600, lease)
-        keys = {b"%c%d/%d" % (b"ac"[key % 2], lease, key): lease for lease in leases for key in range(10_000)}
+        keys = LargeDict(
+            {
+                b"%c%d/%d" % (b"ac"[key % 2], lease, key): lease for lease in leases for key in range(10_000)
+            }.items()
+        )
         inside.call(lambda: lessor.reattach(keys, group_keys(keys)))
         with watched_turns(inside) as turns:
             user.txn(*[op_put(b"a/%d" % lease, b"", lease=lease) for lease in leases])

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum import errors, limits
 from kvorum.keyset import group_keys, name_of, number_of
+from kvorum.large_dict import LargeDict
 from kvorum.lease.codec import encode
 from kvorum.lease.deadlines import Deadlines, Spread
 from kvorum.lease.lessor import Lessor
@@ -216,7 +217,7 @@ def test_a_restart_restores_leases_and_their_keys() -> None:
     before.grant(1, 10, 0.0)
     table.put(name_of(7), encode(7, 1, 0))
     after = lessor(table, primary=False)
-    attached = {b"a": 1, b"b": 7, b"c": 99}
+    attached = LargeDict({b"a": 1, b"b": 7, b"c": 99}.items())
     after.reattach(attached, group_keys(attached))
     assert (after.keys(1), after.keys(7), after.keys(99), len(after)) == ([b"a"], [b"b"], [], 2)
     after.promote(0.0, 0.0)
@@ -317,7 +318,7 @@ def test_keys_are_attached_quickly_after_a_snapshot() -> None:
     leases = lessor(MemoryTable())
     for lease_id in range(1, 101):
         leases.grant(lease_id, 60, 0.0)
-    attached = {b"%d" % number: number % 100 + 1 for number in range(200_000)}
+    attached = LargeDict({b"%d" % number: number % 100 + 1 for number in range(200_000)}.items())
     keys = group_keys(attached)
     began = time.thread_time()
     leases.reattach(attached, keys)
@@ -332,7 +333,7 @@ def test_chosen_ids_do_not_slow_leases_down() -> None:
         leases.grant(lease_id, 60, 0.0)
     for search in (leases.__contains__, leases.needs_reset, leases.attached):
         assert cost_of_collisions(search, missing) < 20
-    attached = {b"%d" % lease_id: lease_id for lease_id in ids[1:]}
+    attached = LargeDict({b"%d" % lease_id: lease_id for lease_id in ids[1:]}.items())
     leases.reattach(attached, group_keys(attached))
     assert cost_of_collisions(leases.attached, missing) < 20
 

@@ -9,6 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from kvorum import errors
 from kvorum.keyset import group_keys, number_of
+from kvorum.large_dict import LargeDict
 from kvorum.lease import lessor
 from kvorum.lease.deadlines import Deadlines
 from kvorum.lease.lessor import Lessor
@@ -169,7 +170,9 @@ class LessorMachine(RuleBasedStateMachine):
     @rule()
     def restart(self) -> None:
         self.lessor = self.make()
-        leases = {key: lease_id for lease_id, lease in self.model.items() for key in lease.keys}
+        leases = LargeDict(
+            {key: lease_id for lease_id, lease in self.model.items() for key in lease.keys}.items()
+        )
         self.lessor.reattach(leases, group_keys(leases))
         for lease in self.model.values():
             lease.expiry = lease.asked = None

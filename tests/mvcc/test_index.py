@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.keyset import LOAD, KeySet
+from kvorum.large_dict import LargeDict
 from kvorum.mvcc.index import KeyIndex
 from kvorum.mvcc.keyvalue import encode, encode_key
 from kvorum.mvcc.revision import (
@@ -126,7 +127,7 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
     assert dict(index.history()) == {key: b"".join(all_) for key, all_ in twin.items()}
 
     loaded = KeyIndex()
-    last = loaded.load(records, {})
+    last = loaded.load(records, LargeDict())
     loaded.load_finished()
     loaded.check_invariants()
     assert dict(loaded.history()) == dict(index.history())
@@ -181,7 +182,7 @@ def test_other_threads_run_while_an_index_is_loaded() -> None:
     box: list[tuple[bytes, bytes] | None] = [(revision(2, 0), encode(b"k", 2, 2, 1, b"v", 0))]
     left = iter(range(2_000_000))
     same = zip(iter(partial(getitem, box, 0), None), left, strict=False)  # until the box is empty
-    loading = Thread(target=KeyIndex().load, args=(map(getitem, same, repeat(0)), {}))
+    loading = Thread(target=KeyIndex().load, args=(map(getitem, same, repeat(0)), LargeDict()))
     loading.start()
     box[0] = None
     loading.join()

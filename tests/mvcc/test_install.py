@@ -87,7 +87,7 @@ def test_the_same_objects_serve_the_new_contents(store: Store, tmp_path: Path) -
     backend, index = store.backend, store.index
     prepared = prepared_aside(tmp_path / "snap")
     leases, _ = prepared.store.take_leases()
-    assert leases == {b"theirs%d" % number: 7 for number in range(10) if number != 3}
+    assert dict(leases.items()) == {b"theirs%d" % number: 7 for number in range(10) if number != 3}
     put(store, b"meanwhile", 1)
 
     store.install(prepared)

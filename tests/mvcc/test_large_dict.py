@@ -3,7 +3,7 @@
 import random
 import time
 
-from kvorum.mvcc.large_dict import LargeDict
+from kvorum.large_dict import LargeDict
 
 
 def test_it_behaves_like_a_dict() -> None:

@@ -227,7 +227,7 @@ def test_leases_are_restored(store: Store, tmp_path: Path) -> None:
         txn.put(b"f", b"", 12)
     store.close()
     again = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
-    assert again.restored_leases == {b"a": 7, b"c": 9, b"e": 11, b"f": 12}
+    assert dict(again.restored_leases.items()) == {b"a": 7, b"c": 9, b"e": 11, b"f": 12}
     again.backend.abandon()
 
 

@@ -272,7 +272,7 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.revision == self.model.revision
         assert self.store.compact_revision == self.model.compact_revision
         assert len(self.store.index) == len(self.model.keyspace)
-        assert self.store.restored_leases == self.leased
+        assert dict(self.store.restored_leases.items()) == self.leased
 
     @invariant()
     def everything_agrees(self) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -14,12 +15,17 @@ from google.protobuf.message import Message
 from kvorum import limits
 from kvorum.member import garbage
 from kvorum.member.garbage import keep_collections_short
+from kvorum.mvcc.keyvalue import encode_key
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse
 from kvorum.server import requests
+from kvorum.watch.hub import WatchHub
 from tests.support.client import Client, op_delete, op_put
 from tests.support.inside import running_inside
 from tests.support.turns import fixed_work
+from tests.watch.history import MemoryHistory
+from tests.watch.reader import header
+from tests.watch.test_hub import watch
 
 
 @pytest.fixture
@@ -76,6 +82,24 @@ def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: 
         most = asyncio.run_coroutine_threadsafe(delete(), inside.loop).result()
         assert len(inside.node.store.index) == keys * is_undone
     assert 0 < most < keys * 0.6
+
+
+@pytest.mark.usefixtures("longest_collection")
+def test_a_large_revision_for_a_watcher_causes_no_scan_of_all_objects() -> None:
+    """Its events double the memory in use, which otherwise indicates cycles among the excluded objects."""
+    keys = max(sys.getallocatedblocks() // 3, 3 * limits.MIN_KEYS_TO_FREEZE)
+    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0)
+    watch(hub.open_stream(0.0), b"a", range_end=b"b")
+    changes = [encode_key(b"a%d" % number) for number in range(keys)]
+    keep_collections_short()
+    gc.collect()
+    scans_of_all: list[bool] = []
+    gc.callbacks.append(lambda *_: scans_of_all.append(garbage._scans_all))
+    hub.notify(2, changes)
+    while hub.catch_up():
+        pass
+    assert hub.events_built == keys
+    assert set(scans_of_all) == {False}
 
 
 def test_most_collections_scan_few_objects(

@@ -10,6 +10,7 @@ from kvorum import errors
 from kvorum.apply.applier import Result
 from kvorum.lease.lessor import Lessor
 from kvorum.limits import LEASE_REVOKE_RETRY_SECONDS
+from kvorum.mvcc.scan import StoreReplacedError
 from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 from kvorum.server import requests
 from kvorum.server.leases import LeaseClock, Leases, NotPrimaryError
@@ -340,3 +341,15 @@ def test_long_entries_in_a_row_do_not_stop_the_lease_clock(entry_seconds: float,
         assert clock.time() == pytest.approx(times[-1])
     assert times == sorted(times)
     assert timers.now - clock.time() == pytest.approx(lost_seconds, abs=0.01)
+
+
+def test_a_listing_of_keys_begins_again_after_a_snapshot() -> None:
+    member = Member()
+    member.lessor.grant(1, 60, 0.0)
+    for number in range(1000):
+        member.lessor.attach(b"%d" % number, 1)
+    steps = member.leases.keys_in_steps(1)
+    next(steps)
+    member.lessor.restore(Lessor(MemoryTable(), minimum_ttl=2))
+    with pytest.raises(StoreReplacedError):
+        next(steps)

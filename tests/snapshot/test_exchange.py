@@ -114,7 +114,7 @@ def test_a_round_trip_keeps_everything(tmp_path: Path, seed: int) -> None:
         assert after.finished_compact_revision == before.finished_compact_revision
         assert (after.consistent_index, after.term) == (409, 3)
         assert decode_conf_state(after.conf_state) == JOINT
-        assert after.restored_leases == before.restored_leases != {}
+        assert dict(after.restored_leases.items()) == dict(before.restored_leases.items()) != {}
         assert records_of(after, b"meta") == records_of(before, b"meta")
         for table, records in OTHERS.items():
             assert records_of(after, table) == records
@@ -378,7 +378,7 @@ def test_etcds_database_is_imported(
         assert store.consistent_index == raft_index
         assert store.term == 2
         assert decode_conf_state(store.conf_state) == ConfState((member.ID,))
-        assert set(store.restored_leases.values()) == {77}
+        assert set(dict(store.restored_leases.items()).values()) == {77}
         assert list(records_of(store, b"lease")) == [bytes(7) + b"\x4d"]
         assert json.loads(records_of(store, b"members")[b"%x" % member.ID])["id"] == member.ID
         assert records_of(store, b"cluster")[b"clusterVersion"] == b"3.5.0"

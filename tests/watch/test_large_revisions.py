@@ -1,17 +1,21 @@
 """Revisions with very many or long changes: short steps, and no wait for those of other clients."""
 
 import gc
+import sys
 import time
 import tracemalloc
+from collections.abc import Iterator
 from itertools import count, pairwise
 
 import pytest
 
+from kvorum.mvcc.scan import CompactedError
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.watch.hub import WatchHub
+from kvorum.watch.large_revisions import Change, LargeRevision
 from kvorum.watch.response import Event, EventBatch
-from kvorum.watch.watcher import encode_id
+from kvorum.watch.watcher import WatcherGroup, encode_id
 from tests.support.turns import least_time
 from tests.watch.history import MemoryHistory
 from tests.watch.invariants import check_hub
@@ -105,6 +109,19 @@ def test_no_slice_of_a_large_revision_takes_much_of_its_time() -> None:
     finally:
         gc.enable()
     assert max(after - before for before, after in pairwise(times)) < (times[-1] - times[0]) / 20
+
+
+def test_a_revision_that_is_compacted_while_it_is_read_is_freed_in_steps() -> None:
+    def parts() -> Iterator[list[Change]]:
+        for part in range(100):
+            yield [(2, b"%d/%d" % (part, number), b"") for number in range(500)]
+        raise CompactedError
+
+    steps = LargeRevision(2, WatcherGroup(), parts(), HubWithStore().hub, 500).steps(lambda: False)
+    blocks: list[int] = []
+    with pytest.raises(CompactedError):
+        blocks.extend(sys.getallocatedblocks() for _ in steps)
+    assert blocks[-1] - blocks[0] < (max(blocks) - blocks[0]) / 10
 
 
 @pytest.mark.parametrize("is_synced", [False, True])

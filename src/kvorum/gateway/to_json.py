@@ -153,6 +153,7 @@ def _write_values(
     kind = field.message_type
     size = 0
     for count, content in enumerate(contents):
+        contents[count] = b""  # freeing a million at the end would take 50 ms
         if count:
             pieces.append(b",")
         if kind is None:

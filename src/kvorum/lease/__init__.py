@@ -4,7 +4,7 @@
 member. Only the leader renews and expires leases, and its decisions take effect when they are applied from
 the log.
 
-May import: ``proto``, ``errors``, ``limits``, ``keyset``. Keys and their values are in ``mvcc``; the lessor
-only returns which keys a revocation must delete. Proposals, timers and random numbers are outside: times and
-IDs are arguments.
+May import: ``proto``, ``errors``, ``limits``, ``keyset``, ``large_dict``. Keys and their values are in
+``mvcc``; the lessor only returns which keys a revocation must delete. Proposals, timers and random numbers
+are outside: times and IDs are arguments.
 """

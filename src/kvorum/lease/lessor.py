@@ -23,13 +23,15 @@ deadlines, and then one for each lease that does not wait for its step; expired 
 callbacks exist.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, final
 
 from kvorum import errors
 from kvorum.keyset import KeySet, name_of, number_of
+from kvorum.large_dict import LargeDict
 from kvorum.lease import codec
 from kvorum.lease.deadlines import Deadlines, Spread
+from kvorum.lease.listing import KeyListing
 from kvorum.lease.types import NO_LEASE, LeaseExpiringError, NotPrimaryError, TimeToLive
 from kvorum.limits import (
     LEASE_EXPIRIES_PER_SECOND_AFTER_PROMOTION,
@@ -72,6 +74,7 @@ class Lessor:
         "_expired",
         "_keys",
         "_lease_of",
+        "_listings",
         "_minimum_ttl",
         "_old_deadlines",
         "_promoted_at",
@@ -85,6 +88,7 @@ class Lessor:
         "_ttl",
         "_waiting",
         "_without_deadline",
+        "generation",
         "granted",
         "observe_ttl",
         "primary",
@@ -109,7 +113,11 @@ class Lessor:
         """Remaining TTLs from the last checkpoint, for leases that have a valid one."""
         self._keys: dict[bytes, KeySet] = {}
         """Keys by lease; leases without keys are omitted."""
-        self._lease_of: dict[bytes, int] = {}
+        self._lease_of: LargeDict[int] = LargeDict()
+        self._listings: Final[list[KeyListing]] = []
+        """The running listings of keys. The slots for long reads limit their number."""
+        self.generation = 0
+        """How often a snapshot has replaced the leases."""
         self.primary = False
         self._deadlines = Deadlines[bytes]()
         """When leases expire. For an expired lease: when ``expired`` returns it again."""
@@ -148,6 +156,7 @@ class Lessor:
         ``lessor.Recover``.
         """
         self.demote()
+        self.generation += 1
         self._ttl, loaded._ttl = loaded._ttl, self._ttl
         self._remaining, loaded._remaining = loaded._remaining, self._remaining
         self._keys, loaded._keys = loaded._keys, self._keys
@@ -158,7 +167,8 @@ class Lessor:
 
         To drop a million at once would block other threads for a fraction of a second.
         """
-        for fields in (self._ttl, self._remaining, self._lease_of):
+        self._lease_of.clear_gradually()
+        for fields in (self._ttl, self._remaining):
             while fields:
                 fields.popitem()
         while self._keys:
@@ -245,10 +255,11 @@ class Lessor:
         if keys is None:
             keys = self._keys[name] = KeySet()
         keys.add(key)
+        self._note_change(keys, key, is_added=True)
 
     def detach(self, key: bytes) -> None:
         """Detach a key that was deleted, or put without a lease."""
-        lease_id = self._lease_of.pop(key, None)
+        lease_id = self._lease_of.pop(key)
         if lease_id is not None:
             self._drop(key, lease_id)
 
@@ -256,10 +267,16 @@ class Lessor:
         name = name_of(lease_id)
         keys = self._keys[name]
         keys.remove(key)
+        self._note_change(keys, key, is_added=False)
         if not keys:
             del self._keys[name]
 
-    def reattach(self, leases: dict[bytes, int], keys: dict[bytes, KeySet]) -> None:
+    def _note_change(self, keys: KeySet, key: bytes, *, is_added: bool) -> None:
+        for listing in self._listings:
+            if listing.keys is keys:
+                listing.note_change(key, is_added=is_added)
+
+    def reattach(self, leases: LargeDict[int], keys: dict[bytes, KeySet]) -> None:
         """Attach all keys of the opened store, except those whose leases do not exist.
 
         ``keys`` are those of each lease (``group_keys``). Both arguments become part of the lessor: to copy a
@@ -281,11 +298,23 @@ class Lessor:
 
     def lease_of(self, key: bytes) -> int:
         """Return the lease a key is attached to, 0 for none."""
-        return self._lease_of.get(key, NO_LEASE)
+        return self._lease_of.get(key) or NO_LEASE
 
     def keys(self, lease_id: int) -> list[bytes]:
         """Return the keys attached to a lease, in order."""
         return self.attached(lease_id).page(b"", None)
+
+    def key_pages(self, lease_id: int, limit: int) -> Iterator[list[bytes]]:
+        """Yield the same keys in pages, as they were before the first page. Changes may follow each page.
+
+        The caller must not continue after ``restore``, because another thread frees the old keys.
+        """
+        listing = KeyListing(self.attached(lease_id))
+        self._listings.append(listing)
+        try:
+            yield from listing.pages(limit)
+        finally:
+            self._listings.remove(listing)
 
     def attached(self, lease_id: int) -> KeySet:
         """Return a lease's keys without a copy; valid until the next change."""
@@ -473,7 +502,7 @@ class Lessor:
         self._deadlines.check_invariants()
         self._checkpoints.check_invariants()
         attached = {key: number_of(name) for name, keys in self._keys.items() for key in keys}
-        assert attached == self._lease_of, "keys and leases differ"
+        assert attached == dict(self._lease_of.items()), "keys and leases differ"
         assert all(self._keys.values()), "an empty set of keys"
         for keys in self._keys.values():
             keys.check_invariants()

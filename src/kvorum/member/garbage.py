@@ -4,7 +4,7 @@ A full collection scans all objects, which takes 0.2 s with 20,000 open watches.
 took long, the objects that are left are excluded from later ones. They are still freed when nothing refers to
 them. Only objects that refer to each other in a cycle stay in memory. When the number of memory blocks in use
 has doubled, one collection scans all objects again. (Counting the excluded objects would take as long as a
-collection.)
+collection.) A very large transaction may use more memory than that for a while (``freezer.py``).
 
 What lives long must leave no cycles (``tests/rpc/test_closed_connections.py``).
 """
@@ -15,6 +15,7 @@ import time
 from typing import Any
 
 from kvorum import limits
+from kvorum.freezer import freezers
 
 _began = 0.0
 _scans_all = True
@@ -41,8 +42,9 @@ def _watch(phase: str, info: dict[str, Any]) -> None:
     if time.thread_time() - _began > limits.LONG_COLLECTION_SECONDS:
         gc.freeze()
     blocks = sys.getallocatedblocks()
+    growth = limits.GROWTH_DURING_LARGE_WORK if freezers else 2
     if _scans_all:
         _scans_all, _left = False, blocks
-    elif blocks > max(2 * _left, limits.MIN_BLOCKS_TO_SCAN_AGAIN):
+    elif blocks > growth * max(_left, limits.MIN_BLOCKS_TO_SCAN_AGAIN // 2):
         gc.unfreeze()
         _scans_all = True

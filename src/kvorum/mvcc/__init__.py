@@ -11,7 +11,7 @@
 - ``lmdb_files``: a database read by another process, and databases written in bulk
 - ``check``: verifies the same invariants in a database file at rest
 
-May import: ``errors``, ``limits``, ``failpoint``, ``keyset``. Only ``apply`` writes to it. Leases, users
-and watchers are in packages above it. Snapshots in bbolt's format are in ``snapshot``. It uses no
-protobuf runtime.
+May import: ``errors``, ``limits``, ``failpoint``, ``keyset``, ``large_dict``. Only ``apply`` writes to it.
+Leases, users and watchers are in packages above it. Snapshots in bbolt's format are in ``snapshot``. It uses
+no protobuf runtime.
 """

@@ -31,8 +31,8 @@ from itertools import islice, pairwise
 from typing import Final, final
 
 from kvorum.keyset import KeySet
+from kvorum.large_dict import MASK, LargeDict
 from kvorum.mvcc.keyvalue import key_end, key_of, parse
-from kvorum.mvcc.large_dict import MASK, LargeDict
 from kvorum.mvcc.revision import REVISION_BYTES, after_main, is_tombstone, main_of
 from kvorum.steps import interruptible
 
@@ -320,14 +320,14 @@ class KeyIndex:
 
     # --- loading ------------------------------------------------------------------------------------------
 
-    def load(self, records: Iterable[tuple[bytes, bytes]], leases: dict[bytes, int]) -> bytes:
+    def load(self, records: Iterable[tuple[bytes, bytes]], leases: LargeDict[int]) -> bytes:
         """Add records of the revision tree, in order, as (packed revision, KeyValue bytes).
 
         Call ``load_finished`` afterwards. ``leases`` receives key -> lease for the keys that exist and have
         one. Returns the last revision.
         """
         heads = self._head.parts
-        revision = b""
+        revision, has_leases = b"", False
         for revision, kv in interruptible(records):
             if not kv:  # the mark of ``Store.skip_revisions``
                 self.put(b"", revision)
@@ -340,15 +340,15 @@ class KeyIndex:
                 # If the key has no head, an interrupted compaction has left only the tombstone.
                 self._append_past(key, revision if state is None else state[:12] + revision)
                 head.pop(key, None)
-                leases.pop(key, None)
+                leases.pop(key)
                 continue
             if state is not None:
                 self._append_past(key, state[:12])
-                if leases:
-                    leases.pop(key, None)
+                if has_leases:
+                    leases.pop(key)
             head[key], lease = _loaded_state(revision, kv, at)
             if lease:
-                leases[key] = lease
+                leases[key], has_leases = lease, True
         return revision
 
     def load_finished(self) -> None:

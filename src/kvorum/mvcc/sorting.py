@@ -106,8 +106,12 @@ class Sorter(Generic[Item]):
             yield [*runs[0][:: -1 if self._descending else 1]]
             return
         yield from self._merge_long() if self._with_long else self._merge_short()
-        while runs:  # freeing a million items at once would take 30 ms
-            del runs[-_RUNS_FREED_AT_ONCE:]
+        yield from self.free()
+
+    def free(self) -> Iterator[list[Item]]:
+        """Drop the sorted runs, and yield an empty part after each step. A million items take 30 ms."""
+        while self._runs:
+            del self._runs[-_RUNS_FREED_AT_ONCE:]
             yield []
 
     def _merge_short(self) -> Iterator[list[Item]]:

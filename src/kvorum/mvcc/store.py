@@ -29,6 +29,7 @@ from typing import Final, Unpack, final
 
 from kvorum import failpoint
 from kvorum.keyset import KeySet, group_keys
+from kvorum.large_dict import LargeDict
 from kvorum.limits import (
     BACKEND_BATCH_INTERVAL_SECONDS,
     BACKEND_BATCH_LIMIT,
@@ -36,7 +37,6 @@ from kvorum.limits import (
     INITIAL_MAP_BYTES,
     MAP_HEADROOM_BYTES,
     MIN_KEYS_TO_FREEZE,
-    STEPS_TO_FREEZE,
 )
 from kvorum.mvcc.backend import (
     CHANGE_OVERHEAD_BYTES,
@@ -78,7 +78,6 @@ class Store:
         "_consistent_written",
         "_freeze_above",
         "_has_part",
-        "_large_steps",
         "_meta",
         "_restored_keys",
         "_writing",
@@ -128,7 +127,7 @@ class Store:
         """The last revision whose compaction has begun. Watchers that catch up can read on from it."""
         self.finished_compact_revision = _NO_COMPACTION
         """The last revision whose compaction is complete."""
-        self.restored_leases: dict[bytes, int] = {}
+        self.restored_leases: LargeDict[int] = LargeDict()
         """Keys with leases that were found when the store was opened."""
         self.puts = self.deletes = self.ranges = self.txns = self.compacted_revisions = self.put_bytes = 0
         self.compactions_held = 0
@@ -142,8 +141,6 @@ class Store:
         self.is_awaited = False
         """Whether a job has found the store paused, and waits. ``ApplyQueue`` resets it."""
         self._freeze_above = 0
-        self._large_steps = 0
-        """Steps of the open transaction since it has very many changes."""
         self._compactions: list[Compaction] = []
         self.consistent_index = 0
         """Index of the last applied Raft entry."""
@@ -260,10 +257,10 @@ class Store:
             if job.on_done is not None:
                 job.on_done()
 
-    def take_leases(self) -> tuple[dict[bytes, int], dict[bytes, KeySet]]:
+    def take_leases(self) -> tuple[LargeDict[int], dict[bytes, KeySet]]:
         """Return ``restored_leases``, and the keys of each lease, for the lessor. The store forgets them."""
         taken = self.restored_leases, self._restored_keys
-        self.restored_leases, self._restored_keys = {}, {}
+        self.restored_leases, self._restored_keys = LargeDict(), {}
         return taken
 
     def _marker(self, name: bytes) -> int:
@@ -310,6 +307,11 @@ class Store:
         if len(self.index) > self._freeze_above:
             self._freeze_keys()
 
+    @property
+    def open_changes(self) -> int:
+        """The number of changes in the open transaction, or 0 without one."""
+        return 0 if self._writing is None else len(self._writing.changes)
+
     def must_wait(self) -> bool:
         """Return whether a job that commits has to wait, because the store is paused. Notes that it waits."""
         self.is_awaited |= self.paused
@@ -335,19 +337,6 @@ class Store:
         if failpoint.enabled:
             failpoint.hit("backend_after_part")
         return True
-
-    def freeze_changes(self) -> None:
-        """Exclude a very large transaction from garbage collection. Call it after each of its steps.
-
-        A deletion puts its keys into few new lists. So a collection is seldom due, and then visits them all.
-        """
-        writing = self._writing
-        if writing is not None and len(writing.changes) >= MIN_KEYS_TO_FREEZE:
-            if not self._large_steps % STEPS_TO_FREEZE:
-                self._freeze_keys()
-            self._large_steps += 1
-        else:
-            self._large_steps = 0
 
     def _freeze_keys(self, generation: int = 1) -> None:
         """Exclude the keys from garbage collection: scanning them would free nothing."""

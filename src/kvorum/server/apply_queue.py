@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum import failpoint, limits
 from kvorum.apply.applier import Applier, LongRequest, Result
+from kvorum.freezer import Freezer
+from kvorum.mvcc.scan import STEP_KEYS
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
@@ -58,6 +60,7 @@ class ApplyQueue:
         self._waiting_bytes = 0
         self._long: tuple[Entry, LongRequest, int] | None = None
         """The long entry, its request, and the term of the entry before."""
+        self._freezer: Freezer | None = None
         self._long_since = 0.0
         self._long_ended = -inf
         """When the last long entry ended."""
@@ -90,7 +93,7 @@ class ApplyQueue:
         """Stop applying. A paused store stays paused and is closed without a commit."""
         self._waiting.clear()
         self._waiting_bytes = 0
-        self._long = None
+        self._long = self._freezer = None
         self._is_deferred = False
 
     def discard(self) -> None:
@@ -236,10 +239,11 @@ class ApplyQueue:
         time = node.timers.time
         end = time() + limits.WRITE_SECONDS_PER_TURN
         node.store.paused = False
+        freezer = self._freezer = self._freezer or Freezer()
         for _ in range(limits.WRITE_STEPS_PER_TURN):
             result = request.step()
             if result is not None:
-                self._long = None
+                self._long = self._freezer = None
                 node.lease_clock.resume()
                 self._plan_gap()
                 node.applied_index = entry.index
@@ -252,7 +256,7 @@ class ApplyQueue:
                 node.reads.run(node.applied_index)
                 self._loop.schedule_round()
                 return
-            node.store.freeze_changes()
+            freezer.step(STEP_KEYS, node.store.open_changes)
             if node.store.commit_part(entry.index - 1, last_term) or time() > end:
                 break
         node.reads.run_health_checks(self._raft.commit)

@@ -27,7 +27,7 @@ from kvorum.errors import EtcdError
 from kvorum.lease.lessor import Lessor
 from kvorum.lease.types import LeaseExpiringError, choose_id
 from kvorum.lease.types import NotPrimaryError as NotPrimaryError
-from kvorum.mvcc.scan import STEP_BYTES, STEP_KEYS
+from kvorum.mvcc.scan import STEP_BYTES, STEP_KEYS, StoreReplacedError
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
     LeaseCheckpointRequest,
@@ -475,18 +475,20 @@ class Leases:
         return [described, *(yield from self.keys_in_steps(lease_id))]
 
     def keys_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
-        """Return the keys of a lease as a part of that response, serialized, in pieces."""
-        keys = self.lessor.keys(lease_id)
+        """Return the keys of a lease as a part of that response, serialized, in pieces.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the leases; begin again.
+        """
+        generation = self.lessor.generation
         pieces: list[bytes] = []
-        some: list[bytes] = []
-        size = 0
-        for number, key in enumerate(keys, 1):
-            some.append(delimited(_KEYS_TAG, key))
-            size += len(key)
-            if len(some) == STEP_KEYS or size > STEP_BYTES or number == len(keys):
-                pieces.append(b"".join(some))
-                some, size = [], 0
+        for page in self.lessor.key_pages(lease_id, STEP_KEYS):
+            for piece in _encode_keys(page):
+                if piece:
+                    pieces.append(piece)
                 yield
+                if self.lessor.generation != generation:
+                    raise StoreReplacedError
         return pieces
 
     async def time_to_live(self, lease_id: int, keys: bool, client: object = None) -> LeaseTimeToLiveResponse:
@@ -560,3 +562,16 @@ def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:
 
 def _ignore(_result: Result) -> None:
     """Do nothing: the callback of a proposal whose result is not needed."""
+
+
+def _encode_keys(keys: list[bytes]) -> Iterator[bytes]:
+    """Yield the keys as fields of a LeaseTimeToLiveResponse, in at least one piece of about STEP_BYTES."""
+    fields: list[bytes] = []
+    size = 0
+    for key in keys:
+        if size > STEP_BYTES:
+            yield b"".join(fields)
+            fields, size = [], 0
+        fields.append(delimited(_KEYS_TAG, key))
+        size += len(key)
+    yield b"".join(fields)

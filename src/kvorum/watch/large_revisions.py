@@ -14,8 +14,10 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from operator import itemgetter
-from typing import Final, Protocol, final
+from typing import Any, Final, Protocol, final
 
+from kvorum.freezer import Freezer
+from kvorum.mvcc.scan import CompactedError
 from kvorum.mvcc.sorting import Sorter
 from kvorum.watch.response import Event, EventBatch, PreviousValues
 from kvorum.watch.watcher import Watcher, WatcherGroup
@@ -84,11 +86,22 @@ class LargeRevision:
     def steps(self, others_wait: Callable[[], bool]) -> Steps:
         """Deliver the revision, one step per ``next``. If it stops early, watchers remain in ``cohorts``."""
         changes: list[Change] = []
+        freezer = Freezer()
+        for work in self._steps(changes, others_wait):
+            freezer.step(work, len(changes))
+            yield work
+
+    def _steps(self, changes: list[Change], others_wait: Callable[[], bool]) -> Steps:
         sorter: Sorter[tuple[int, bytes]] = Sorter(_key_of, descending=False, limit=0)
-        for part in self._parts:
-            sorter.add([(place, key) for place, (_, key, _) in enumerate(part, len(changes))])
-            changes += part
-            yield self._at_once
+        try:
+            for part in self._parts:
+                sorter.add([(place, key) for place, (_, key, _) in enumerate(part, len(changes))])
+                changes += part
+                yield self._at_once
+        except CompactedError:
+            yield from (self._at_once for _ in sorter.free())
+            yield from self._free(changes)
+            raise
         by_key: list[tuple[int, bytes]] = []
         for some in sorter.parts():
             by_key += some
@@ -102,9 +115,13 @@ class LargeRevision:
                 break
             left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)
-        while changes:  # freeing a million of each at once would take 0.4 s
-            rest = max(len(changes) - _FREED_PER_EVENT * self._at_once, 0)
-            del events[rest:], by_key[rest:], changes[rest:]
+        yield from self._free(events, by_key, changes)
+
+    def _free(self, *lists: list[Any]) -> Steps:
+        """Empty lists in steps. Freeing a million changes and their events at once would take 0.4 s."""
+        while any(lists):
+            for items in lists:
+                del items[-_FREED_PER_EVENT * self._at_once :]
             yield self._at_once
 
     def _match(self, by_key: list[tuple[int, bytes]], sections: dict[Section, list[list[Watcher]]]) -> Steps:

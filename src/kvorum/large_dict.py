@@ -18,15 +18,17 @@ MASK: Final = _PARTS - 1
 
 @final
 class LargeDict(Generic[Value]):
-    """Maps keys to values, with the methods of ``dict`` that the key index needs.
+    """Maps keys to values, with the methods of ``dict`` that the key index and the lessor need.
 
     The dict of a key is ``parts[hash(key) & MASK]``. Hot functions use it directly.
     """
 
     __slots__ = ("parts",)
 
-    def __init__(self) -> None:
+    def __init__(self, items: Iterable[tuple[bytes, Value]] = ()) -> None:
         self.parts: Final[tuple[dict[bytes, Value], ...]] = tuple({} for _ in range(_PARTS))
+        for key, value in items:
+            self[key] = value
 
     def __len__(self) -> int:
         return sum(map(len, self.parts))

@@ -1,0 +1,41 @@
+"""Lists the keys of a lease in steps, as they were at the start. A copy of a million keys takes 0.1 s."""
+
+from collections.abc import Iterator
+from typing import Final, final
+
+from kvorum.keyset import KeySet
+
+
+@final
+class KeyListing:
+    """A running listing of ``keys``. The lessor reports each change of that set."""
+
+    def __init__(self, keys: KeySet) -> None:
+        self.keys: Final = keys
+        self._left = len(keys)
+        self._position = b""
+        """All keys before this one are listed."""
+        self._added: Final = KeySet()
+        self._removed: Final = KeySet()
+
+    def note_change(self, key: bytes, *, is_added: bool) -> None:
+        """Note that a key was added to the set, or removed from it."""
+        if key < self._position:
+            return
+        same, opposite = (self._added, self._removed) if is_added else (self._removed, self._added)
+        if key in opposite:
+            opposite.remove(key)
+        else:
+            same.add(key)
+
+    def pages(self, limit: int) -> Iterator[list[bytes]]:
+        """Yield the keys in order, at most ``limit`` at a time. A page may be empty."""
+        while self._left:
+            page = self.keys.page(self._position, None, limit)
+            if removed := self._removed.page(self._position, None, limit):
+                page = sorted(page + removed)[:limit]
+            self._position = page[-1] + b"\0"
+            if self._added:
+                page = [key for key in page if key not in self._added]
+            self._left -= len(page)
+            yield page
