@@ -422,9 +422,6 @@ LONG_COLLECTION_SECONDS: Final = 0.010
 """After a full collection that took longer, the objects that are left are not scanned again."""
 MIN_BLOCKS_TO_SCAN_AGAIN: Final = 1_000_000
 """Number of memory blocks in use at which excluded objects are scanned again. They use some 100 MB."""
-GROWTH_DURING_LARGE_WORK: Final = 16
-"""Growth of the memory blocks at which excluded objects are scanned again during a very large transaction. At
-other times it is 2. The events of a deletion take about four times the blocks of its keys."""
 SWITCH_INTERVAL_SECONDS: Final = 0.0005
 """How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
 batch."""

@@ -12,10 +12,15 @@ What lives long must leave no cycles (``tests/rpc/test_closed_connections.py``).
 import gc
 import sys
 import time
-from typing import Any
+from typing import Any, Final
 
 from kvorum import limits
 from kvorum.freezer import freezers
+
+_GROWTH: Final = 2
+"""Growth of the memory blocks at which excluded objects are scanned again."""
+_GROWTH_DURING_LARGE_WORK: Final = 16
+"""The same during a very large transaction. A deletion's events take four times the blocks of its keys."""
 
 _began = 0.0
 _scans_all = True
@@ -42,7 +47,7 @@ def _watch(phase: str, info: dict[str, Any]) -> None:
     if time.thread_time() - _began > limits.LONG_COLLECTION_SECONDS:
         gc.freeze()
     blocks = sys.getallocatedblocks()
-    growth = limits.GROWTH_DURING_LARGE_WORK if freezers else 2
+    growth = _GROWTH_DURING_LARGE_WORK if freezers else _GROWTH
     if _scans_all:
         _scans_all, _left = False, blocks
     elif blocks > growth * max(_left, limits.MIN_BLOCKS_TO_SCAN_AGAIN // 2):
