@@ -163,6 +163,7 @@ class Compaction:
                 self._scanned = True
                 return
             self._position = packed
+            store.compaction_work += 1
             kv = cursor.value()
             size += len(kv)
             gone = store.index.prune(key_of(kv), self._bound, COMPACTION_BATCH)

@@ -85,6 +85,7 @@ class Store:
         "compact_revision",
         "compacted_revisions",
         "compaction_hashes",
+        "compaction_work",
         "compactions_held",
         "conf_state",
         "consistent_index",
@@ -130,6 +131,8 @@ class Store:
         self.restored_leases: LargeDict[int] = LargeDict()
         """Keys with leases that were found when the store was opened."""
         self.puts = self.deletes = self.ranges = self.txns = self.compacted_revisions = self.put_bytes = 0
+        self.compaction_work = 0
+        """The changes that compactions have visited, plus those deleted, plus one for each slice."""
         self.compactions_held = 0
         """Number of running jobs for which compactions wait."""
         self._writing: WriteTxn | None = None
@@ -529,6 +532,7 @@ class Store:
         if self.compactions_held or any(revision < job.revision for revision in self.pinned_revisions):
             return False
         self.intact_revision = job.revision
+        self.compaction_work += 1
         if job.step(clock() + budget_seconds, clock, batch):
             self._meta.put(FINISHED_COMPACT, _marker_bytes(job.revision))
             self.finished_compact_revision = job.revision
@@ -540,6 +544,7 @@ class Store:
     def revisions_compacted(self, count: int) -> None:
         """Count revisions that a compaction has deleted from the open transaction."""
         self.compacted_revisions += count
+        self.compaction_work += count
         self.backend.note_changes(count, count * CHANGE_OVERHEAD_BYTES)
 
     def hold_compactions(self) -> None:

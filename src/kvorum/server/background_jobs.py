@@ -213,7 +213,7 @@ class BackgroundJobs:
         self._log: Final = log
         self._compaction_batch: Final = options.compaction_batch
         self._pause_seconds: Final = options.compaction_sleep_seconds
-        """The time between two slices of a compaction."""
+        """The longest time between two slices of a compaction."""
         self.is_throttled = True
         """Whether compactions make that pause. It is not needed before the member serves."""
         self.hashes: Final = Hashes(store, timers, run_or_stop_member, lambda: self._stopped)
@@ -222,6 +222,8 @@ class BackgroundJobs:
         """Callbacks, each with the revision of the compaction for which it waits."""
         self._puts = 0
         """How many puts the store had done at the last slice."""
+        self._operations = 0
+        """The same for all reads and writes."""
         self._compacting = False
         self._not_begun: Final[deque[tuple[int, float]]] = deque()
         """Compactions that have not begun: the revision, and until when it waits for watchers."""
@@ -258,12 +260,12 @@ class BackgroundJobs:
         if self._stopped:
             return
         store, waiters = self._store, self._compaction_waiters
+        work = store.compaction_work
         done = self._compact_slice()
         if done:
             self._compacting = False
         else:
-            seconds = self._pause_seconds if self.is_throttled else 0.0
-            seconds = limits.HASH_POLL_SECONDS if store.paused else seconds
+            seconds = self._next_pause(store.compaction_work - work)
             self._timers.call_later(seconds, lambda: self._run_or_stop_member(self._compact))
             if store.paused or not waiters or waiters[0][0] > store.finished_compact_revision:
                 return
@@ -274,6 +276,23 @@ class BackgroundJobs:
             failpoint.hit("compactAfterSetFinishedCompact")
         while waiters and (done or waiters[0][0] <= store.finished_compact_revision):
             call_back(self._log, waiters.popleft()[1])
+
+    def _next_pause(self, work: int) -> float:
+        """Return the seconds to wait after a slice that has handled ``work`` changes.
+
+        etcd pauses once for each batch, and a slice is mostly a part of a batch. So an idle member makes only
+        that part of the pause.
+        """
+        store = self._store
+        before, self._operations = self._operations, store.ranges + store.puts + store.deletes
+        if store.paused:
+            return limits.HASH_POLL_SECONDS
+        if not self.is_throttled:
+            return 0.0
+        batch = self._compaction_batch or limits.COMPACTION_BATCH
+        if self._operations == before and 0 < work < batch:
+            return self._pause_seconds * work / batch
+        return self._pause_seconds
 
     def _compact_slice(self) -> bool:
         """Run one slice, which may finish several small compactions. Returns True if none is left."""
