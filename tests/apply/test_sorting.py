@@ -94,6 +94,23 @@ def test_no_step_reads_the_first_items_of_all_long_runs(descending: bool) -> Non
     assert found == sorted(range(100), reverse=descending)
 
 
+def test_no_step_reads_all_samples() -> None:
+    """The samples of a million items lie far apart in memory, so each takes several microseconds."""
+    read: list[bytes] = []
+
+    def field(item: bytes) -> bytes:
+        read.append(item)
+        return item
+
+    sorter, items = Sorter(field, False, 0), random_items(SIZE)
+    for at in range(0, SIZE, RUN_SIZE):
+        sorter.add(items[at : at + RUN_SIZE])
+    read.clear()
+    for _ in sorter.parts():
+        assert len(read) < 2 * RUN_SIZE
+        read.clear()
+
+
 def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
     """Long values are sorted before that."""
     best, late = TopItems(value_of, False, 2), encode(b"c", 1, 1, 1, b"z", 0)

@@ -1,5 +1,6 @@
 """Writes the JSON of a large answer in several turns of the event loop."""
 
+import mmap
 from collections.abc import AsyncIterator
 
 from google.protobuf.descriptor import Descriptor
@@ -18,13 +19,15 @@ async def write_in_steps(
     pieces, which are removed.
     """
     pieces: list[bytes] = []
-    unsent.note(client, sum(map(len, answer)))
+    size = sum(map(len, answer))
+    unsent.note(client, size)
     try:
-        message = bytearray()
+        # A bytearray would fill all its memory at once, or copy itself while it grows.
+        message = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
         answer.reverse()
         while answer:
             await steps.next()
-            message += answer.pop()
+            message.write(answer.pop())
         for _ in to_json.write(kind, memoryview(message), pieces):
             if pieces:
                 yield to_json.take(pieces)

@@ -117,14 +117,15 @@ class Sorter(Generic[Item]):
     def _merge_short(self) -> Iterator[list[Item]]:
         """Yield parts that lie between cuts."""
         runs, field = self._runs, self._field
-        yield []  # the caller may pause before the samples are sorted, and after it
         total = sum(map(len, runs))
         stride = total // _SAMPLES + 1
-        # Each run is sampled at other positions. Otherwise the runs together could have very many items
-        # between two samples.
-        samples = sorted(
-            field(kv) for number, run in enumerate(runs) for kv in run[number * 7919 % stride :: stride]
-        )
+        samples: list[Any] = []
+        for number, run in enumerate(runs):
+            # Each run is sampled at other positions. Otherwise the runs together could have very many items
+            # between two samples.
+            samples += map(field, run[number * 7919 % stride :: stride])
+            yield []
+        samples.sort()
         every = max(1, len(samples) * RUN_SIZE // max(total, 1))
         cuts = [*dict.fromkeys(samples[every - 1 :: every])]
         yield []
