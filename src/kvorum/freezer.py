@@ -1,16 +1,18 @@
-"""Keeps the data of very large transactions away from the garbage collector.
+"""Keeps the key index and the data of very large transactions away from the garbage collector.
 
 Such data is in few lists with very many items. The number of new lists decides when a collection is due, but
 a collection visits each item. That blocks the event loop for 50 ms at a million keys. Frozen objects
 (``gc.freeze``) are not visited. They are still freed when nothing refers to them.
 """
 
+import ctypes
 import gc
-from collections.abc import Sequence
 from typing import Final, final
 from weakref import WeakSet
 
 from kvorum.limits import MIN_KEYS_TO_FREEZE
+
+_untrack: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
 
 freezers: Final[WeakSet["Freezer"]] = WeakSet()
 """The freezers of all large work that has not ended. ``member/garbage.py`` expects more memory meanwhile."""
@@ -35,9 +37,10 @@ class Freezer:
             gc.freeze()
 
 
-def frozen_copy(items: Sequence[bytes]) -> list[bytes]:
-    """Return a copy, which is frozen if it is long."""
-    copy = list(items)
-    if len(copy) >= MIN_KEYS_TO_FREEZE:
-        gc.freeze()
-    return copy
+def untracked(items: list[bytes]) -> list[bytes]:
+    """Exclude a list from all later collections, and return it. It may still be changed.
+
+    A list of bytes cannot be part of a cycle. CPython excludes tuples of bytes for the same reason.
+    """
+    _untrack(items)
+    return items

@@ -19,6 +19,7 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 from typing import Final, final
 
+from kvorum.freezer import untracked
 from kvorum.large_dict import LargeDict
 from kvorum.steps import interruptible
 
@@ -89,7 +90,7 @@ class KeySet:
         for _ in interruptible(range(len(runs))):
             run = runs.pop()
             run.sort()
-            made._blocks += [run[at : at + LOAD] for at in range(0, len(run), LOAD)]
+            made._blocks += [untracked(run[at : at + LOAD]) for at in range(0, len(run), LOAD)]
         made._lasts = [block[-1] for block in made._blocks]
         made._size = len(keys)
         made._recount(0)
@@ -136,7 +137,7 @@ class KeySet:
                 self._split(at, LOAD)
             return
         if not lasts:
-            self._blocks.append([key])
+            self._blocks.append(untracked([key]))
             lasts.append(key)
             self._groups.append(1)
             return
@@ -163,7 +164,7 @@ class KeySet:
         block = self._blocks[at] if at < len(self._blocks) else []
         place = bisect_left(block, keys[0])
         block[place:place] = keys
-        blocks = [block[start : start + LOAD] for start in range(0, len(block), LOAD)]
+        blocks = [untracked(block[start : start + LOAD]) for start in range(0, len(block), LOAD)]
         self._blocks[at : at + 1] = blocks
         self._lasts[at : at + 1] = [block[-1] for block in blocks]
         self._size += len(keys)
@@ -171,8 +172,8 @@ class KeySet:
 
     def _split(self, at: int, keep: int) -> None:
         block = self._blocks[at]
-        self._blocks.insert(at + 1, block[keep:])
-        self._blocks[at] = block[:keep]
+        self._blocks.insert(at + 1, untracked(block[keep:]))
+        self._blocks[at] = untracked(block[:keep])
         self._lasts.insert(at, block[keep - 1])
         self._recount(at)
 

@@ -13,6 +13,7 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import limits
+from kvorum.keyset import KeySet
 from kvorum.member import garbage
 from kvorum.member.garbage import keep_collections_short
 from kvorum.mvcc.keyvalue import encode_key
@@ -51,16 +52,32 @@ def longest_collection(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[],
     gc.unfreeze()
 
 
+def count_visible_keys() -> int:
+    """Return the number of keys that a full collection would visit."""
+    lists = (found for found in gc.get_objects() if type(found) is list and found)
+    return sum(len(found) for found in lists if type(found[0]) is bytes and b"key/" in found[0])
+
+
+@pytest.mark.usefixtures("longest_collection")
+def test_no_collection_visits_the_keys_of_a_set_and_they_are_still_freed() -> None:
+    """If new keys are spread evenly, all blocks are split at about the same time, so all of them are new."""
+    keys = tuple(b"key/%05d" % (number * 7919 % 20_000) for number in range(20_000))
+    references = sum(map(sys.getrefcount, keys))
+    sets = [KeySet.of(keys), KeySet(), KeySet()]
+    sets[1].add_sorted(sorted(keys))
+    for number in range(len(keys)):
+        sets[2].add(keys[number])
+    assert count_visible_keys() < 1000
+    sets.clear()
+    assert sum(map(sys.getrefcount, keys)) == references
+
+
 @pytest.mark.usefixtures("longest_collection")
 @pytest.mark.parametrize("is_undone", [False, True], ids=["applied", "undone"])
 def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: bool) -> None:
     """A collection visits each item of a list, but only the number of lists decides when it is due."""
     keys = 4 * limits.MIN_KEYS_TO_FREEZE
     operations = [op_delete(b"key/", b"\0"), *[op_put(b"key/0", b"", ignore_value=True)] * is_undone]
-
-    def count_visible() -> int:
-        lists = (found for found in gc.get_objects() if type(found) is list and found)
-        return sum(len(found) for found in lists if type(found[0]) is bytes and b"key/" in found[0])
 
     async def delete() -> int:
         with inside.node.store.write() as txn:
@@ -75,7 +92,7 @@ def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: 
         most = 0
         while inside.node.store.paused or not answered.done():
             await asyncio.sleep(0.05)
-            most = max(most, count_visible())
+            most = max(most, count_visible_keys())
         return most
 
     with running_inside(tmp_path) as inside:

@@ -42,7 +42,7 @@ from operator import attrgetter
 from typing import Final, final
 
 from kvorum import failpoint
-from kvorum.freezer import frozen_copy
+from kvorum.freezer import untracked
 from kvorum.limits import (
     TOTAL_UNSENT_BYTES,
     WATCH_CATCH_UP_BYTES,
@@ -290,7 +290,7 @@ class WatchHub:
                     self._block(self._deliver(subscribers, batch, revision, bound), revision)
             return
         if len(changes) > self._max_changes_at_once or sum(map(len, changes)) > 2 * WATCH_CATCH_UP_BYTES:
-            self._notify_in_steps(revision, frozen_copy(changes))
+            self._notify_in_steps(revision, untracked(list(changes)))
             return
         events = [(revision, key_of(kv), kv) for kv in changes]
         if synced.count_within(events, self._matches_at_once) < len(events):
