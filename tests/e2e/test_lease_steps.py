@@ -4,9 +4,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 import pytest
 
+from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
+from kvorum.proto.rpc_pb2 import LeaseTimeToLiveRequest
 from tests.auth.users import AuthClient
 from tests.support import process
 from tests.support.client import Client, op_put
@@ -16,8 +20,14 @@ KEYS: Final = 30_000
 
 
 @pytest.fixture
-def client(tmp_path: Path) -> Iterator[Client]:
-    with Member(process.kvorum(), tmp_path / "m.etcd") as member, Client(member.endpoint) as client:
+def member(tmp_path: Path) -> Iterator[Member]:
+    with Member(process.kvorum(), tmp_path / "m.etcd") as member:
+        yield member
+
+
+@pytest.fixture
+def client(member: Member) -> Iterator[Client]:
+    with Client(member.endpoint) as client:
         client.grant(600, 7)
         yield client
 
@@ -47,3 +57,30 @@ def test_a_lease_has_all_of_its_deleted_keys_or_none(client: Client, every: int)
         while (answer := client.time_to_live(7, keys=True)).keys:
             assert len(answer.keys) == KEYS // every
         assert answer.header.revision == deleting.result().header.revision
+
+
+def test_other_members_get_all_of_the_deleted_keys_or_none(member: Member, client: Client) -> None:
+    """The queries wait for their turn among the long reads, so some of them begin during the deletion."""
+    query = LeaseInternalRequest(LeaseTimeToLiveRequest=LeaseTimeToLiveRequest(ID=7, keys=True))
+
+    def count_keys() -> int:
+        while True:
+            try:
+                with urlopen(f"{member.peer_url}/leases/internal", query.SerializeToString()) as answer:
+                    return len(LeaseInternalResponse.FromString(answer.read()).LeaseTimeToLiveResponse.keys)
+            except HTTPError as error:
+                error.close()
+                if error.code != 408:  # the query has waited for the deletion for a second
+                    raise
+
+    def count_until_changed() -> int:
+        while (count := count_keys()) == KEYS:
+            pass
+        return count
+
+    fill(client, 1)
+    with ThreadPoolExecutor(40) as pool:
+        counts = [pool.submit(count_until_changed) for _ in range(40)]
+        count_keys()
+        client.delete(b"k", b"l")
+        assert {count.result() for count in counts} == {0}

@@ -41,6 +41,7 @@ from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse, 
 from kvorum.server.leases import NotPrimaryError
 from kvorum.server.node import Node
 from kvorum.server.peer_hashes import OTHER_CLUSTER
+from kvorum.steps import Steps
 from kvorum.timers import pause
 
 CANNOT_READ: Final = "error unmarshalling request"
@@ -218,7 +219,7 @@ class PeerApi:
         if asked.ID not in leases.lessor:
             return error_response(404, LEASE_NOT_FOUND)
         if asked.keys:
-            look = partial(leases.describe_in_steps, asked.ID)
+            look = partial(self._describe_in_steps, asked.ID)
             try:
                 pieces = await self._node.background_jobs.reads.finish(request.peer, look)
             except NotPrimaryError:
@@ -233,6 +234,12 @@ class PeerApi:
         return HttpResponse(
             200, b"".join(pieces) if len(pieces) <= _FEW_PIECES else _each(pieces), (PROTOBUF_CONTENT,)
         )
+
+    def _describe_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
+        """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""
+        while self._node.is_finishing_write:
+            yield
+        return (yield from self._node.leases.describe_in_steps(lease_id))
 
     async def _caught_up(self) -> bool:
         """Wait a moment until this member has applied what is committed now. Returns whether it has."""
