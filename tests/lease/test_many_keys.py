@@ -51,3 +51,19 @@ def test_no_step_allocates_memory_for_all_keys() -> None:
         assert tracemalloc.get_traced_memory()[1] < 1_000_000
     finally:
         tracemalloc.stop()
+
+
+def test_pages_of_long_keys_are_short() -> None:
+    """A step compares the keys of its page with those that have changed."""
+    leases = lessor()
+    leases.grant(1, 60, 0.0)
+    keys = [b"a", *(b"k" * 400_000 + b"%02d" % number for number in range(20))]
+    for key in keys:
+        leases.attach(key, 1)
+    listing = leases.key_pages(1, 512)
+    pages = [next(listing)]
+    for key in keys[::2]:
+        leases.detach(key)
+    pages += listing
+    assert max(map(len, pages)) == 2
+    assert [key for page in pages for key in page] == keys

@@ -7,7 +7,7 @@ is written in steps.
 
 import json
 from binascii import b2a_base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache
 from typing import Any, Final, TypeAlias
 
@@ -28,8 +28,6 @@ _READ_BYTES: Final = 1024 * 1024
 """Bytes of a message's fields that are read at once, in about a millisecond."""
 _FIELD_BYTES: Final = 2048
 """Time to read a field, besides that for its bytes, as a number of bytes."""
-_VIEW_BYTES: Final = 200
-"""The memory of a view. Shorter fields are copied."""
 _AS_TEXT: Final = (
     FieldDescriptor.TYPE_INT64,
     FieldDescriptor.TYPE_UINT64,
@@ -111,7 +109,7 @@ def _base64(value: bytes) -> str:
 def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]) -> Steps[None]:
     """Add the JSON of a large message to ``pieces``. Its large and repeated fields are written last."""
     small: list[bytes] = []
-    large: dict[FieldDescriptor, list[bytes | memoryview]] = {}
+    large: dict[int, FieldDescriptor] = {}
     size = 0
     for number, content in field_views(memoryview(data)):
         size += _FIELD_BYTES
@@ -124,20 +122,27 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
             continue
         size += len(content)
         if field is not None and _is_written_in_steps(field, content):
-            # Each level of a nested transaction would keep another copy.
-            large.setdefault(field, []).append(content if len(content) > _VIEW_BYTES else bytes(content))
+            large[number] = field
         else:
             small.append(delimited(varint(number << 3 | 2), bytes(content)))
     text = _write_parsed(kind, b"".join(small))
     pieces.append(text[:-1])
     comma = b"," if len(text) > 2 else b""
-    for field, contents in large.items():
+    for field in large.values():
         pieces.append(comma + f'"{field.name}":'.encode() + b"[" * is_repeated(field))
         comma = b","
-        yield from _write_values(field, contents, pieces)
+        yield from _write_values(field, _contents(field, memoryview(data)), pieces)
         if is_repeated(field):
             pieces.append(b"]")
     pieces.append(b"}")
+
+
+def _contents(field: FieldDescriptor, data: memoryview) -> Iterator[memoryview]:
+    """Read a field's values again. Freeing a list of a million would take 60 ms if the client hangs up."""
+    wanted = field.number
+    for number, content in field_views(data):
+        if number == wanted and not isinstance(content, int) and _is_written_in_steps(field, content):
+            yield content
 
 
 def _is_written_in_steps(field: FieldDescriptor, content: memoryview) -> bool:
@@ -146,14 +151,11 @@ def _is_written_in_steps(field: FieldDescriptor, content: memoryview) -> bool:
     return field.message_type is not None and len(content) > STEP_BYTES
 
 
-def _write_values(
-    field: FieldDescriptor, contents: list[bytes | memoryview], pieces: list[bytes]
-) -> Steps[None]:
+def _write_values(field: FieldDescriptor, contents: Iterable[memoryview], pieces: list[bytes]) -> Steps[None]:
     """Add the JSON of a field's messages, texts or bytes to ``pieces``, separated by commas."""
     kind = field.message_type
     size = 0
     for count, content in enumerate(contents):
-        contents[count] = b""  # freeing a million at the end would take 50 ms
         if count:
             pieces.append(b",")
         if kind is None:

@@ -5,6 +5,9 @@ from typing import Final, final
 
 from kvorum.keyset import KeySet
 
+_PAGE_BYTES: Final = 1024 * 1024
+"""The size of a page of long keys. Each key is compared several times, and a megabyte takes 0.1 ms."""
+
 
 @final
 class KeyListing:
@@ -32,8 +35,10 @@ class KeyListing:
         """Yield the keys in order, at most ``limit`` at a time. A page may be empty."""
         while self._left:
             page = self.keys.page(self._position, None, limit)
-            if removed := self._removed.page(self._position, None, limit):
-                page = sorted(page + removed)[:limit]
+            removed = self._removed.page(self._position, None, limit)
+            longest = max(1, *map(len, page + removed))
+            count = min(limit, max(1, _PAGE_BYTES // longest))
+            page = sorted(page[:count] + removed[:count])[:count] if removed else page[:count]
             self._position = page[-1] + b"\0"
             if self._added:
                 page = [key for key in page if key not in self._added]
