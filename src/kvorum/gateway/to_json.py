@@ -116,11 +116,13 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
         if size > _READ_BYTES:
             size = 0
             yield
-        field = kind.fields_by_number.get(number)
         if isinstance(content, int):
             small.append(varint(number << 3) + varint(content))
             continue
         size += len(content)
+        if number in large:
+            continue
+        field = kind.fields_by_number.get(number)
         if field is not None and _is_written_in_steps(field, content):
             large[number] = field
         else:
@@ -139,9 +141,9 @@ def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]
 
 def _contents(field: FieldDescriptor, data: memoryview) -> Iterator[memoryview]:
     """Read a field's values again. Freeing a list of a million would take 60 ms if the client hangs up."""
-    wanted = field.number
+    wanted, shortest = field.number, 0 if is_repeated(field) else STEP_BYTES + 1
     for number, content in field_views(data):
-        if number == wanted and not isinstance(content, int) and _is_written_in_steps(field, content):
+        if number == wanted and not isinstance(content, int) and len(content) >= shortest:
             yield content
 
 
