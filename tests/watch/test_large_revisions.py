@@ -15,7 +15,7 @@ from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.watch.hub import WatchHub
 from kvorum.watch.large_revisions import Change, LargeRevision
 from kvorum.watch.response import Event, EventBatch
-from kvorum.watch.watcher import WatcherGroup, encode_id
+from kvorum.watch.watcher import encode_id
 from tests.support.turns import least_time
 from tests.watch.history import MemoryHistory
 from tests.watch.invariants import check_hub
@@ -68,6 +68,26 @@ def test_many_overlapping_ranges_do_not_delay_the_next_large_revision(is_synced:
     assert setup.hub.slow_watchers == 0
 
 
+@pytest.mark.parametrize("cancelled", [[0], [1], [0, 1]])
+def test_reading_stops_when_the_last_watcher_is_cancelled(cancelled: list[int]) -> None:
+    setup = HubWithStore(steps=10)
+    revision = setup.put(*(b"k%d" % number for number in range(1000)))
+    stream = setup.hub.open_stream(0.0)
+    for key in (b"k0", b"k1"):
+        watch(stream, key, start_revision=revision)
+    for _ in range(10):
+        setup.hub.catch_up()
+    assert setup.hub.large
+    for watch_id in cancelled:
+        stream.cancel(watch_id)
+    for _ in range(10):
+        setup.hub.catch_up()
+    assert setup.hub.catching_up == (len(cancelled) == 1)
+    setup.catch_up()
+    assert keys(responses_of(stream)) == [b"k%d" % number for number in (0, 1) if number not in cancelled]
+    check_hub(setup.hub, [stream])
+
+
 def test_a_later_watch_does_not_end_with_a_large_revision_whose_delivery_has_stopped() -> None:
     setup = HubWithStore(steps=10)
     greedy, future, other = (setup.hub.open_stream(0.0) for _ in range(3))
@@ -117,7 +137,9 @@ def test_a_revision_that_is_compacted_while_it_is_read_is_freed_in_steps() -> No
             yield [(2, b"%d/%d" % (part, number), b"") for number in range(500)]
         raise CompactedError
 
-    steps = LargeRevision(2, WatcherGroup(), parts(), HubWithStore().hub, 500).steps(lambda: False)
+    hub = HubWithStore().hub
+    watch(hub.open_stream(0.0), b"k")
+    steps = LargeRevision(2, hub.synced, parts(), hub, 500).steps(lambda: False)
     blocks: list[int] = []
     with pytest.raises(CompactedError):
         blocks.extend(sys.getallocatedblocks() for _ in steps)

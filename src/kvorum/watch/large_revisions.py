@@ -83,6 +83,11 @@ class LargeRevision:
         self._delivery: Final = delivery
         self._at_once: Final = at_once
 
+    def drop_cancelled(self) -> None:
+        """Remove the last cohorts if their watchers were cancelled. No cohort remains if all of them were."""
+        while self.cohorts and not self.cohorts[-1].size:
+            self.cohorts.pop()
+
     def steps(self, others_wait: Callable[[], bool]) -> Steps:
         """Deliver the revision, one step per ``next``. If it stops early, watchers remain in ``cohorts``."""
         changes: list[Change] = []
@@ -98,9 +103,12 @@ class LargeRevision:
                 sorter.add([(place, key) for place, (_, key, _) in enumerate(part, len(changes))])
                 changes += part
                 yield self._at_once
+                self.drop_cancelled()
+                if not self.cohorts:
+                    yield from self._abandon(sorter, changes)
+                    return
         except CompactedError:
-            yield from (self._at_once for _ in sorter.free())
-            yield from self._free(changes)
+            yield from self._abandon(sorter, changes)
             raise
         by_key: list[tuple[int, bytes]] = []
         for some in sorter.parts():
@@ -116,6 +124,11 @@ class LargeRevision:
             left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)
         yield from self._free(events, by_key, changes)
+
+    def _abandon(self, sorter: Sorter[tuple[int, bytes]], changes: list[Change]) -> Steps:
+        """Free the changes that were read so far."""
+        yield from (self._at_once for _ in sorter.free())
+        yield from self._free(changes)
 
     def _free(self, *lists: list[Any]) -> Steps:
         """Empty lists in steps. Freeing a million changes and their events at once would take 0.4 s."""
@@ -246,8 +259,7 @@ class LargeRevisions:
         """Add a revision, or its cohorts to the same one."""
         same = self._waiting.setdefault(large.revision, large)
         if same is not large:
-            while same.cohorts and not same.cohorts[-1].size:  # their watchers were cancelled
-                same.cohorts.pop()
+            same.drop_cancelled()
             same.cohorts.extend(large.cohorts)
 
     def current(self) -> tuple[LargeRevision, Steps] | None:
