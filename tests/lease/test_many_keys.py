@@ -65,5 +65,13 @@ def test_pages_of_long_keys_are_short() -> None:
     for key in keys[::2]:
         leases.detach(key)
     pages += listing
-    assert max(map(len, pages)) == 2
+    assert max(sum(map(len, page)) for page in pages) < 1024 * 1024
     assert [key for page in pages for key in page] == keys
+
+
+def test_a_long_key_does_not_shorten_the_pages_before_it() -> None:
+    leases = lessor()
+    leases.grant(1, 60, 0.0)
+    for key in (*(b"%d" % number for number in range(500)), b"k" * 1_200_000):
+        leases.attach(key, 1)
+    assert [*map(len, leases.key_pages(1, 512))] == [500, 1]

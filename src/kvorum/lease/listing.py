@@ -1,12 +1,21 @@
 """Lists the keys of a lease in steps, as they were at the start. A copy of a million keys takes 0.1 s."""
 
+from bisect import bisect_right
 from collections.abc import Iterator
+from itertools import accumulate
 from typing import Final, final
 
 from kvorum.keyset import KeySet
 
-_PAGE_BYTES: Final = 1024 * 1024
-"""The size of a page of long keys. Each key is compared several times, and a megabyte takes 0.1 ms."""
+_PAGE_BYTES: Final = 512 * 1024
+"""The most bytes that a page takes from the attached keys, and from the removed ones. Each key is compared
+several times, and a megabyte takes 0.1 ms."""
+
+
+def _page_limit(keys: list[bytes], limit: int) -> int:
+    """Return how many of the keys fit into a page, at least one; ``limit`` if all of them do."""
+    fitting = bisect_right([*accumulate(map(len, keys))], _PAGE_BYTES)
+    return limit if fitting == len(keys) else max(1, fitting)
 
 
 @final
@@ -36,8 +45,7 @@ class KeyListing:
         while self._left:
             page = self.keys.page(self._position, None, limit)
             removed = self._removed.page(self._position, None, limit)
-            longest = max(1, *map(len, page + removed))
-            count = min(limit, max(1, _PAGE_BYTES // longest))
+            count = min(_page_limit(page, limit), _page_limit(removed, limit))
             page = sorted(page[:count] + removed[:count])[:count] if removed else page[:count]
             self._position = page[-1] + b"\0"
             if self._added:
