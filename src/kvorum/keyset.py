@@ -14,9 +14,9 @@ Invariants (``check_invariants``): no block is empty; keys ascend strictly withi
 ``_lasts`` and ``_groups`` agree with the blocks.
 """
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Collection, Iterator
-from itertools import islice
+from itertools import accumulate, islice
 from typing import Final, final
 
 from kvorum.freezer import untracked
@@ -307,6 +307,11 @@ class KeySet:
         width = 1 << _SHIFT
         counts = [sum(map(len, self._blocks[at : at + width])) for at in range(0, len(self._blocks), width)]
         assert self._groups == counts, "groups differ from the blocks"
+
+
+def count_fitting(keys: list[bytes], size: int) -> int:
+    """Return how many of the first keys fit into ``size`` bytes, but at least 1."""
+    return max(1, bisect_right([*accumulate(map(len, keys))], size))
 
 
 def name_of(number: int) -> bytes:

@@ -1,11 +1,9 @@
 """Lists the keys of a lease in steps, as they were at the start. A copy of a million keys takes 0.1 s."""
 
-from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import accumulate
 from typing import Final, final
 
-from kvorum.keyset import KeySet
+from kvorum.keyset import KeySet, count_fitting
 
 _PAGE_BYTES: Final = 512 * 1024
 """The most bytes that a page takes from the attached keys, and from the removed ones. Each key is compared
@@ -14,8 +12,8 @@ several times, and a megabyte takes 0.1 ms."""
 
 def _page_limit(keys: list[bytes], limit: int) -> int:
     """Return how many of the keys fit into a page, at least one; ``limit`` if all of them do."""
-    fitting = bisect_right([*accumulate(map(len, keys))], _PAGE_BYTES)
-    return limit if fitting == len(keys) else max(1, fitting)
+    fitting = count_fitting(keys, _PAGE_BYTES)
+    return fitting if fitting < len(keys) else limit
 
 
 @final

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from itertools import accumulate
 from typing import TYPE_CHECKING, Final, Unpack, final
 
 import lmdb
 
+from kvorum.keyset import count_fitting
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, revisions_field, varint
 from kvorum.mvcc.revision import pack_revision
@@ -135,7 +134,7 @@ class WriteTxn:
         """
         keys = self._keys(key, range_end, limit)
         more = len(keys) == limit
-        fitting = max(1, bisect_right([*accumulate(map(len, keys))], STEP_BYTES))
+        fitting = count_fitting(keys, STEP_BYTES)
         if fitting < len(keys):
             more = True
             del keys[fitting:]

@@ -483,12 +483,11 @@ class Leases:
         generation = self.lessor.generation
         pieces: list[bytes] = []
         for page in self.lessor.key_pages(lease_id, STEP_KEYS):
-            for piece in _encode_keys(page):
-                if piece:
-                    pieces.append(piece)
-                yield
-                if self.lessor.generation != generation:
-                    raise StoreReplacedError
+            if page:
+                pieces.append(b"".join([delimited(_KEYS_TAG, key) for key in page]))
+            yield
+            if self.lessor.generation != generation:
+                raise StoreReplacedError
         return pieces
 
     async def time_to_live(self, lease_id: int, keys: bool, client: object = None) -> LeaseTimeToLiveResponse:
@@ -562,16 +561,3 @@ def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:
 
 def _ignore(_result: Result) -> None:
     """Do nothing: the callback of a proposal whose result is not needed."""
-
-
-def _encode_keys(keys: list[bytes]) -> Iterator[bytes]:
-    """Yield the keys as fields of a LeaseTimeToLiveResponse, in at least one piece of about STEP_BYTES."""
-    fields: list[bytes] = []
-    size = 0
-    for key in keys:
-        if size > STEP_BYTES:
-            yield b"".join(fields)
-            fields, size = [], 0
-        fields.append(delimited(_KEYS_TAG, key))
-        size += len(key)
-    yield b"".join(fields)

@@ -61,6 +61,7 @@ from kvorum.server.reads import HealthCheck, LinearizableReads, Read
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots import Snapshots
 from kvorum.server.watch_driver import WatchDriver
+from kvorum.steps import Steps
 from kvorum.timers import Timers
 from kvorum.v2.server import V2Server
 from kvorum.watch.hub import WatchHub
@@ -295,6 +296,11 @@ class Node:
             self.proposals.reject(data)
         else:
             self._loop.schedule_round()
+
+    def wait_for_lease_keys(self) -> Steps[None]:
+        """Wait until the leases have the keys of the store's revision."""
+        while self.is_finishing_write:
+            yield
 
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""

@@ -237,8 +237,7 @@ class PeerApi:
 
     def _describe_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
         """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""
-        while self._node.is_finishing_write:
-            yield
+        yield from self._node.wait_for_lease_keys()
         return (yield from self._node.leases.describe_in_steps(lease_id))
 
     async def _caught_up(self) -> bool:

@@ -165,18 +165,13 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: the leader or the permissions changed while the call waited for its turn.
         """
-        yield from self._wait_for_keys()
+        yield from self.node.wait_for_lease_keys()
         if not self.node.lessor.primary:
             raise errors.ERR_LEADER_CHANGED
         if self.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
         revision = self.node.revision
         return revision, (yield from self._leases.describe_in_steps(lease_id))
-
-    def _wait_for_keys(self) -> Steps[None]:
-        """Wait until the leases have the keys of the store's revision."""
-        while self.node.is_finishing_write:
-            yield
 
     async def _ttl_from_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> bytes:
         """Return the leader's answer, without header and keys. Raises EtcdError."""
@@ -202,7 +197,7 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: the user may not read all of the keys, or permissions have changed.
         """
-        yield from self._wait_for_keys()
+        yield from self.node.wait_for_lease_keys()
         if self.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
             if self.users.revision != users_revision:
