@@ -88,6 +88,23 @@ def test_reading_stops_when_the_last_watcher_is_cancelled(cancelled: list[int]) 
     check_hub(setup.hub, [stream])
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_new_revision_is_freed_in_steps(is_cancelled: bool) -> None:
+    hub = WatchHub(MemoryHistory(), 1, header, lambda: 0.0, catch_up_steps=50)
+    stream = hub.open_stream(0.0)
+    watch(stream, b"k")
+    hub.notify(2, [KeyValue(key=b"%d" % number).SerializeToString() for number in range(50_000)])
+    if is_cancelled:
+        stream.cancel(0)
+    gc.collect()
+    blocks = [sys.getallocatedblocks()]
+    while hub.catching_up:
+        hub.catch_up()
+        blocks.append(sys.getallocatedblocks())
+    assert blocks[0] - blocks[-1] > 40_000
+    assert max(before - after for before, after in pairwise(blocks)) < 10_000
+
+
 def test_a_later_watch_does_not_end_with_a_large_revision_whose_delivery_has_stopped() -> None:
     setup = HubWithStore(steps=10)
     greedy, future, other = (setup.hub.open_stream(0.0) for _ in range(3))

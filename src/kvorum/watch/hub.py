@@ -370,7 +370,9 @@ class WatchHub:
         """Deliver a revision with very many or long changes to the synced watchers in steps."""
         cohort = self._take_synced()
         parts = in_parts(revision, changes, self._catch_up_steps)
-        self._large_new.add(LargeRevision(revision, cohort, parts, self, self._catch_up_steps))
+        large = LargeRevision(revision, cohort, parts, self, self._catch_up_steps)
+        large.source = changes
+        self._large_new.add(large)
         self.on_unsynced()
 
     def _read_in_steps(self, revision: int, cohort: WatcherGroup) -> None:

@@ -79,6 +79,8 @@ class LargeRevision:
         self.revision: Final = revision
         self.cohorts: Final = [cohort]
         self.events_built = 0
+        self.source: list[bytes] = []
+        """The list from which ``parts`` reads, if the revision was just applied."""
         self._parts: Final = parts
         self._delivery: Final = delivery
         self._at_once: Final = at_once
@@ -123,12 +125,12 @@ class LargeRevision:
                 break
             left -= section[1] - section[0]
             yield from self._deliver(section, sections[section], by_key, changes, events)
-        yield from self._free(events, by_key, changes)
+        yield from self._free(events, by_key, changes, self.source)
 
     def _abandon(self, sorter: Sorter[tuple[int, bytes]], changes: list[Change]) -> Steps:
-        """Free the changes that were read so far."""
+        """Free all changes without delivering them."""
         yield from (self._at_once for _ in sorter.free())
-        yield from self._free(changes)
+        yield from self._free(changes, self.source)
 
     def _free(self, *lists: list[Any]) -> Steps:
         """Empty lists in steps. Freeing a million changes and their events at once would take 0.4 s."""
