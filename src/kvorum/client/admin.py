@@ -114,9 +114,9 @@ class _Service:
 class AsyncMembers(_Service):
     """The cluster's members."""
 
-    async def list(self) -> Sequence[ListedMember]:
-        """Return all members."""
-        request = pb.MemberListRequest(linearizable=True)
+    async def list(self, *, serializable: bool = False) -> Sequence[ListedMember]:
+        """Return all members. With ``serializable``, this works without a leader, but the list may be old."""
+        request = pb.MemberListRequest(linearizable=not serializable)
         response = await self._session.call(
             "Cluster/MemberList", request, pb.MemberListResponse, self._timeout, repeatable=True
         )

@@ -24,9 +24,9 @@ from kvorum.client.portal import Blocking
 class Members(Blocking[AsyncMembers]):
     """The cluster's members."""
 
-    def list(self) -> Sequence[ListedMember]:
-        """Return all members."""
-        return self._portal.run(self._inner.list())
+    def list(self, *, serializable: bool = False) -> Sequence[ListedMember]:
+        """Return all members. With ``serializable``, this works without a leader, but the list may be old."""
+        return self._portal.run(self._inner.list(serializable=serializable))
 
     def add(self, peer_urls: str | Sequence[str], *, learner: bool = False) -> ListedMember:
         """Add a member, which has to be started then. A learner gets the data, but has no vote yet."""
