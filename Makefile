@@ -5,9 +5,9 @@ BIN    := $(VENV)/bin
 SHELL  := /bin/bash
 PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INTO   := installed
-SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py')
+SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: run test test-long test-portable test-windows test-lowest slow check install dev wheels test-compiled bench sim soak proto reference lock peers differential ecosystem clean help
+.PHONY: run test test-long test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench sim soak proto reference lock peers differential ecosystem clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 15
@@ -88,7 +88,7 @@ test-compiled: dist/compiled $(VENV)/.dev ## compile, and run the tests of the c
 
 test-guides: $(VENV)/.run $(VENV)/.dev ## the slow tests of the guides, of the installation, and of the client with each etcd
 	$(PYTEST) -n 4 -m slow -k 'not both_packages and not compiles and not a_minute' \
-		$(addprefix tests/, client docs discovery operating/test_docs.py)
+		$(addprefix tests/, client console docs discovery operating/test_docs.py)
 
 # tests/portable hides what other systems lack, so that the fallbacks run.
 test-portable: TESTS := $(addprefix tests/, wal log snapshot server cluster/test_failures.py)
@@ -121,6 +121,18 @@ test-lowest: TESTS := $(addprefix tests/, proto mvcc/test_backend.py wal/test_wr
 test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(TESTS)
 
+# Playwright has 130 MB, so it is not among the development tools.
+dist/browser: requirements-browser.lock | $(VENV)/.run
+	rm -rf $@ $@.new
+	$(PIP) install --no-warn-conflicts --require-hashes --target $@.new -r requirements-browser.lock
+	mv $@.new $@
+
+test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium)
+	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/browser
+
+screenshot: dist/browser $(VENV)/.dev ## write docs/console.png again (needs chromium)
+	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.browser.screenshot
+
 slow: $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	KVORUM_TEST_ALL_EXAMPLES=1 $(BIN)/python -m pytest -n 2 --dist worksteal -m "slow or hypothesis"
 
@@ -129,7 +141,7 @@ check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy tes
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin src
-	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/ctl
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/ctl
 	$(BIN)/python -m pytest tests/test_tidy.py
 
 bench: $(VENV)/.run $(VENV)/.dev ## compare the speed of Kvorum and etcd (needs h2load)
@@ -164,6 +176,7 @@ lock: ## pin the newest allowed versions of all dependencies
 	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra dev --extra tracing -o requirements-dev.lock pyproject.toml
 	printf 'mypy[mypyc]\ntypes-protobuf\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-compile.lock -
 	printf 'pdoc\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-reference.lock -
+	printf 'playwright\naxe-playwright-python\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-browser.lock -
 	rm -rf $(VENV)-lock
 
 peers: ## install programs for some tests and benchmarks, with apt-get (needs root)

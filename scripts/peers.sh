@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install programs that tests and benchmarks need and that PyPI does not have: etcd 3.4, to compare the v2 API with,
-# load generators, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
+# load generators, a browser, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -32,6 +32,7 @@ missing=()
 while read -r program package; do
   command -v "$program" >/dev/null || missing+=("$package")
 done <<'END'
+chromium chromium
 curl curl
 etcd etcd-server
 etcdctl etcd-client

@@ -4,6 +4,7 @@ import gc
 import os
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -24,6 +25,8 @@ settings.register_profile(
     "kvorum", deadline=None, max_examples=examples(100), suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("kvorum")
+
+collect_ignore = [] if find_spec("playwright") else ["browser"]  # `make test-browser` installs it
 
 _POSITION: Final = pytest.StashKey[int]()
 

@@ -38,6 +38,9 @@ USAGE: Final = """Usage:
     Start a member for a test, with temporary data on free ports. Print its address as JSON.
     It ends with the process that started it.
 
+  kvorum console [flags]
+    Show the keys and members of a cluster in a browser.
+
   kvorum gateway start [flags]
     Forward TCP connections to a cluster.
 
@@ -67,31 +70,13 @@ def main(argv: Sequence[str] | None = None) -> int:
         argv: The command line without the program's name, or None for the process's own.
     """
     arguments = list(sys.argv[1:] if argv is None else argv)
-    if sys.platform == "win32":
-        sys.stderr.write(f"kvorum: {NOT_ON_WINDOWS}\n")
-        return EXIT_FAILURE
-    from kvorum.rpc.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
-
     open_standard_streams()
-    ignore_signals()
-    raise_descriptor_limit()
     try:
-        if arguments and arguments[0] in _SUBCOMMANDS:
-            from kvorum.proxy import command  # imported late for a fast --help
+        if arguments[:1] == ["console"]:
+            from kvorum.console import command  # imported late for a fast --help
 
-            return command.run(arguments)
-        is_ephemeral = _EPHEMERAL in arguments
-        if is_ephemeral:
-            arguments.remove(_EPHEMERAL)
-        line = parse_command_line(arguments, FLAGS)
-        if line.help:
-            sys.stderr.write(USAGE + "\n")
-            sys.stdout.write(help_text())
-            return EXIT_OK
-        if _wants_version(line):
-            sys.stdout.write(version_text())
-            return EXIT_OK
-        return _start_ephemeral(arguments) if is_ephemeral else _start(arguments)
+            return command.run(arguments[1:])
+        return _serve(arguments)
     except FlagError as error:
         sys.stderr.write(f"{without_credentials(str(error))}\n")
         return EXIT_USAGE
@@ -100,6 +85,33 @@ def main(argv: Sequence[str] | None = None) -> int:
             raise
         sys.stderr.write(f"kvorum: {advice(missing)}\n")
         return EXIT_FAILURE
+
+
+def _serve(arguments: list[str]) -> int:
+    """Run a member or a proxy. Raises FlagError."""
+    if sys.platform == "win32":
+        sys.stderr.write(f"kvorum: {NOT_ON_WINDOWS}\n")
+        return EXIT_FAILURE
+    from kvorum.rpc.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
+
+    ignore_signals()
+    raise_descriptor_limit()
+    if arguments and arguments[0] in _SUBCOMMANDS:
+        from kvorum.proxy import command  # imported late for a fast --help
+
+        return command.run(arguments)
+    is_ephemeral = _EPHEMERAL in arguments
+    if is_ephemeral:
+        arguments.remove(_EPHEMERAL)
+    line = parse_command_line(arguments, FLAGS)
+    if line.help:
+        sys.stderr.write(USAGE + "\n")
+        sys.stdout.write(help_text())
+        return EXIT_OK
+    if _wants_version(line):
+        sys.stdout.write(version_text())
+        return EXIT_OK
+    return _start_ephemeral(arguments) if is_ephemeral else _start(arguments)
 
 
 def ignore_signals() -> None:

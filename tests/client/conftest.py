@@ -10,13 +10,8 @@ from tests.support import process
 from tests.support.cluster import Cluster, forming
 from tests.support.process import Member
 
-_OTHER_RELEASES = [
-    pytest.param(release, marks=pytest.mark.slow)
-    for release in (process.etcd34, process.etcd36, process.etcd37)
-]
 
-
-@pytest.fixture(scope="session", params=[process.kvorum, process.etcd, *_OTHER_RELEASES])
+@pytest.fixture(scope="session", params=process.RELEASES)
 def member(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
     """A member that the tests share. Each test uses keys of its own."""
     directory: Path = tmp_path_factory.mktemp("client")

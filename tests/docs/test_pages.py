@@ -24,6 +24,7 @@ RUN: Final = {
     "README.md": TOUR,
     "CONTRIBUTING.md": None,  # test_contributing.py
     "docs/clients.md": {"From Python", "From Node"},  # test_examples.py
+    "docs/console.md": None,  # tests/console/test_command.py
     "docs/operations.md": None,
     "docs/raft.md": None,
 }

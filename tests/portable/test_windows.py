@@ -11,16 +11,18 @@ from typing import Final
 import pytest
 
 from kvorum.optional_packages import NOT_ON_WINDOWS
+from tests.support.console import Console
 from tests.support.process import Member
 
 _WINDOWS_PYTHON: Final = os.environ.get("WINDOWS_PYTHON")
 _HIDE: Final = """
-import os, signal, sys
+import os, select, signal, sys
 import asyncio, ssl, subprocess  # they need some of the names on this system
 for name in ("fcntl", "grp", "lmdb", "pwd", "resource", "termios", "uvloop"):
     sys.modules[name] = None
 for module, names in {
     os: "O_CLOEXEC O_DIRECTORY O_NOCTTY O_NONBLOCK chown environb fork geteuid posix_fallocate pread pwritev",
+    select: "poll",
     signal: "SIGCHLD SIGCONT SIGHUP SIGKILL SIGSTOP SIGUSR1 SIGUSR2",
 }.items():
     for name in names.split():
@@ -37,9 +39,13 @@ with etcd.watch("a") as watch, etcd.lock("door"):
 """
 
 
-def run(source: str, *words: str) -> subprocess.CompletedProcess[str]:
+def program(source: str) -> list[str]:
     python = ["wine", _WINDOWS_PYTHON] if _WINDOWS_PYTHON else [sys.executable]
-    command = [*python, "-c", source if _WINDOWS_PYTHON else _HIDE + source, *words]
+    return [*python, "-c", source if _WINDOWS_PYTHON else _HIDE + source]
+
+
+def run(source: str, *words: str) -> subprocess.CompletedProcess[str]:
+    command = [*program(source), *words]
     return subprocess.run(
         command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False
     )
@@ -71,6 +77,17 @@ def test_kvorumctl_works(kvorum: Member) -> None:
 def test_the_client_works(kvorum: Member) -> None:
     done = run(CLIENT, kvorum.endpoint)
     assert (done.returncode, done.stdout, done.stderr) == (0, "b\n", "")
+
+
+def test_the_console_works(kvorum: Member) -> None:
+    command = program("import sys, kvorum.main; sys.platform = 'win32'; sys.exit(kvorum.main.main())")
+    with Console("--endpoints", kvorum.endpoint, command=command) as console:
+        with console.request("GET", "/console/app.js") as response:
+            assert response.status == 200
+        with console.stream("changes", prefix="") as messages:
+            assert next(messages) == {"since": 1}
+            console.call("put", key="colour", value="green", mod_revision=0)
+            assert next(messages) == {"changes": [{"key": "colour", "kind": "created"}]}
 
 
 if _WINDOWS_PYTHON:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Final, final
 
 import psutil
+import pytest
 
 from kvorum.member.processes import clean_environment as clean_environment
 from tests.support import peers, starter
@@ -92,6 +93,14 @@ def kvorum() -> Program:
 def kvorum_as(release: str) -> Program:
     """Return Kvorum that reports an older release of etcd (KVORUM_ETCD_VERSION)."""
     return Program("kvorum", ("env", f"KVORUM_ETCD_VERSION={release}", *kvorum().command))
+
+
+RELEASES: Final = (
+    kvorum,
+    etcd,
+    *(pytest.param(one, marks=pytest.mark.slow) for one in (etcd34, etcd36, etcd37)),
+)
+"""Parameters for a fixture that tests a client with each server."""
 
 
 def spawn(

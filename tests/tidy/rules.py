@@ -90,6 +90,7 @@ PACKAGES: Final = {
     ),
     "cli": _package("command lines, whatever the commands do"),
     "client": _package("a library for other programs, on the HTTP/2 of rpc", "rpc"),
+    "console": _package("web pages for any cluster, which it reaches as a client", "client", "rpc", "config"),
     "embed": _package("members and clients for other programs", "client", "config", "member"),
     "testing": _package("the pytest plugin", "client", "embed", "member"),
     "ctl": _package("a client", "cli", "client", "discovery"),
@@ -103,7 +104,7 @@ PACKAGES: Final = {
         "migrate",
         "snapshot", "config", "api", "rpc", "peer", "tls",
     ),
-    "main": _package("the entry point", "config", "member", "rpc", "proxy", "discovery"),
+    "main": _package("the entry point", "config", "member", "rpc", "proxy", "discovery", "console"),
 }  # fmt: skip
 
 GROUPS: Final = {"flag": "config", "config": "config", "metrics": "metrics"}

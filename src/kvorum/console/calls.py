@@ -1,0 +1,116 @@
+"""The JSON of the pages' calls, answers and errors.
+
+Keys and values are strings with one character for each byte (Latin-1), so any bytes arrive unchanged. IDs are
+hexadecimal strings, because a number of JavaScript has only 53 bits.
+"""
+
+import json
+from typing import Any, Final, TypeAlias, final
+
+from kvorum.client import (
+    AuthenticationError,
+    CompactedError,
+    DeadlineExceededError,
+    EtcdError,
+    PermissionDeniedError,
+    UnavailableError,
+)
+from kvorum.golang import MAX_INT64
+
+Answer: TypeAlias = dict[str, Any]
+
+_STATUSES: Final = {
+    "invalid": 400,
+    "access": 401,  # the access key is missing
+    "login": 401,
+    "origin": 403,
+    "denied": 403,
+    "read_only": 403,
+    "conflict": 409,
+    "compacted": 410,
+    "refused": 502,  # any other error of a member
+    "unavailable": 503,
+    "uncertain": 503,  # a write may have happened
+}
+"""The HTTP status of each kind of error. ``static/texts.js`` has the advice for each kind."""
+_KINDS: Final = (
+    (AuthenticationError, "login"),
+    (PermissionDeniedError, "denied"),
+    (CompactedError, "compacted"),
+    (UnavailableError, "unavailable"),
+    (DeadlineExceededError, "unavailable"),
+)
+
+
+@final
+class ConsoleError(Exception):
+    """A call has failed. The page chooses its reaction by ``kind``, and shows the message."""
+
+    def __init__(self, kind: str, message: str) -> None:
+        super().__init__(message)
+        self.status: Final = _STATUSES[kind]
+        self.answer: Final[Answer] = {"error": kind, "message": message}
+
+
+def console_error(error: EtcdError, *, writes: bool = False) -> ConsoleError:
+    """Return the error for the page. ``writes`` says whether the failed call was a write."""
+    kind = next((kind for known, kind in _KINDS if isinstance(error, known)), "refused")
+    was_not_sent = isinstance(error, UnavailableError) and error.unprocessed
+    if writes and kind == "unavailable" and not was_not_sent:
+        kind = "uncertain"
+    return ConsoleError(kind, error.message)
+
+
+def encode(answer: Answer) -> bytes:
+    """Return an answer as one line of JSON."""
+    return json.dumps(answer, separators=(",", ":"), default=_latin1).encode() + b"\n"
+
+
+def _latin1(data: bytes) -> str:
+    return data.decode("latin-1")
+
+
+@final
+class CallArguments:
+    """The JSON object of a call. All methods raise ConsoleError for a missing or invalid field."""
+
+    def __init__(self, body: bytes) -> None:
+        try:
+            fields = json.loads(body)
+        except (ValueError, RecursionError):
+            fields = None
+        if not isinstance(fields, dict):
+            raise ConsoleError("invalid", "the body is not a JSON object")
+        self._fields: Final[dict[str, object]] = fields
+
+    def data(self, name: str, default: bytes | None = None) -> bytes:
+        """Return a field with bytes."""
+        if default is not None and name not in self._fields:
+            return default
+        return self._encoded(name, "latin-1")
+
+    def key(self) -> bytes:
+        """Return the field ``key``, which must not be empty."""
+        if not (key := self.data("key")):
+            raise ConsoleError("invalid", "the key is empty")
+        return key
+
+    def text(self, name: str) -> str:
+        """Return a field with text."""
+        return self._encoded(name, "utf-8").decode()
+
+    def revision(self, name: str, default: int | None = None) -> int:
+        """Return a field with a revision, or with 0."""
+        found = self._fields.get(name, default)
+        if type(found) is not int or not 0 <= found <= MAX_INT64:
+            raise ConsoleError("invalid", f"{name} is not a revision")
+        return found
+
+    def _encoded(self, name: str, encoding: str) -> bytes:
+        found = self._fields.get(name)
+        if not isinstance(found, str):
+            raise ConsoleError("invalid", f"{name} is not a string")
+        try:
+            return found.encode(encoding)
+        except UnicodeEncodeError:
+            raise ConsoleError("invalid", f"{name} has a character outside {encoding}") from None

@@ -1,0 +1,57 @@
+"""The stream of changes that keeps a page up to date.
+
+Each message is one line of JSON:
+
+    {"since": 7}           a watch has begun. The page reads again what it has read before revision 7
+    {"changes": [...]}     keys that were created, changed or deleted; empty as a sign of life
+    {"busy": true}         there are too many changes. Another watch begins after a pause
+    {"error": ...}         the last message; the page opens a new stream
+"""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+
+from kvorum.client import AsyncClient, AsyncWatch, EtcdError, Event, KeyRange
+from kvorum.console import limits
+from kvorum.console.calls import Answer, console_error, encode
+
+
+async def follow(client: AsyncClient, keys: KeyRange) -> AsyncIterator[bytes]:
+    """Yield the messages about a range of keys."""
+    try:
+        while True:
+            async with client.watch(keys) as watch:
+                yield encode({"since": watch.revision})
+                while (changes := await _gather(watch)) is not None:
+                    if not changes:
+                        await client.count(keys.start)  # raises if the cluster does not serve
+                    yield encode({"changes": changes})
+            yield encode({"busy": True})
+            await asyncio.sleep(limits.BUSY_SECONDS)
+    except EtcdError as error:
+        yield encode(console_error(error).answer)
+
+
+async def _gather(watch: AsyncWatch) -> list[Answer] | None:
+    """Return the changes for the next message, or None if there are too many."""
+    changes: list[Answer] = []
+    size = 0
+    events = await watch.batch(wait_seconds=limits.QUIET_SECONDS)
+    deadline = time.monotonic() + limits.GATHER_SECONDS
+    while events:
+        if len(changes) + len(events) > limits.CHANGES:
+            return None
+        size += sum(len(event.key) for event in events)
+        if size > limits.PAGE_BYTES:
+            return None
+        changes += ({"key": event.key, "kind": _kind(event)} for event in events)
+        left = deadline - time.monotonic()
+        events = await watch.batch(wait_seconds=left) if left > 0 else ()
+    return changes
+
+
+def _kind(event: Event) -> str:
+    if event.deleted:
+        return "deleted"
+    return "created" if event.kv.version == 1 else "changed"

@@ -1,0 +1,143 @@
+"""The command ``kvorum console``: its flags, and the start of its server. It also runs on Windows."""
+
+import asyncio
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Final, final
+
+from kvorum.client import from_environment
+from kvorum.client.address import parse_endpoints
+from kvorum.client.environment import Arguments
+from kvorum.console import limits
+from kvorum.console.logins import Logins
+from kvorum.console.server import ROOT, ConsoleServer
+from kvorum.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
+from kvorum.logging import Logger
+from kvorum.redaction import without_credentials
+from kvorum.urls import join_host_port, split_host_port
+
+_ENDPOINTS: Final = Flag("endpoints", STRING, "127.0.0.1:2379", "Members of the cluster, with commas.")
+_CLUSTER_FLAGS: Final = (
+    _ENDPOINTS,
+    Flag("cacert", STRING, "", "Authorities that sign the members' certificates."),
+    Flag("cert", STRING, "", "Certificate of the console, if the members ask for one."),
+    Flag("key", STRING, "", "Key of that certificate."),
+    Flag("insecure-skip-tls-verify", BOOL, "false", "Accept any certificate of a member."),
+    Flag("command-timeout", DURATION, "10s", "Longest time for a call to the cluster."),
+)
+"""Flags of etcdctl. Each replaces its ``ETCDCTL_*`` variable."""
+_OWN_FLAGS: Final = (
+    Flag("listen-addr", STRING, "127.0.0.1:2390", "Address for browsers. Port 0 chooses a free port."),
+    Flag("read-only", BOOL, "false", "Refuse all changes."),
+)
+FLAGS: Final = {flag.name: flag for flag in (*_CLUSTER_FLAGS, *_OWN_FLAGS)}
+
+_USAGE: Final = """Usage:
+
+  kvorum console [flags]
+    Show the keys and members of an etcd or Kvorum cluster in a browser.
+
+Flags:
+"""
+
+
+def run(arguments: Sequence[str]) -> int:
+    """Serve until Ctrl-C. Returns the process's exit code.
+
+    Raises:
+        FlagError: The command line is invalid.
+    """
+    line = parse_command_line(arguments, FLAGS)
+    if line.help:
+        flags = (f"  --{flag.name} '{flag.default}'\n    {flag.help}\n" for flag in FLAGS.values())
+        sys.stdout.write(_USAGE + "".join(flags))
+        return 0
+    if line.rest:
+        raise FlagError("kvorum console takes only flags; see kvorum console --help")
+    own = {flag.name: line.values.get(flag.name, flag.default_value) for flag in _OWN_FLAGS}
+    try:
+        host, port = _parse_listen_address(str(own["listen-addr"]))
+        cluster = _cluster(line.values)
+        logins = Logins(cluster)
+        endpoints = parse_endpoints(cluster["endpoints"])
+        server = ConsoleServer(logins, endpoints, Logger([_Stderr()]), read_only=bool(own["read-only"]))
+        with suppress(KeyboardInterrupt):
+            asyncio.run(_serve(server, logins, host, port))
+    except (ValueError, OSError) as error:
+        sys.stderr.write(f"kvorum console: {without_credentials(str(error))}\n")
+        return 1
+    return 0
+
+
+def _parse_listen_address(address: str) -> tuple[str, int]:
+    """Return host and port. Without a host, the console listens only on this machine."""
+    host, port = split_host_port(address)
+    if not (port.isascii() and port.isdigit() and int(port) < 1 << 16):
+        raise ValueError(f"address {address}: invalid port")
+    return "127.0.0.1" if host in ("", "localhost") else host, int(port)
+
+
+def _cluster(given: Mapping[str, Value]) -> Arguments:
+    """Return the arguments of a client for the given flags and the ``ETCDCTL_*`` variables."""
+    variables = dict(os.environ)
+    for flag in _CLUSTER_FLAGS:
+        if flag.name in given:
+            variables[f"ETCDCTL_{flag.name.upper().replace('-', '_')}"] = str(given[flag.name])
+    cluster = from_environment(variables)
+    cluster["endpoints"] = ",".join(  # with schemes, so that they can be compared with advertised URLs
+        (address._replace(secured="tls" in cluster) if address.secured is None else address).endpoint
+        for address in parse_endpoints(cluster.get("endpoints", _ENDPOINTS.default))
+    )
+    return cluster
+
+
+@final
+class _Stderr:
+    """The log, which has only faults of the console itself. ``FdOutput`` does not work on Windows."""
+
+    def write(self, level: int, line: bytes) -> None:
+        with suppress(OSError):
+            os.write(2, line)
+
+
+@final
+class _Surplus(asyncio.Protocol):
+    """A connection beyond the limit."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+
+
+async def _serve(server: ConsoleServer, logins: Logins, host: str, port: int) -> None:
+    """Listen, and print the address. ``Listener`` is not used, because it does not work on Windows."""
+
+    def protocol() -> asyncio.Protocol:
+        return server.http.protocol() if len(server.http.connections) < limits.CONNECTIONS else _Surplus()
+
+    try:
+        listener = await asyncio.get_running_loop().create_server(protocol, host, port)
+    except OSError as error:
+        reason = (error.strerror or str(error)).rpartition(": ")[2]
+        advice = "choose another address with --listen-addr"
+        raise OSError(f"cannot listen on {join_host_port(host, port)}: {reason}; {advice}") from None
+    try:
+        host, port = listener.sockets[0].getsockname()[:2]
+        _print_address(host, port, server.access_key)
+        await asyncio.Event().wait()
+    finally:
+        listener.close()
+        await server.http.shutdown(0)
+        await logins.close()
+
+
+def _print_address(host: str, port: int, access_key: str) -> None:
+    address = ip_address(host)
+    if not address.is_loopback:
+        sys.stderr.write("kvorum console: warning: other machines can connect, and nothing is encrypted\n")
+    shown = "localhost" if address.is_unspecified else host
+    sys.stdout.write(f"http://{join_host_port(shown, port)}{ROOT}#access={access_key}\n")
+    sys.stdout.flush()
+    sys.stderr.write("Open this address in a browser. It is valid until you stop the console with Ctrl-C.\n")

@@ -1,0 +1,145 @@
+"""Calls about keys: the branches of the tree, values, history, and writes.
+
+Each write compares the key's revision, so it never replaces a value that the page has not shown.
+"""
+
+import time
+
+from kvorum.client import (
+    AsyncClient,
+    CompactedError,
+    Delete,
+    EtcdError,
+    KeyRange,
+    KeyValue,
+    KeyValues,
+    Operation,
+    Put,
+    mod_revision,
+    prefix,
+)
+from kvorum.console import limits
+from kvorum.console.calls import Answer, CallArguments, ConsoleError
+from kvorum.errors import RESOURCE_EXHAUSTED
+from kvorum.key_range import prefix_end
+
+
+async def list_branch(client: AsyncClient, call: CallArguments) -> Answer:
+    """Return the first rows of the branch ``prefix``, from the key ``start`` on.
+
+    A row is a key, or a branch with the number of its keys. ``next`` is the ``start`` of the next listing.
+    The rows include at least all changes up to ``revision``.
+    """
+    branch, separator = call.data("prefix"), call.data("separator")
+    keys = prefix(branch)
+    start = max(keys.start, call.data("start", b""))
+    deadline = time.monotonic() + limits.PAGE_SECONDS
+    rows: list[Answer] = []
+    size = revision = 0
+    while True:
+        page = await _read_keys(client, KeyRange(start, keys.end))
+        revision = revision or page.revision
+        found = _rows(page, len(branch), separator)
+        for row in found:
+            if row is found[-1] and "count" in row and page.more:  # the branch may continue after the page
+                row["count"] = await client.count(prefix(row["key"]))
+            rows.append(row)
+            size += len(row["key"])
+            if size >= limits.PAGE_BYTES:
+                break
+        is_complete = not found or (rows[-1] is found[-1] and not page.more)
+        after = None if is_complete else _after(rows[-1])
+        is_full = len(rows) >= limits.KEYS_PER_READ or size >= limits.PAGE_BYTES
+        if after is None or is_full or time.monotonic() > deadline:
+            return {"rows": rows, "next": after, "revision": revision}
+        start = after
+
+
+async def _read_keys(client: AsyncClient, keys: KeyRange) -> KeyValues:
+    try:
+        return await client.range(keys, limit=limits.KEYS_PER_READ, keys_only=True)
+    except EtcdError as error:
+        if error.code != RESOURCE_EXHAUSTED:
+            raise
+    return await client.range(keys, limit=limits.LONG_KEYS_PER_READ, keys_only=True)
+
+
+def _rows(page: KeyValues, depth: int, separator: bytes) -> list[Answer]:
+    """Group keys into branches. A branch ends with the first separator after ``depth`` bytes."""
+    rows: list[Answer] = []
+    for kv in page:
+        at = kv.key.find(separator, depth) if separator else -1
+        if at < 0:
+            rows.append({"key": kv.key})
+            continue
+        branch = kv.key[: at + len(separator)]
+        if not rows or rows[-1]["key"] != branch:
+            rows.append({"key": branch, "count": 0})
+        rows[-1]["count"] += 1
+    return rows
+
+
+def _after(row: Answer) -> bytes | None:
+    """Return the first key after a row, or None if no key can follow."""
+    key: bytes = row["key"]
+    return prefix_end(key) if "count" in row else key + b"\0"
+
+
+async def get(client: AsyncClient, call: CallArguments) -> Answer:
+    """Return ``key`` with its value as of ``revision``, or None if it did not exist. 0 is now."""
+    kv = await client.get(call.key(), revision=call.revision("revision", 0))
+    return {"kv": None if kv is None else _described(kv) | {"value": kv.value}}
+
+
+def _described(kv: KeyValue) -> Answer:
+    return {
+        "mod_revision": kv.mod_revision,
+        "create_revision": kv.create_revision,
+        "version": kv.version,
+        "lease": f"{kv.lease:016x}" if kv.lease else None,
+        "size": len(kv.value),
+    }
+
+
+async def history(client: AsyncClient, call: CallArguments) -> Answer:
+    """Return the versions of ``key`` from ``revision`` back to its creation, newest first.
+
+    ``read_at`` is a revision at which a version can be read. Its own revision may be compacted. ``next`` is
+    the ``revision`` for older versions. ``compacted`` says that a compaction has removed them.
+    """
+    key, revision = call.key(), call.revision("revision")
+    deadline = time.monotonic() + limits.PAGE_SECONDS
+    versions: list[Answer] = []
+    while True:
+        try:
+            kv = await client.get(key, revision=revision)
+        except CompactedError:
+            return {"versions": versions, "next": None, "compacted": True}
+        if kv is not None:
+            versions.append(
+                _described(kv) | {"read_at": revision, "preview": kv.value[: limits.PREVIEW_BYTES]}
+            )
+        if kv is None or kv.version == 1:
+            return {"versions": versions, "next": None, "compacted": False}
+        revision = kv.mod_revision - 1
+        if len(versions) == limits.VERSIONS or time.monotonic() > deadline:
+            return {"versions": versions, "next": revision, "compacted": False}
+
+
+async def put(client: AsyncClient, call: CallArguments) -> Answer:
+    """Set ``key`` to ``value`` if it still has ``mod_revision``, which is 0 for a new key. Keep its lease."""
+    key, seen = call.key(), call.revision("mod_revision")
+    return await _write_if_unchanged(client, key, seen, Put(key, call.data("value"), keep_lease=seen > 0))
+
+
+async def delete(client: AsyncClient, call: CallArguments) -> Answer:
+    """Delete ``key`` if it still has ``mod_revision``."""
+    key = call.key()
+    return await _write_if_unchanged(client, key, call.revision("mod_revision"), Delete(key))
+
+
+async def _write_if_unchanged(client: AsyncClient, key: bytes, seen: int, write: Operation) -> Answer:
+    written = await client.txn(when=[mod_revision(key) == seen], then=[write])
+    if not written:
+        raise ConsoleError("conflict", "the key has changed" if seen else "the key exists")
+    return {"revision": written.revision}

@@ -1,0 +1,46 @@
+"""Every bound of the console, each with its reason."""
+
+from typing import Final
+
+# --- browsers -----------------------------------------------------------------------------------------------
+CONNECTIONS: Final = 256
+"""Open connections. A browser needs six at most. Each connection runs one call at a time."""
+CALL_BYTES: Final = 32 * 1024 * 1024
+"""The JSON of one call. One byte of a value takes up to six there, and members accept 1.5 MiB by default."""
+LOGINS: Final = 32
+"""Users that are logged in. Each has its own connections to the members. A further login ends the oldest."""
+LOGIN_SECONDS: Final = 12 * 3600.0
+"""How long a login lasts: a working day. The console keeps the password in memory for this time."""
+
+# --- members ------------------------------------------------------------------------------------------------
+ANSWER_BYTES: Final = 64 * 1024 * 1024
+"""The largest answer of a member. LONG_KEYS_PER_READ keys of 1.5 MiB fit."""
+STATUS_SECONDS: Final = 2.0
+"""How long a member may take to send its status. The page of members waits for the slowest one."""
+
+# --- keys ---------------------------------------------------------------------------------------------------
+KEYS_PER_READ: Final = 200
+"""Keys in one read for the tree. It is also the number of rows after which a listing ends."""
+LONG_KEYS_PER_READ: Final = 8
+"""The same if the answer with KEYS_PER_READ keys is too large."""
+PAGE_BYTES: Final = 1024 * 1024
+"""Bytes of keys after which a listing or a message about changes ends."""
+PAGE_SECONDS: Final = 0.5
+"""Time after which a listing or a part of a history ends, so that the browser shows it. etcd counts the whole
+range for each read, which takes up to half a second with a million keys."""
+VERSIONS: Final = 20
+"""Versions of a key in one part of its history. Each takes one read."""
+PREVIEW_BYTES: Final = 120
+"""The part of each value that the history shows."""
+
+# --- changes ------------------------------------------------------------------------------------------------
+GATHER_SECONDS: Final = 0.25
+"""How long changes are gathered for one message. A reader cannot follow more messages."""
+CHANGES: Final = 250
+"""Changes in one message. If there are more, the console ends its watch, and the page reads the keys again.
+So a page costs a busy member few events."""
+BUSY_SECONDS: Final = 2.0
+"""The pause before the next watch in that case."""
+QUIET_SECONDS: Final = 5.0
+"""Time without changes after which a read confirms that the cluster serves. A watch alone would wait for a
+member without a limit, and the page would still say that it is live."""

@@ -1,0 +1,99 @@
+"""Logins: one client for each user, so that the members check each call with that user's permissions."""
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple, final
+
+from kvorum.client import AsyncClient, EtcdError, KeyRange, prefix
+from kvorum.client.environment import Arguments
+from kvorum.console import limits
+from kvorum.console.calls import ConsoleError
+
+
+@final
+class UserClient(NamedTuple):
+    """A client, and the name of its user. The name is empty before a login."""
+
+    name: str
+    client: AsyncClient
+
+
+@final
+class Logins:
+    """The clients of the console. A page names its login by a random ID.
+
+    Args:
+        cluster: endpoints, certificates and timeout. A user or token in them is not used.
+
+    Raises:
+        ValueError: An endpoint is malformed.
+        OSError: A certificate cannot be read.
+    """
+
+    def __init__(self, cluster: Arguments) -> None:
+        without_user: Arguments = {**cluster, "user": "", "password": "", "token": ""}
+        self._new_client: Final[Callable[..., AsyncClient]] = partial(
+            AsyncClient, **without_user, max_message_bytes=limits.ANSWER_BYTES
+        )
+        self._anonymous: Final = UserClient("", self._new_client())
+        self._users: Final[dict[str, UserClient]] = {}
+        """By the ID of the login, oldest first."""
+        self._expiries: Final[dict[str, asyncio.Task[None]]] = {}
+
+    def find(self, login_id: str | None) -> UserClient:
+        """Return the client of a login, or the one without a user. Raises ConsoleError if it has ended."""
+        if login_id is None:
+            return self._anonymous
+        if login_id not in self._users:
+            raise ConsoleError("login", "the login has ended")
+        return self._users[login_id]
+
+    async def begin(self, name: str, password: str) -> str:
+        """Log a user in, and return the ID of the login. Raises EtcdError if the members refuse it."""
+        client = self._new_client(user=name, password=password)
+        try:
+            await client.members.list(serializable=True)  # a client logs in with its first call
+        except BaseException:
+            await client.close()
+            raise
+        login_id = secrets.token_urlsafe()
+        self._users[login_id] = UserClient(name, client)
+        self._expiries[login_id] = asyncio.create_task(self._expire(login_id))
+        if len(self._users) > limits.LOGINS:
+            await self.end(next(iter(self._users)))
+        return login_id
+
+    async def end(self, login_id: str) -> None:
+        """End a login and its calls. Does nothing if it has ended."""
+        if expiry := self._expiries.pop(login_id, None):
+            expiry.cancel()
+        if user := self._users.pop(login_id, None):
+            await user.client.close()
+
+    async def close(self) -> None:
+        """Close all clients."""
+        for login_id in list(self._users):
+            await self.end(login_id)
+        await self._anonymous.client.close()
+
+    async def _expire(self, login_id: str) -> None:
+        await asyncio.sleep(limits.LOGIN_SECONDS)
+        del self._expiries[login_id]
+        await self.end(login_id)
+
+
+async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
+    """Return the ranges that the user's roles may read. Members refuse a read that goes beyond them."""
+    ranges: dict[KeyRange, None] = {}
+    for role in await user.client.users.roles(user.name) if user.name else ():
+        with suppress(EtcdError):  # the role may have been deleted
+            for permission in await user.client.roles.permissions(role):
+                if permission.access != "write":
+                    ranges[KeyRange(permission.start, permission.end)] = None
+    return [
+        {"start": keys.start, "end": keys.end, "is_prefix": keys == prefix(keys.start)}
+        for keys in sorted(ranges)[: limits.KEYS_PER_READ]
+    ]

@@ -1,0 +1,91 @@
+// Calls to the console's process. calls.py describes their JSON.
+
+const ACCESS_KEY = "kvorum-access-key";
+const LOGIN = "kvorum-login";
+
+/** A failed call. `kind` is a key of `texts.errors`. */
+export class CallError extends Error {
+  constructor(kind, message) {
+    super(message);
+    this.kind = kind;
+  }
+}
+
+/** Sends the event `access` or `login` when a call fails because one of them is missing. */
+export const refusals = new EventTarget();
+
+/** Move the access key from the address to the storage of all tabs. Return whether the address had one. */
+export function takeAccessKey() {
+  const found = /^#access=([\w-]+)$/.exec(location.hash);
+  if (found) {
+    localStorage.setItem(ACCESS_KEY, found[1]);
+    sessionStorage.removeItem(LOGIN);
+    history.replaceState(null, "", location.pathname);
+  }
+  return found !== null;
+}
+
+export async function logIn(user, password) {
+  sessionStorage.setItem(LOGIN, (await call("login", { user, password })).login);
+}
+
+export async function logOut() {
+  await call("logout").finally(() => sessionStorage.removeItem(LOGIN));
+}
+
+/** Return the answer to a call. Throws a CallError, or the reason of the signal. */
+export async function call(name, fields = {}, signal = undefined) {
+  try {
+    return checked(await (await post(name, fields, signal)).json());
+  } catch (error) {
+    throw explained(error, signal);
+  }
+}
+
+/** Yield the messages of a stream. It ends only with an error, as in `call`. */
+export async function* stream(name, fields, signal) {
+  try {
+    const reader = (await post(name, fields, signal)).body.pipeThrough(new TextDecoderStream()).getReader();
+    let rest = "";
+    for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+      const lines = (rest + piece.value).split("\n");
+      rest = lines.pop();
+      for (const line of lines) yield checked(JSON.parse(line));
+    }
+    throw new Error("the stream has ended");
+  } catch (error) {
+    throw explained(error, signal);
+  }
+}
+
+/** Return a caught CallError, or null if the page has cancelled the call. Throw any other error again. */
+export function failure(error) {
+  if (error instanceof CallError) return error;
+  if (error.name === "AbortError") return null;
+  throw error;
+}
+
+async function post(name, fields, signal) {
+  const headers = { Authorization: `Bearer ${localStorage.getItem(ACCESS_KEY)}` };
+  if (sessionStorage.getItem(LOGIN)) headers["Console-Login"] = sessionStorage.getItem(LOGIN);
+  const response = await fetch(`api/${name}`, {
+    method: "POST",
+    headers,
+    body: JSON.stringify(fields),
+    signal,
+  });
+  if (!response.headers.get("Content-Type")?.includes("json"))
+    throw new CallError("invalid", await response.text());
+  return response;
+}
+
+function checked(answer) {
+  if (!answer.error) return answer;
+  refusals.dispatchEvent(new Event(answer.error));
+  throw new CallError(answer.error, answer.message);
+}
+
+function explained(error, signal) {
+  if (signal?.aborted) return signal.reason;
+  return error instanceof CallError ? error : new CallError("offline", error.message);
+}

@@ -1,0 +1,168 @@
+// The editor for a value. It never replaces a value that it has not shown.
+
+import { call, failure } from "./api.js";
+import { fromText, parseHex, parseKey, showKey, toHex, toText } from "./bytes.js";
+import { confirmWrite } from "./confirm.js";
+import { button, errorBox, field, fill, h, redraw, toggle, warning } from "./dom.js";
+import { indentJson, isJson } from "./json.js";
+import { navigate } from "./router.js";
+import { texts } from "./texts.js";
+import { diffView } from "./values.js";
+
+/** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
+const editors = new Map();
+
+addEventListener("beforeunload", (event) => {
+  if ([...editors.values()].some((editor) => editor.hasChanges)) event.preventDefault();
+});
+
+export function editorOf(key) {
+  return editors.get(key);
+}
+
+/** Return an editor for an existing key. It sends the event `editorclose` at its end. */
+export function openEditor(key, kv) {
+  editors.set(key, new KeyEditor(key, kv));
+  return editors.get(key);
+}
+
+export function newKeyEditor(prefix) {
+  if (!editors.get("")?.hasChanges) editors.set("", new KeyEditor("", null, prefix));
+  return editors.get("");
+}
+
+class KeyEditor extends HTMLElement {
+  #key;
+  /** The key-value that the edit replaces, or null for a key that does not exist. */
+  #base;
+  #form;
+  /** The line end of the value. A text area changes each one to "\n". */
+  #lineEnd = "\n";
+  #keyInput = null;
+  #area = h("textarea", { spellcheck: "false", autocapitalize: "off", "aria-label": texts.value, rows: 14 });
+  #bar = h("div", { class: "bar" });
+  #problem = h("div");
+
+  constructor(key, base, prefix = "") {
+    super();
+    this.#key = key;
+    this.#base = base;
+    if (!key)
+      this.#keyInput = h("input", {
+        class: "code",
+        spellcheck: "false",
+        autocapitalize: "off",
+        value: showKey(prefix),
+      });
+    const value = base?.value ?? "";
+    this.#setValue(value, editableText(value) ? "text" : "hex");
+    this.#area.addEventListener("keydown", (event) => {
+      if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) this.#review();
+    });
+  }
+
+  connectedCallback() {
+    fill(
+      this,
+      this.#keyInput && [h("h2", {}, texts.newKey), field(texts.key, this.#keyInput)],
+      this.#bar,
+      this.#area,
+      this.#problem,
+      h(
+        "div",
+        { class: "bar" },
+        button(texts.review, () => this.#review(), { class: "primary" }),
+        button(texts.cancel, () => this.#close("")),
+      ),
+    );
+    this.#keyInput?.focus();
+    this.#keyInput?.setSelectionRange(-1, -1);
+  }
+
+  focus() {
+    this.#area.focus();
+  }
+
+  get hasChanges() {
+    return this.#value !== (this.#base?.value ?? "");
+  }
+
+  /** The bytes in the editor, or null for invalid hexadecimal digits. */
+  get #value() {
+    return this.#form === "hex"
+      ? parseHex(this.#area.value)
+      : fromText(this.#area.value.replaceAll("\n", this.#lineEnd));
+  }
+
+  #setValue(value, form) {
+    if (value === null) return this.#warn(texts.invalidHex);
+    const editable = form === "text" ? editableText(value) : { text: toHex(value), lineEnd: "\n" };
+    if (!editable) return this.#warn(texts.notText);
+    [this.#form, this.#area.value, this.#lineEnd] = [form, editable.text, editable.lineEnd];
+    fill(this.#problem);
+    redraw(
+      this.#bar,
+      toggle(texts.form, texts.forms, ["text", "hex"], form, (chosen) => this.#setValue(this.#value, chosen)),
+      h("span", { class: "gap" }),
+      form === "text" && button(texts.formatJson, () => this.#formatJson(), { class: "quiet" }),
+    );
+  }
+
+  #formatJson() {
+    if (!isJson(this.#area.value)) return this.#warn(texts.notJson);
+    this.#area.value = indentJson(this.#area.value);
+    fill(this.#problem);
+  }
+
+  #warn(text) {
+    fill(this.#problem, warning(text));
+  }
+
+  async #review() {
+    const [key, value, before] = [
+      this.#key || parseKey(this.#keyInput.value),
+      this.#value,
+      this.#base?.value ?? null,
+    ];
+    if (!key) return this.#warn(texts.keyIsEmpty);
+    if (value === null) return this.#warn(texts.invalidHex);
+    fill(this.#problem);
+    const breaksJson = isJson(toText(before ?? "") ?? "") && !isJson(toText(value) ?? "");
+    const content = [breaksJson && warning(texts.noLongerJson), diffView(before, value)];
+    const fields = { key, value, mod_revision: this.#base?.mod_revision ?? 0 };
+    const outcome = await confirmWrite("put", fields, {
+      title: texts.saveTitle,
+      action: texts.save,
+      content,
+    });
+    if (outcome === "written") this.#close(key);
+    else if (outcome === "conflict") await (this.#key ? this.#rebase() : this.#warn(texts.keyExists));
+  }
+
+  /** Keep the edit, and compare it with the newest value from now on. */
+  async #rebase() {
+    try {
+      this.#base = (await call("get", { key: this.#key })).kv;
+      this.#warn(this.#base ? texts.changedMeanwhile : texts.deletedMeanwhile);
+    } catch (error) {
+      fill(this.#problem, errorBox(failure(error)));
+    }
+  }
+
+  /** Close the editor. `written` is the key that it has saved, or "". */
+  #close(written) {
+    editors.delete(this.#key);
+    if (this.#key) this.dispatchEvent(new Event("editorclose", { bubbles: true }));
+    else navigate({ page: "keys", key: written }, { replace: true });
+  }
+}
+
+customElements.define("key-editor", KeyEditor);
+
+/** Return the `text` and `lineEnd` of a value, or null if a text area cannot keep its bytes. */
+function editableText(value) {
+  const text = toText(value);
+  if (text === null) return null;
+  if (!text.includes("\r")) return { text, lineEnd: "\n" };
+  return /[\r\n]/.test(text.replaceAll("\r\n", "")) ? null : { text, lineEnd: "\r\n" };
+}

@@ -1,0 +1,128 @@
+// One key: its value, its history, and the actions that change it.
+
+import { call, failure } from "./api.js";
+import { showShortKey } from "./bytes.js";
+import { confirmWrite } from "./confirm.js";
+import { button, Component, emptyState, errorBox, fill, h, redraw, warning } from "./dom.js";
+import { editorOf, openEditor } from "./key-editor.js";
+import { KeyHistory } from "./key-history.js";
+import { throttled } from "./schedule.js";
+import { texts } from "./texts.js";
+import { diffView, ValueView } from "./values.js";
+
+export class KeyView extends Component {
+  #key;
+  #isReadOnly;
+  /** The key-value, null if the key does not exist, or undefined before the first answer. */
+  #kv = undefined;
+  /** The last key-value that existed. A deleted key can be restored from it. */
+  #lastSeen = null;
+  #error = null;
+  #reads = 0;
+  #heading = h("div", { class: "bar heading" });
+  #value;
+  #history;
+
+  constructor(key, about) {
+    super();
+    this.#key = key;
+    this.#isReadOnly = about.read_only;
+    this.#value = new ValueView(showShortKey(key.slice(key.lastIndexOf("/") + 1)) || texts.value);
+    this.#history = new KeyHistory(key, about.read_only ? null : (version) => this.#restore(version));
+    this.addEventListener("editorclose", () => this.#load());
+  }
+
+  start() {
+    /** Read the key again, because it may have changed. */
+    this.refresh = throttled(() => this.#load(), this.signal);
+    this.#draw();
+    this.#load();
+  }
+
+  async #load() {
+    const read = ++this.#reads;
+    try {
+      const { kv } = await call("get", { key: this.#key }, this.signal);
+      if (read < this.#reads) return;
+      [this.#kv, this.#lastSeen, this.#error] = [kv, kv ?? this.#lastSeen, null];
+    } catch (error) {
+      if (read < this.#reads || !failure(error)) return;
+      this.#error = error;
+    }
+    this.#draw();
+  }
+
+  #draw() {
+    const kv = this.#kv;
+    const editor = editorOf(this.#key);
+    const hasActions = Boolean(kv) && !editor && !this.#isReadOnly;
+    redraw(
+      this.#heading,
+      h("h2", { class: "code" }, showShortKey(this.#key, 1000)),
+      hasActions && button(texts.edit, () => this.#edit(), { name: "edit" }),
+      hasActions && button(texts.delete, () => this.#delete(), { name: "delete", class: "danger" }),
+    );
+    if (kv) this.#value.show(kv.value);
+    fill(
+      this,
+      this.#heading,
+      this.#error &&
+        errorBox(
+          this.#error,
+          button(texts.retry, () => this.#load()),
+        ),
+      kv && facts(kv),
+      editor ?? (kv ? [this.#value, this.#history] : kv === null && this.#missing()),
+    );
+    if (kv && !editor) this.#history.show(kv);
+  }
+
+  #missing() {
+    if (!this.#lastSeen) return emptyState(texts.noSuchKey, h("p", {}, texts.whyNoSuchKey));
+    const restore = !this.#isReadOnly && button(texts.restoreLast, () => this.#restore(this.#lastSeen));
+    return emptyState(texts.wasDeleted, restore);
+  }
+
+  #edit() {
+    const editor = openEditor(this.#key, this.#kv);
+    this.#draw();
+    editor.focus();
+  }
+
+  async #delete() {
+    const { mod_revision, value } = this.#kv;
+    const question = {
+      title: texts.deleteTitle,
+      action: texts.delete,
+      isDanger: true,
+      content: diffView(value, null),
+    };
+    await confirmWrite("delete", { key: this.#key, mod_revision }, question);
+    await this.#load();
+  }
+
+  async #restore({ value, version, lease }) {
+    const fields = { key: this.#key, value, mod_revision: this.#kv?.mod_revision ?? 0 };
+    const content = [
+      lease && !this.#kv && warning(texts.losesLease),
+      diffView(this.#kv?.value ?? null, value),
+    ];
+    await confirmWrite("put", fields, { title: texts.restoreTitle(version), action: texts.restore, content });
+    await this.#load();
+  }
+}
+
+customElements.define("key-view", KeyView);
+
+function facts(kv) {
+  const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
+  return h(
+    "dl",
+    { class: "facts" },
+    fact(texts.version, texts.number(kv.version)),
+    fact(texts.changedAt, kv.mod_revision),
+    fact(texts.createdAt, kv.create_revision),
+    fact(texts.size, texts.bytes(kv.size)),
+    kv.lease && fact(texts.lease, h("span", { class: "code" }, kv.lease)),
+  );
+}

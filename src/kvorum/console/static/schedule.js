@@ -1,0 +1,53 @@
+// Decides when a page calls the cluster. A hidden page makes no calls, and slow calls are made less often.
+
+/** The rest after a refresh, as a multiple of its time. So refreshes take a tenth of the time at most. */
+const REST_FACTOR = 9;
+/** The longest such wait. A refresh that has timed out has cost the member nothing. */
+const LONGEST_REST_MS = 10_000;
+
+/** Wait, but not longer than until the signal aborts. */
+export function sleep(milliseconds, signal) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(wake, signal.aborted ? 0 : milliseconds);
+    signal.addEventListener("abort", wake);
+
+    function wake() {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", wake);
+      resolve();
+    }
+  });
+}
+
+/** Call `work(signal)` whenever the page becomes visible. That signal aborts when the page is hidden. */
+export function whileVisible(work, signal) {
+  let visible;
+  const update = () => {
+    visible?.abort();
+    visible = new AbortController();
+    if (!document.hidden) work(AbortSignal.any([signal, visible.signal]));
+  };
+  document.addEventListener("visibilitychange", update, { signal });
+  update();
+}
+
+/** Return a function that requests a run of `refresh`. Requests during a run or its rest share one run. */
+export function throttled(refresh, signal) {
+  let isRunning = false;
+  let isWanted = false;
+  return async () => {
+    isWanted = true;
+    if (isRunning) return;
+    isRunning = true;
+    try {
+      while (isWanted && !signal.aborted) {
+        isWanted = false;
+        const began = performance.now();
+        await refresh();
+        await sleep(Math.min(REST_FACTOR * (performance.now() - began), LONGEST_REST_MS), signal);
+      }
+    } finally {
+      isRunning = false;
+    }
+  };
+}

@@ -1,0 +1,52 @@
+"""What a user does on the pages."""
+
+from urllib.parse import quote
+
+from playwright.sync_api import Locator, Page, expect
+
+from tests.support.console import Console
+
+
+def visit(page: Page, console: Console, key: str | bytes = "") -> None:
+    """Open the printed address, and then a key. Returns when the page is live."""
+    page.goto(console.address)
+    expect(page.get_by_role("status")).to_have_text("Live")
+    if key:
+        page.goto(f"http://{console.authority}/console/#/keys?key={quote(key)}")
+        expect(page.locator("key-view .facts")).to_be_visible()
+
+
+def press(page: Page, *labels: str) -> None:
+    """Press buttons. While a dialog is open, they are those of the dialog."""
+    for label in labels:
+        within = page.locator("dialog") if page.locator("dialog").count() else page
+        within.get_by_role("button", name=label, exact=True).click()
+
+
+def save(page: Page) -> None:
+    """Save the open editor."""
+    press(page, "Review and save", "Save")
+    expect(page.locator("key-editor")).to_have_count(0)
+
+
+def rows(page: Page) -> Locator:
+    """Return the visible rows of the tree. The text of a branch ends with the number of its keys."""
+    return page.locator("key-tree .row")
+
+
+def row(page: Page, name: str) -> Locator:
+    return rows(page).filter(has=page.get_by_text(name, exact=True))
+
+
+def editor(page: Page) -> Locator:
+    return page.get_by_role("textbox", name="Value")
+
+
+def value(page: Page) -> Locator:
+    return page.locator("pre.value")
+
+
+def log_in(page: Page, user: str, password: str) -> None:
+    page.get_by_label("User", exact=True).fill(user)
+    page.get_by_label("Password").fill(password)
+    press(page, "Log in")

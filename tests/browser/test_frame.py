@@ -1,0 +1,122 @@
+"""Access, logins, members, failures, and the accessibility of all pages."""
+
+import signal
+from pathlib import Path
+from typing import Literal
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Page, expect
+
+from kvorum.client import Client, prefix
+from tests.browser.steps import editor, log_in, press, row, rows, value, visit
+from tests.client.root import enable_root
+from tests.support import process
+from tests.support.cluster import forming
+from tests.support.console import Console
+from tests.support.process import Member
+
+
+def test_a_browser_needs_the_printed_address(page: Page, console: Console, client: Client) -> None:
+    client.put("colour", "green")
+    page.goto(f"http://{console.authority}")
+    expect(page.get_by_text("Open the address that kvorum console has printed")).to_be_visible()
+    page.goto(console.address)
+    expect(rows(page)).to_have_text(["colour"])
+
+
+def test_a_user_logs_in_and_finds_the_permitted_keys(page: Page, kvorum: Member) -> None:
+    with Client(kvorum.endpoint) as client:
+        client.put("app/colour", "green")
+        client.roles.add("reader")
+        client.roles.grant("reader", prefix("app/"), "read")
+        client.users.add("ada", "lovelace")
+        client.users.grant("ada", "reader")
+    enable_root(kvorum.endpoint)
+    with Console("--endpoints", kvorum.endpoint) as console:
+        page.goto(console.address)
+        log_in(page, "ada", "wrong")
+        expect(page.get_by_role("alert")).to_contain_text("authentication failed")
+        log_in(page, "ada", "lovelace")
+        page.get_by_role("link", name="app/…").click()
+        row(page, "colour").click()
+        press(page, "Delete", "Delete")
+        expect(page.locator("dialog")).to_contain_text("permission denied")
+        press(page, "Close", "Log out ada")
+        log_in(page, "root", "secret")
+        expect(value(page)).to_have_text("green")
+
+
+def test_a_read_only_console_offers_no_changes(page: Page, member: Member, client: Client) -> None:
+    client.put("colour", "green")
+    client.put("colour", "blue")
+    with Console("--endpoints", member.endpoint, "--read-only") as console:
+        visit(page, console, "colour")
+        page.get_by_role("button", name="Version 1").click()
+        expect(page.locator(".diff")).to_be_visible()
+        for label in ("New key", "Edit", "Delete", "Restore"):
+            expect(page.get_by_text(label, exact=True)).to_have_count(0)
+
+
+def test_the_page_recovers_after_a_restart_of_the_member(page: Page, kvorum: Member) -> None:
+    with Console("--endpoints", kvorum.endpoint, "--command-timeout=2s") as console:
+        visit(page, console)
+        kvorum.kill()
+        expect(page.get_by_role("status")).to_contain_text("Not live: no member answers")
+        with Client(kvorum.start().endpoint) as client:
+            client.put("back", "")
+        expect(rows(page)).to_have_text(["back"])
+        expect(page.get_by_role("status")).to_have_text("Live")
+        console.stop(signal.SIGTERM)
+        row(page, "back").click()
+        expect(page.get_by_role("alert")).to_contain_text("Check that kvorum console is still running")
+
+
+def test_the_members_show_a_new_leader(page: Page, tmp_path: Path) -> None:
+    with forming(tmp_path, [process.kvorum(), process.etcd(), process.kvorum()]) as cluster:
+        leader = cluster.wait_leader()
+        with Console("--endpoints", cluster.followers()[0].endpoint) as console:
+            visit(page, console)
+            page.get_by_role("link", name="Members").click()
+            expect(page.get_by_role("heading", level=2)).to_have_text(f"The leader is {leader.name}")
+            leader.kill()
+            expect(page.get_by_role("heading", level=2)).to_have_text(
+                f"The leader is {cluster.wait_leader().name}"
+            )
+            expect(page.get_by_text("2 of 3 members answer")).to_be_visible()
+            expect(page.get_by_role("listitem").filter(has_text="No status")).to_contain_text(
+                "connection refused"
+            )
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 800), ("light", 360)])
+def test_all_pages_are_accessible_and_fit(
+    scheme: Literal["light", "dark"], width: int, page: Page, console: Console, client: Client
+) -> None:
+    def check() -> None:
+        page.wait_for_function("() => document.getAnimations().length === 0")
+        found = Axe().run(page)
+        assert not found.violations_count, found.generate_report()
+        too_wide = "(panes) => panes.some((pane) => pane.scrollWidth > pane.clientWidth)"
+        assert not page.locator("html, main, .detail-pane, dialog").evaluate_all(too_wide)
+
+    for size in (1, 2):
+        client.put("app/" + "long" * 50, f'{{"size": {size}, "name": "{"long" * 50}"}}')
+    page.emulate_media(color_scheme=scheme)
+    page.set_viewport_size({"width": width, "height": 700})
+    visit(page, console)
+    expect(rows(page)).to_have_count(2)
+    check()
+    rows(page).last.click()
+    page.get_by_role("button", name="Version 1").click()
+    expect(page.locator(".diff")).to_be_visible()
+    check()
+    press(page, "Edit")
+    editor(page).fill("other")
+    check()
+    press(page, "Review and save")
+    check()
+    press(page, "Cancel", "Cancel")
+    page.get_by_role("link", name="Members").click()
+    expect(page.get_by_text("1 of 1 member answers")).to_be_visible()
+    check()

@@ -1,0 +1,141 @@
+"""The calls about keys: the tree, values, history and writes."""
+
+import random
+from collections import Counter
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from kvorum.client import EVERYTHING, Client, Put
+from kvorum.console import limits
+from tests.support.console import Console, RefusedCallError
+from tests.support.process import Member
+
+Row = tuple[bytes, int | None]
+
+
+def put_all(client: Client, keys: Iterable[bytes]) -> None:
+    puts = [Put(key, "") for key in keys]
+    for at in range(0, len(puts), 128):
+        client.txn(then=puts[at : at + 128])
+
+
+def listings(console: Console, prefix: bytes, separator: bytes) -> list[list[Row]]:
+    """Return all parts of a branch."""
+    found = []
+    start: str | None = ""
+    while start is not None:
+        page = console.call("list", prefix=prefix, separator=separator, start=start)
+        found.append([(row["key"].encode("latin-1"), row.get("count")) for row in page["rows"]])
+        start = page["next"]
+    return found
+
+
+def model(keys: Iterable[bytes], prefix: bytes, separator: bytes) -> list[Row]:
+    """Return the rows of a branch, in the simplest way."""
+    rests = [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
+    leaves: list[Row] = [(prefix + rest, None) for rest in rests if not separator or separator not in rest]
+    branches = Counter(rest.partition(separator)[0] for rest in rests if separator and separator in rest)
+    rows = leaves + [(prefix + name + separator, count) for name, count in branches.items()]
+    return sorted(rows, key=lambda row: row[0])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_tree_equals_a_model(seed: int, console: Console, client: Client) -> None:
+    chance = random.Random(seed)
+    keys = {bytes(chance.choices(b"\0/0a\xff", k=chance.randint(1, 7))) for _ in range(3000)}
+    put_all(client, keys)
+    for prefix in (b"", b"/", b"a", b"a/", b"\0", b"\xff", b"\xff\xff", b"b"):
+        for separator in (b"/", b"", b"\xff", b"\0", b"//", b"a/a"):
+            rows = [row for part in listings(console, prefix, separator) for row in part]
+            assert rows == model(keys, prefix, separator), (prefix, separator)
+
+
+def test_a_wide_branch_comes_in_parts(console: Console, client: Client) -> None:
+    put_all(client, (b"wide/%04d" % number for number in range(2 * limits.KEYS_PER_READ + 1)))
+    parts = listings(console, b"wide/", b"/")
+    assert [len(part) for part in parts] == [limits.KEYS_PER_READ, limits.KEYS_PER_READ, 1]
+
+
+def test_very_long_keys_come_in_small_parts(kvorum: Member) -> None:
+    """Together, they are larger than the largest answer that the console accepts."""
+    keys = [b"%02d" % number + b"k" * 1_400_000 for number in range(50)]
+    assert sum(map(len, keys)) > limits.ANSWER_BYTES
+    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+        for key in keys:
+            client.put(key, "")
+        page = console.call("list", prefix="", separator="/")
+    assert [row["key"].encode() for row in page["rows"]] == keys[:1]
+    assert page["next"].encode() == keys[0] + b"\0"
+
+
+def test_all_bytes_arrive_unchanged(console: Console, client: Client) -> None:
+    key, value = bytes(range(256)), bytes(range(256)) * 5000
+    console.call("put", key=key, value=value, mod_revision=0)
+    assert [(kv.key, kv.value) for kv in client.range(EVERYTHING)] == [(key, value)]
+    assert console.call("get", key=key)["kv"]["value"].encode("latin-1") == value
+
+
+def test_a_write_never_replaces_a_value_that_was_not_shown(console: Console, client: Client) -> None:
+    seen = client.put("colour", "green").revision
+    newest = client.put("colour", "blue").revision
+    with pytest.raises(RefusedCallError, match="409 conflict: the key has changed"):
+        console.call("put", key="colour", value="red", mod_revision=seen)
+    with pytest.raises(RefusedCallError, match="409 conflict: the key exists"):
+        console.call("put", key="colour", value="red", mod_revision=0)
+    with pytest.raises(RefusedCallError, match="409 conflict: the key has changed"):
+        console.call("delete", key="colour", mod_revision=seen)
+    assert console.call("get", key="colour")["kv"]["value"] == "blue"
+    assert console.call("delete", key="colour", mod_revision=newest) == {"revision": newest + 1}
+    with pytest.raises(RefusedCallError, match="409 conflict: the key has changed"):
+        console.call("put", key="colour", value="red", mod_revision=newest)
+    assert console.call("get", key="colour") == {"kv": None}
+
+
+def test_a_changed_key_keeps_its_lease(console: Console, client: Client) -> None:
+    with client.lease(60) as lease:
+        seen = client.put("service", "old", lease=lease).revision
+        console.call("put", key="service", value="new", mod_revision=seen)
+        kv = console.call("get", key="service")["kv"]
+        assert (kv["value"], int(kv["lease"], 16)) == ("new", lease.id)
+
+
+def test_a_members_refusal_is_passed_on(console: Console) -> None:
+    with pytest.raises(RefusedCallError, match="502 refused: etcdserver: request is too large"):
+        console.call("put", key="large", value="v" * 1_600_000, mod_revision=0)
+
+
+def whole_history(console: Console, key: str) -> tuple[list[Any], bool]:
+    versions = []
+    revision: int | None = 0
+    while revision is not None:
+        part = console.call("history", key=key, revision=revision)
+        assert len(part["versions"]) <= limits.VERSIONS
+        versions += part["versions"]
+        revision = part["next"]
+    return versions, part["compacted"]
+
+
+def test_the_history_goes_back_to_the_creation(console: Console, client: Client) -> None:
+    client.put("counter", "of an earlier life")
+    client.delete("counter")
+    for number in range(1, 46):
+        client.put("counter", f"{number} " * 100)
+        client.put("other", "")
+    versions, compacted = whole_history(console, "counter")
+    assert ([one["version"] for one in versions], compacted) == (list(range(45, 0, -1)), False)
+    assert versions[-1]["preview"] == "1 " * (limits.PREVIEW_BYTES // 2)
+    assert whole_history(console, "missing") == ([], False)
+
+
+def test_the_oldest_version_after_a_compaction_can_be_read(console: Console, client: Client) -> None:
+    client.put("colour", "red")
+    client.put("colour", "green")
+    client.compact(client.put("other", "").revision)
+    client.put("colour", "blue")
+    versions, compacted = whole_history(console, "colour")
+    assert ([one["preview"] for one in versions], compacted) == (["blue", "green"], True)
+    assert console.call("get", key="colour", revision=versions[1]["read_at"])["kv"]["value"] == "green"
+    with pytest.raises(RefusedCallError, match="410 compacted"):
+        console.call("get", key="colour", revision=versions[1]["mod_revision"])
