@@ -16,6 +16,7 @@ from kvorum.raft.types import (
     MSG_HEARTBEAT,
     MSG_HUP,
     MSG_PROP,
+    MSG_READ_INDEX,
     MSG_VOTE,
     Entry,
     Message,
@@ -364,9 +365,9 @@ def test_the_number_of_remotes_is_bounded(run: Run) -> None:
     run(talk())
 
 
-@pytest.mark.parametrize(("kind", "copies"), [(MSG_PROP, 1), (MSG_VOTE, 2)])
-def test_only_a_proposal_is_not_posted_again(run: Run, kind: int, copies: int) -> None:
-    """The peer reads the post on a connection that was kept, and resets it. A proposal may be in its log."""
+@pytest.mark.parametrize(("kind", "copies"), [(MSG_PROP, 1), (MSG_READ_INDEX, 1), (MSG_VOTE, 2)])
+def test_proposals_and_reads_are_not_posted_again(run: Run, kind: int, copies: int) -> None:
+    """The peer reads the post on a connection that was kept, and resets it. It may have handled the post."""
     posts: list[bytes] = []
     message = Message(kind, to=B, from_=A, entries=[Entry(0, 0, 0, b"second")])
 

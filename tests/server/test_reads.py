@@ -111,7 +111,7 @@ def test_an_unanswered_request_is_repeated_and_finally_times_out() -> None:
     c.ask("a")
     context = c.request(0.0)
     assert c.reads.next_request(READ_INDEX_RETRY_SECONDS / 2) is None
-    assert c.reads.next_request(READ_INDEX_RETRY_SECONDS) == context
+    assert c.reads.next_request(READ_INDEX_RETRY_SECONDS) is not None
     c.reads.expire(6.9)
     assert c.answers == []
     c.reads.expire(7.0)
@@ -120,6 +120,22 @@ def test_an_unanswered_request_is_repeated_and_finally_times_out() -> None:
     c.reads.run(1)
     assert len(c.answers) == 1, "an answer that comes too late is for nobody"
     assert (c.reads.slow_total, c.reads.failed_total) == (1, 1)
+
+
+@pytest.mark.parametrize("answered", range(3))
+def test_each_repeat_has_a_new_context_and_each_answer_counts(answered: int) -> None:
+    """A leader of etcd would take old heartbeat responses as the confirmation of a repeated context."""
+    c = Conversation()
+    c.ask("a")
+    contexts = [c.request(repeat * READ_INDEX_RETRY_SECONDS) for repeat in range(3)]
+    assert len(set(contexts)) == 3
+    c.reads.confirmed(contexts[answered], 1)
+    c.ask("later")
+    c.request(2.0)
+    for context in contexts:
+        c.reads.confirmed(context, 1)
+    c.reads.run(1)
+    assert c.answers == [("a", None)]
 
 
 @pytest.mark.parametrize("error", [None, errors.ERR_TIMEOUT(), errors.ERR_LEADER_CHANGED()])

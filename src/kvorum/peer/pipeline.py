@@ -16,10 +16,13 @@ from kvorum.peer.connection import NotSentError, PeerConnectionError
 from kvorum.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, PROTOBUF_CONTENT
 from kvorum.peer.peer_context import Link, MemberRemovedError
 from kvorum.raft.codec import encode_message
-from kvorum.raft.types import MSG_APP, MSG_PROP, Message
+from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_READ_INDEX, Message
 
 RAFT_PATH: Final = "/raft"
 SOURCE: Final = "pipeline"
+_AT_MOST_ONCE: Final = (MSG_PROP, MSG_READ_INDEX)
+"""Raft accepts all other messages twice. A proposal would become two entries. A repeated ReadIndex request
+can make a leader of etcd answer stale reads (``server/reads.py``)."""
 
 
 @final
@@ -72,8 +75,7 @@ class Pipeline:
                     data,
                     headers=self._headers,
                     timeout_seconds=limits.PEER_POST_SECONDS,
-                    # Raft accepts every message twice except a proposal, which would become two entries.
-                    repeatable=message.type != MSG_PROP,
+                    repeatable=message.type not in _AT_MOST_ONCE,
                 )
                 check_post(link, response, f"{url}{RAFT_PATH}")
             except (OSError, MemberRemovedError) as error:

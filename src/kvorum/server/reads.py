@@ -55,12 +55,13 @@ class HealthCheck:
 
 @final
 class _Batch:
-    __slots__ = ("asked_at", "context", "deadline", "index", "reads", "size")
+    __slots__ = ("asked_at", "contexts", "deadline", "index", "reads", "size")
 
-    def __init__(self, reads: list[Read], size: int, context: bytes, now: float, deadline: float) -> None:
+    def __init__(self, reads: list[Read], size: int, now: float, deadline: float) -> None:
         self.reads = reads
         self.size: Final = size
-        self.context = context
+        self.contexts: Final[list[bytes]] = []
+        """One for each request. The batch's deadline limits their number."""
         self.asked_at = now
         self.deadline = deadline
         self.index = -1
@@ -137,21 +138,25 @@ class LinearizableReads:
             self._schedule_round()
 
     def next_request(self, now: float) -> bytes | None:
-        """Return the context of the ReadIndex request that is due, or None; ``now`` is the loop's time."""
+        """Return the context of the ReadIndex request that is due, or None; ``now`` is the loop's time.
+
+        A repeated request has a new context. Leaders of etcd up to 3.6 match heartbeat responses to requests
+        by the context. An old response would confirm the repeat, and all newer reads that wait before it
+        (etcd issue 20418).
+        """
         asked = self._asked
         if asked is not None:
             if now - asked.asked_at < READ_INDEX_RETRY_SECONDS:
                 return None
             asked.asked_at = now
             self.slow_total += 1
-            return asked.context
-        if not self._waiting:
+        elif self._waiting:
+            asked = self._asked = _Batch(self._waiting, self._waiting_bytes, now, now + self._timeout_seconds)
+            self._waiting, self._waiting_bytes = [], 0
+        else:
             return None
-        context = self._ids.next().to_bytes(8, "big")
-        deadline = now + self._timeout_seconds
-        self._asked = _Batch(self._waiting, self._waiting_bytes, context, now, deadline)
-        self._waiting, self._waiting_bytes = [], 0
-        return context
+        asked.contexts.append(self._ids.next().to_bytes(8, "big"))
+        return asked.contexts[-1]
 
     def confirmed(self, context: bytes, index: int) -> None:
         """Record Raft's answer: the batch of ``context`` may run once ``index`` is applied.
@@ -159,7 +164,7 @@ class LinearizableReads:
         Answers to earlier batches are ignored.
         """
         asked = self._asked
-        if asked is None or asked.context != context:
+        if asked is None or context not in asked.contexts:
             return
         asked.index = index
         self._asked = None

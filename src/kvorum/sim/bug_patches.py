@@ -277,9 +277,14 @@ def confirm_latest_read(original: Function) -> Function:
 
     def confirmed(reads: Any, context: bytes, index: int) -> None:
         asked = reads._asked
-        original(reads, asked.context if asked is not None else context, index)
+        original(reads, asked.contexts[-1] if asked is not None else context, index)
 
     return confirmed
+
+
+def repeat_read_context(original: Function) -> Function:
+    """Repeat a ReadIndex request with its first context."""
+    return lambda reads, now: original(reads, now) and reads._asked.contexts[0]
 
 
 def answer_on_leader_change(_original: Function) -> Function:

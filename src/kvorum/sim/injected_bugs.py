@@ -327,6 +327,11 @@ BUGS: Final[dict[str, Bug]] = {
         ((LinearizableReads, "confirmed", bug_patches.confirm_latest_read),),
         ("linearizability",), 15, _DISORDER,
     ),
+    "repeat-read-context": Bug(
+        "a repeated ReadIndex request has the same context, so a leader of etcd may answer stale reads",
+        ((LinearizableReads, "next_request", bug_patches.repeat_read_context),),
+        ("read-context",), 5, _LOSSES,
+    ),
     "answer-on-leader-change": Bug(
         "reads that wait during a leader change are answered from the current state",
         ((LinearizableReads, "leader_changed", bug_patches.answer_on_leader_change),),

@@ -12,6 +12,7 @@ on).
 | ``state-machine-safety`` | all members apply the same entry at an index, each once and in order | §5.4.3 |
 | ``recovery`` | a restart finds everything that was synced: term, vote and entries | Fig. 2 |
 | ``configuration`` | one change at a time; every member that applied one has the same configuration | §6 |
+| ``read-context`` | no two ReadIndex requests have the same context, which etcd's leaders rely on | |
 | ``reported-leader`` | a member whose Ready loop has no work reports the leader that its Raft follows | |
 
 "Synced" means that the simulated disk has completed the sync (``machine.SimulatedWriter``), whatever the
@@ -26,6 +27,7 @@ from kvorum.raft.core import LEADER, Raft
 from kvorum.raft.types import (
     ENTRY_NORMAL,
     MSG_APP_RESP,
+    MSG_READ_INDEX,
     MSG_VOTE,
     MSG_VOTE_RESP,
     NONE,
@@ -139,6 +141,7 @@ class RaftChecker:
         self.applied: Final[dict[int, tuple[int, int, bytes]]] = {}
         self._entries: Final[dict[tuple[int, int], tuple[int, bytes, int]]] = {}
         self._votes: Final[dict[tuple[int, int], int]] = {}
+        self._read_terms: Final[dict[bytes, int]] = {}
         self._configurations: Final[dict[int, ConfState]] = {}
         self.held: Final[dict[int, SyncedLog]] = {}
         self._seen: Final[dict[int, _LastCheck]] = {}
@@ -289,6 +292,14 @@ class RaftChecker:
             self._is_durable(member, held, message.term, member.id)
         elif kind == MSG_APP_RESP and not message.reject and message.index:
             self._is_held(member, held, message)
+        elif kind == MSG_READ_INDEX and message.from_ == member.id and member.running is not None:
+            self._is_new_read(member, raft_of(member.running).term, message.entries[0].data)
+
+    def _is_new_read(self, member: "SimulatedMember", term: int, context: bytes) -> None:
+        """Check the context of a ReadIndex request. In a later term, others may forward a request back."""
+        if self._read_terms.get(context) == term:
+            raise ViolationError("read-context", f"{member.name} asks twice with the context {context.hex()}")
+        self._read_terms.setdefault(context, term)
 
     def _is_held(self, member: "SimulatedMember", held: SyncedLog, message: Message) -> None:
         """Check that the member has synced the entry in the message's term or later.
