@@ -4,7 +4,7 @@ import asyncio
 import random
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
@@ -15,6 +15,8 @@ from kvorum.sim.member import SimulatedMember
 from kvorum.sim.profile import Profile
 
 Scenario: TypeAlias = Callable[[SimulatedCluster], Coroutine[Any, Any, None]]
+_LONGEST_SECONDS: Final = 600.0
+"""Simulated time after which a scenario fails. The calls of a member that has failed never return."""
 
 
 def simulate(scenario: Scenario, directory: Path, *, members: int = 3, streams: bool = False) -> None:
@@ -26,8 +28,9 @@ def simulate(scenario: Scenario, directory: Path, *, members: int = 3, streams: 
 
     async def run() -> None:
         cluster.create()
-        await leader_of(cluster)
-        await scenario(cluster)
+        async with asyncio.timeout(_LONGEST_SECONDS):
+            await leader_of(cluster)
+            await scenario(cluster)
         cluster.is_over = True
 
     try:
@@ -36,7 +39,7 @@ def simulate(scenario: Scenario, directory: Path, *, members: int = 3, streams: 
         for member in cluster.members:
             member.erase()
         loop.close()
-    assert not errors, errors
+        assert not errors, errors
 
 
 async def leader_of(cluster: SimulatedCluster) -> SimulatedMember:
