@@ -263,18 +263,23 @@ class Reconfigure:
         """Promote a learner as ``promote_member`` does, or raise ERR_NOT_LEADER."""
         if not self._raft.is_leader:
             raise errors.ERR_NOT_LEADER
-        self._check_caught_up(member_id)
-        check = partial(self._strict.before_promote, member_id)
-        members = await self._configure(conf_changes.promoting(member_id), check)
+        members = await self._configure(
+            conf_changes.promoting(member_id), partial(self._check_promotion, member_id)
+        )
         self.promotions_total += 1
         return members
 
-    def _check_caught_up(self, member_id: int) -> None:
-        """Raise ERR_LEARNER_NOT_READY if a learner lags. An unknown ID is only rejected at apply time."""
+    def _check_promotion(self, member_id: int) -> None:
+        """Raise an error if a learner lags, or if the strict check fails. Applying rejects an unknown ID.
+
+        This runs again when the earlier changes are applied, because one of them may add the learner. If this
+        member no longer leads then, it has no information about the learner.
+        """
         progress = self._raft.status().progress
         learner, own = progress.get(member_id), progress.get(self._cluster.local_id)
-        if learner is not None and own is not None and learner.match < own.match * limits.LEARNER_READY_SHARE:
+        if own is None or (learner is not None and learner.match < own.match * limits.LEARNER_READY_SHARE):
             raise errors.ERR_LEARNER_NOT_READY
+        self._strict.before_promote(member_id)
 
     async def _configure(
         self, change: Change, check: Check | None = None, confirm: Confirm | None = None
