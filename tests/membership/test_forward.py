@@ -131,6 +131,9 @@ class Follower:
     def may_change_lease(self, lease_id: int) -> bool:
         return False
 
+    def leases_granted_again(self) -> dict[int, int]:
+        return {}
+
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return at once, as if a majority had confirmed the leader."""
 

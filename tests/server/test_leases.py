@@ -38,6 +38,7 @@ class Member:
         self.answer_seconds = 0.0
         self.backlog_seconds = 0
         """How long the committed entries take to apply."""
+        self.granted_again: dict[int, int] = {}
         self.lease_clock = LeaseClock(self)
         self.leases = Leases(
             self.lessor, self, lambda: False, self, iter([0, 5, 6]).__next__, TIMEOUT_SECONDS
@@ -59,6 +60,9 @@ class Member:
 
     def may_change_lease(self, lease_id: int) -> bool:
         return self.backlog_seconds > 0
+
+    def leases_granted_again(self) -> dict[int, int]:
+        return self.granted_again
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         await asyncio.sleep(0)
@@ -185,6 +189,16 @@ def test_renewing_an_expired_lease_waits_for_its_revocation() -> None:
         member.lessor.check_invariants()
 
     run(scenario)
+
+
+def test_refused_revocations_and_grants_postpone_an_expiry_only_once() -> None:
+    member = Member()
+    member.lessor.grant(7, 10, member.now)
+    for attempt, applied in enumerate((0, 4, 5)):
+        assert not member.log
+        member.applied_index, member.granted_again = applied, {7: applied + 5}
+        member.leases.propose_due(11 + attempt * LEASE_REVOKE_RETRY_SECONDS)
+    assert [number for number, _, _ in member.log] == [requests.LEASE_REVOKE]
 
 
 def test_a_revocation_is_repeated_only_after_an_error() -> None:

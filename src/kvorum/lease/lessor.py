@@ -427,6 +427,10 @@ class Lessor:
         self._revoke_allowance -= len(found)
         return found
 
+    def has_expired(self, lease_id: int) -> bool:
+        """Return whether ``expired`` has returned a lease that is not revoked yet."""
+        return name_of(lease_id) in self._expired
+
     @property
     def next_expiry_at(self) -> float | None:
         """A lower bound of the next expiry; None if no lease expires."""

@@ -491,6 +491,11 @@ class RawNode:
         start = max(index + 1, self.first_index)
         return self._raft.log.slice(start, max(start, self.commit + 1))
 
+    def entries_after(self, index: int) -> list[Entry]:
+        """Return the same as ``committed_after``, and then the entries that are not committed."""
+        start = max(index + 1, self.first_index)
+        return self._raft.log.slice(start, max(start, self.last_index + 1))
+
     def status(self) -> Status:
         """Return a copy of the current state."""
         raft, log = self._raft, self._raft.log

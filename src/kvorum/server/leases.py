@@ -128,6 +128,9 @@ class LeaseHost(Protocol):
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""
 
+    def leases_granted_again(self) -> dict[int, int]:
+        """Return the leases that unapplied entries may revoke and grant again, with the grant's index."""
+
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return once a majority has confirmed the leader after this call. Raises EtcdError.
 
@@ -171,6 +174,8 @@ class Leases:
         """Leases whose revocation may be in the log, and is not applied yet."""
         self._failed: Final[deque[tuple[int, int, int]]] = deque()
         """Those whose revocation has failed or timed out: term, index of the log's end then, and lease."""
+        self._postponed: dict[int, int] = {}
+        """Expired leases whose revocation waits until an index is applied."""
         self._waiting_for_log: Final[dict[object, Sequence[int]]] = {}
         """The leases of the renewals that wait for entries."""
         self.batches: Final = RenewalBudget()
@@ -202,6 +207,7 @@ class Leases:
         self.lessor.continue_election()
         self._allow_retries()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
+        expired = self._without_postponed(expired)
         self._revoking.update(expired)
         batch: list[tuple[int, bytes, Done]] = [
             (
@@ -216,6 +222,19 @@ class Leases:
             batch.append((requests.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
         if batch:
             self._member.propose_as_leader(batch)
+
+    def _without_postponed(self, expired: list[int]) -> list[int]:
+        """Leave out the leases whose ID the log may give to a new lease. The revocation would end that one.
+
+        The lessor returns such a lease again after some seconds, unless it is gone. Each lease waits only
+        once, because a client without permissions can add refused revocations and grants all the time.
+        """
+        postponed = {one: index for one, index in self._postponed.items() if self.lessor.has_expired(one)}
+        if expired:
+            granted = self._member.leases_granted_again()
+            postponed = {one: granted[one] for one in expired if one in granted} | postponed
+        self._postponed = postponed
+        return [one for one in expired if postponed.get(one, 0) <= self._member.applied_index]
 
     def _revoked(self, lease_id: int, result: Result) -> None:
         if result.error is None:
