@@ -19,7 +19,7 @@ Source: etcd ``server/etcdserver/server.go`` (AddMember, ..., configure, applyCo
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, final
@@ -235,7 +235,9 @@ class Reconfigure:
     async def _promote(self, member_id: int, token: str) -> list[MemberInfo]:
         to_leader = self.to_leader
         deadline = self._timers.time() + self._timeout_seconds
-        while to_leader is not None and not self._raft.is_leader:
+        while to_leader is not None:
+            with suppress(errors.ERR_NOT_LEADER):
+                return await self.promote_as_leader(member_id)
             try:
                 members = await to_leader.promote(member_id, token)
             except UnknownOutcomeError:
@@ -261,8 +263,6 @@ class Reconfigure:
 
     async def promote_as_leader(self, member_id: int) -> list[MemberInfo]:
         """Promote a learner as ``promote_member`` does, or raise ERR_NOT_LEADER."""
-        if not self._raft.is_leader:
-            raise errors.ERR_NOT_LEADER
         members = await self._configure(
             conf_changes.promoting(member_id), partial(self._check_promotion, member_id)
         )
@@ -270,14 +270,15 @@ class Reconfigure:
         return members
 
     def _check_promotion(self, member_id: int) -> None:
-        """Raise an error if a learner lags, or if the strict check fails. Applying rejects an unknown ID.
+        """Raise an error if this member does not lead, or the learner lags. Applying rejects an unknown ID.
 
-        This runs again when the earlier changes are applied, because one of them may add the learner. If this
-        member no longer leads then, it has no information about the learner.
+        This runs again when the earlier changes are applied, because one of them may add the learner.
         """
+        if not self._raft.is_leader:
+            raise errors.ERR_NOT_LEADER
         progress = self._raft.status().progress
         learner, own = progress.get(member_id), progress.get(self._cluster.local_id)
-        if own is None or (learner is not None and learner.match < own.match * limits.LEARNER_READY_SHARE):
+        if learner is not None and own is not None and learner.match < own.match * limits.LEARNER_READY_SHARE:
             raise errors.ERR_LEARNER_NOT_READY
         self._strict.before_promote(member_id)
 
