@@ -131,8 +131,8 @@ class Follower:
     def may_change_lease(self, lease_id: int) -> bool:
         return False
 
-    def leases_granted_again(self) -> dict[int, int]:
-        return {}
+    def lease_restarted_at(self, lease_id: int) -> int:
+        return 0
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return at once, as if a majority had confirmed the leader."""

@@ -6,7 +6,13 @@ from pathlib import Path
 from kvorum import errors
 from kvorum.cluster import conf_changes
 from kvorum.cluster.membership import MemberInfo
-from kvorum.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
+from kvorum.proto.rpc_pb2 import (
+    LeaseCheckpoint,
+    LeaseCheckpointRequest,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+)
 from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
 from tests.support.simulated import leader_of, propose, simulate
@@ -61,3 +67,60 @@ def test_refused_grants_do_not_delay_an_expiry(tmp_path: Path) -> None:
         assert node.lessor.revoked == 1
 
     simulate(scenario, tmp_path)
+
+
+async def _remaining_after_a_change_of_leader(cluster: SimulatedCluster, lease_id: int) -> float:
+    """Return how long the next leader lets a lease live. It counts from the lease's checkpoint."""
+    await asyncio.sleep(1)
+    cluster.crashed(await leader_of(cluster), power=False)
+    node = (await leader_of(cluster)).require().node
+    ((expiry, _),) = node.lessor.expiries([lease_id])
+    return expiry - node.lease_clock.time()
+
+
+def test_the_checkpoint_of_a_lease_does_not_shorten_a_new_one_with_its_id(tmp_path: Path) -> None:
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
+        await asyncio.sleep(299.9)
+        cluster.network.cuts = {(leader.id, member.id) for member in cluster.members}
+        cluster.loop.call_later(0.4, cluster.network.cuts.clear)  # the checkpoint is due meanwhile
+        await asyncio.gather(
+            propose(leader, requests.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
+            propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3600)),
+        )
+        assert await _remaining_after_a_change_of_leader(cluster, 7) > 3590
+
+    simulate(scenario, tmp_path)
+
+
+def test_no_checkpoint_follows_a_reset_that_is_not_applied(tmp_path: Path) -> None:
+    """The reset is that of a cancelled renewal. After it, the next renewal would not reset the checkpoint."""
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
+        await asyncio.sleep(299.9)
+        cluster.network.cuts = {(leader.id, member.id) for member in cluster.members}
+        cluster.loop.call_later(0.4, cluster.network.cuts.clear)
+        reset = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=7)])
+        await propose(leader, requests.LEASE_CHECKPOINT, reset)
+        assert await _remaining_after_a_change_of_leader(cluster, 7) > 300
+
+    simulate(scenario, tmp_path)
+
+
+def test_a_waiting_promotion_goes_to_the_next_leader(tmp_path: Path) -> None:
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        node = leader.require().node
+        other = next(member for member in cluster.members if member is not leader)
+        cluster.oracle.promotions[other.id] += 1
+        node.reconfigure.propose(conf_changes.updating(node.cluster.members[other.id]), lambda _: None)
+        leader.require().parts.raft.transfer_leadership(other.id)
+        promoting = leader.require().process.result_of(lambda: node.reconfigure.promote_member(other.id))
+        outcome = await asyncio.gather(promoting, return_exceptions=True)
+        assert await leader_of(cluster) is other
+        assert list(outcome) == [errors.ERR_MEMBER_NOT_LEARNER()]  # only a leader's log gives this answer
+
+    simulate(scenario, tmp_path, streams=True)

@@ -436,15 +436,20 @@ class Lessor:
         """A lower bound of the next expiry; None if no lease expires."""
         return self._deadlines.next_at()
 
-    def due_checkpoints(self, now: float) -> list[tuple[int, int]]:
-        """Return checkpoints (ID, remaining TTL) to propose now, at most as many as one entry may have."""
+    def due_checkpoints(
+        self, now: float, is_outdated: Callable[[int], object] = lambda _: False
+    ) -> list[tuple[int, int]]:
+        """Return checkpoints (ID, remaining TTL) to propose now, at most as many as one entry may have.
+
+        ``is_outdated`` is true for a lease that the log may give a new deadline. It skips this checkpoint.
+        """
         found: list[tuple[int, int]] = []
         for _, name in self._checkpoints.take(now, MAX_LEASE_CHECKPOINTS_PER_ENTRY):
             left = self._expiry(name) - now
             if left <= 0:
                 continue
             remaining = -int(-left // 1)
-            if remaining < self._ttl[name]:
+            if remaining < self._ttl[name] and not is_outdated(number_of(name)):
                 found.append((number_of(name), remaining))
                 self._proposed.add(name)
             # The next checkpoint follows even if the entry is lost, or the lease has just been renewed.

@@ -1,7 +1,10 @@
-"""What the entries that a member has not applied yet mean for renewals and expiries of leases.
+"""What the entries that a member has not applied yet mean for leases.
 
 A renewal must not wait for these entries, because that can take longer than the lease lives. But a faster
 member may have applied them, and answered a grant or a revocation already.
+
+The leader proposes expiries and checkpoints for the leases that it has applied. They enter the log after
+these entries, which may have renewed a lease or given its ID to a new one.
 """
 
 from collections import OrderedDict
@@ -12,64 +15,96 @@ from typing import Final, final
 from google.protobuf.message import DecodeError
 
 from kvorum.proto.go_messages import parse_from_go
-from kvorum.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
+from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
+from kvorum.server.requests import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE
 
-_REQUESTS: Final[dict[int, type[LeaseGrantRequest | LeaseRevokeRequest]]] = {
-    requests.LEASE_GRANT: LeaseGrantRequest,
-    requests.LEASE_REVOKE: LeaseRevokeRequest,
-}
-_TAGS: Final = tuple(bytes([number << 3 | 2]) for number in _REQUESTS)
-"""Kvorum and etcd begin the entries of these requests so. Decoding all entries on each tick would be slow."""
+_TAGS: Final = tuple(bytes([number << 3 | 2]) for number in (LEASE_GRANT, LEASE_REVOKE, LEASE_CHECKPOINT))
+"""Kvorum and etcd begin the entries of these requests so. An expiry does not decode the other entries."""
+
+
+@final
+class _LastIndexes:
+    """The index of the last entry for each request number and lease, in the order of the log."""
+
+    def __init__(self) -> None:
+        self._indexes: Final[OrderedDict[tuple[int, int], int]] = OrderedDict()
+        self.read_index = 0
+        """The last entry that was searched."""
+
+    def get(self, number: int, lease_id: int) -> int:
+        """Return the index, or 0."""
+        return self._indexes.get((number, lease_id), 0)
+
+    def note(self, index: int, number: int, lease_id: int) -> None:
+        """Add an entry, which is the newest one."""
+        self._indexes[number, lease_id] = index
+        self._indexes.move_to_end((number, lease_id))
+
+    def forget(self, applied: int) -> None:
+        """Remove the entries that are applied."""
+        while self._indexes and next(iter(self._indexes.values())) <= applied:
+            self._indexes.popitem(last=False)
 
 
 @final
 class LeaseBacklog:
-    """Finds grants and revocations in these entries. It reads them only if asked, and for renewals once."""
+    """Finds the requests about leases in these entries. Each method reads an entry at most once."""
 
     def __init__(self, raft: RawNode) -> None:
         self._raft: Final = raft
-        self._read_index = 0
-        self._changed_at: Final[OrderedDict[tuple[int, int], int]] = OrderedDict()
-        """By request number and lease: the index of the last such entry, in the order of the log."""
+        self._committed: Final = _LastIndexes()
+        self._logged = _LastIndexes()
+        """Also entries that are not committed, but of the grants only those that follow a revocation."""
+        self._logged_term = 0
+        """The term for which ``_logged`` is valid. During its term, a leader replaces no entry."""
 
     def may_change(self, lease_id: int, applied: int, *, exists: bool) -> bool:
-        """Return whether entries after ``applied`` may revoke a lease that exists, or grant a missing one."""
-        if max(applied, self._read_index) < self._raft.commit:
-            self._read(applied)
-        number = requests.LEASE_REVOKE if exists else requests.LEASE_GRANT
-        return self._changed_at.get((number, lease_id), 0) > applied
+        """Return whether committed entries may revoke a lease that exists, or grant a missing one."""
+        committed = self._committed
+        if (start := max(applied, committed.read_index)) < self._raft.commit:
+            committed.forget(applied)
+            for change in _changes(self._raft.committed_after(start)):
+                committed.note(*change)
+            committed.read_index = self._raft.commit
+        return committed.get(LEASE_REVOKE if exists else LEASE_GRANT, lease_id) > applied
 
-    def _read(self, applied: int) -> None:
-        """Note the changes in new entries, and forget those that are applied."""
-        changed_at = self._changed_at
-        while changed_at and next(iter(changed_at.values())) <= applied:
-            changed_at.popitem(last=False)
-        for index, number, lease_id in _changes(self._raft.committed_after(max(applied, self._read_index))):
-            changed_at[number, lease_id] = index
-            changed_at.move_to_end((number, lease_id))
-        self._read_index = self._raft.commit
+    def restarted_at(self, lease_id: int, applied: int) -> int:
+        """Return the index of a leader's last entry that may give a lease's ID a new deadline, or 0.
 
-    def granted_again(self, applied: int) -> dict[int, int]:
-        """Return the leases that later entries may revoke and grant again, with the grant's index."""
-        revoked: set[int] = set()
-        granted: dict[int, int] = {}
-        entries = [entry for entry in self._raft.entries_after(applied) if entry.data.startswith(_TAGS)]
-        for index, number, lease_id in _changes(entries):
-            if number == requests.LEASE_REVOKE:
-                revoked.add(lease_id)
-            elif lease_id in revoked:
-                granted[lease_id] = index
-        return granted
+        Such an entry resets the lease's checkpoint, or grants the ID after a revocation.
+        """
+        if self._logged_term != self._raft.term:
+            self._logged, self._logged_term = _LastIndexes(), self._raft.term
+        logged = self._logged
+        logged.forget(applied)
+        if (start := max(applied, logged.read_index)) < self._raft.last_index:
+            entries = [entry for entry in self._raft.entries_after(start) if entry.data.startswith(_TAGS)]
+            for index, number, changed in _changes(entries):
+                if number != LEASE_GRANT or logged.get(LEASE_REVOKE, changed):
+                    logged.note(index, number, changed)
+            logged.read_index = self._raft.last_index
+        return max(logged.get(LEASE_GRANT, lease_id), logged.get(LEASE_CHECKPOINT, lease_id))
 
 
 def _changes(entries: Iterable[Entry]) -> Iterator[tuple[int, int, int]]:
-    """Yield the index, the request number and the lease of each grant and revocation."""
+    """Yield the index, the request number and the lease of each grant, revocation and reset."""
     for entry in entries:
         if entry.type == ENTRY_NORMAL and entry.data:
             _, number, body, _ = requests.decode(entry.data)
-            if number in _REQUESTS:
-                with suppress(DecodeError):  # such an entry changes nothing
-                    yield entry.index, number, parse_from_go(_REQUESTS[number], body).ID
+            for lease_id in _lease_ids(number, body):
+                yield entry.index, number, lease_id
+
+
+def _lease_ids(number: int, body: bytes) -> list[int]:
+    with suppress(DecodeError):  # such an entry changes nothing
+        if number == LEASE_GRANT:
+            return [parse_from_go(LeaseGrantRequest, body).ID]
+        if number == LEASE_REVOKE:
+            return [parse_from_go(LeaseRevokeRequest, body).ID]
+        if number == LEASE_CHECKPOINT:
+            checkpoints = parse_from_go(LeaseCheckpointRequest, body).checkpoints
+            return [checkpoint.ID for checkpoint in checkpoints if checkpoint.remaining_TTL <= 0]
+    return []

@@ -128,8 +128,8 @@ class LeaseHost(Protocol):
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""
 
-    def leases_granted_again(self) -> dict[int, int]:
-        """Return the leases that unapplied entries may revoke and grant again, with the grant's index."""
+    def lease_restarted_at(self, lease_id: int) -> int:
+        """Return the index of the last unapplied entry that may give a lease's ID a new deadline, or 0."""
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return once a majority has confirmed the leader after this call. Raises EtcdError.
@@ -207,7 +207,10 @@ class Leases:
         self.lessor.continue_election()
         self._allow_retries()
         expired = [lease_id for lease_id in self.lessor.expired(now) if lease_id not in self._revoking]
-        expired = self._without_postponed(expired)
+        self._postponed = {
+            one: index for one, index in self._postponed.items() if self.lessor.has_expired(one)
+        }
+        expired = [lease_id for lease_id in expired if not self._must_wait(lease_id)]
         self._revoking.update(expired)
         batch: list[tuple[int, bytes, Done]] = [
             (
@@ -217,24 +220,21 @@ class Leases:
             )
             for lease_id in expired
         ]
-        due = self.lessor.due_checkpoints(now)
+        due = self.lessor.due_checkpoints(now, self._member.lease_restarted_at)
         if due:
             batch.append((requests.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
         if batch:
             self._member.propose_as_leader(batch)
 
-    def _without_postponed(self, expired: list[int]) -> list[int]:
-        """Leave out the leases whose ID the log may give to a new lease. The revocation would end that one.
+    def _must_wait(self, lease_id: int) -> bool:
+        """Return whether an expiry must wait, because it might end a new lease with the same ID.
 
-        The lessor returns such a lease again after some seconds, unless it is gone. Each lease waits only
+        The lessor returns the lease again after some seconds, unless it is gone. Each lease waits only
         once, because a client without permissions can add refused revocations and grants all the time.
         """
-        postponed = {one: index for one, index in self._postponed.items() if self.lessor.has_expired(one)}
-        if expired:
-            granted = self._member.leases_granted_again()
-            postponed = {one: granted[one] for one in expired if one in granted} | postponed
-        self._postponed = postponed
-        return [one for one in expired if postponed.get(one, 0) <= self._member.applied_index]
+        if index := self._postponed.get(lease_id) or self._member.lease_restarted_at(lease_id):
+            self._postponed[lease_id] = index
+        return index > self._member.applied_index
 
     def _revoked(self, lease_id: int, result: Result) -> None:
         if result.error is None:
