@@ -120,3 +120,14 @@ def test_all_pages_are_accessible_and_fit(
     page.get_by_role("link", name="Members").click()
     expect(page.get_by_text("1 of 1 member answers")).to_be_visible()
     check()
+
+
+def test_a_wrong_access_key_does_not_replace_the_right_one(
+    page: Page, console: Console, client: Client
+) -> None:
+    """Any web page can send the browser to such an address."""
+    client.put("colour", "green")
+    visit(page, console)
+    other = page.context.new_page()
+    other.goto(f"http://{console.authority}/console/#access=wrong")
+    expect(rows(other)).to_have_text(["colour"])

@@ -49,6 +49,16 @@ def test_json_is_indented_as_by_python(page: Page, console: Console) -> None:
     assert found == [*(json.dumps(one, indent=2) for one in values), deep]
 
 
+def common_length(before: list[str], after: list[str]) -> int:
+    """Return the length of the longest common subsequence."""
+    row = [0] * (len(after) + 1)
+    for line in before:
+        above, row = row, [0]
+        for at, other in enumerate(after):
+            row.append(above[at] + 1 if line == other else max(row[at], above[at + 1]))
+    return row[-1]
+
+
 def test_a_difference_has_all_lines_of_both_values(page: Page, console: Console) -> None:
     chance = random.Random(3)
     sizes = [*(chance.randrange(12) for _ in range(1000)), 3000]
@@ -58,4 +68,5 @@ def test_a_difference_has_all_lines_of_both_values(page: Page, console: Console)
     for (before, after), lines in zip(pairs, found, strict=True):
         assert [line for mark, line in lines if mark != "+"] == before
         assert [line for mark, line in lines if mark != "-"] == after
+        assert len(lines) > 3000 or sum(mark == " " for mark, _ in lines) == common_length(before, after)
     assert "".join(mark for mark, _ in found[-1]) == "+  -  +"

@@ -1,10 +1,13 @@
 """The tree of keys, and how it follows the store."""
 
+import shutil
+
 from playwright.sync_api import Page, expect
 
-from kvorum.client import Client, Put, prefix
+from kvorum.client import Client, Delete, Put, prefix
 from tests.browser.steps import press, row, rows, value, visit
 from tests.support.console import Console
+from tests.support.process import Member
 
 
 def put_numbers(client: Client, start: str, count: int) -> None:
@@ -101,3 +104,28 @@ def test_the_keyboard_moves_through_the_tree(page: Page, console: Console, clien
     page.keyboard.press("ArrowLeft")
     page.keyboard.press("ArrowLeft")
     expect(rows(page)).to_have_text(["a/2", "z"])
+
+
+def test_counts_follow_the_store_without_a_new_listing(page: Page, console: Console, client: Client) -> None:
+    client.txn(then=[Put("a/1", ""), Put("b/1", ""), Put("b/2", "")])
+    visit(page, console)
+    expect(rows(page)).to_have_text(["a/1", "b/2"])
+    calls: list[str] = []
+    page.on("request", lambda request: calls.append(request.url))
+    client.txn(then=[Put("a/2", ""), Put("a/3/x", ""), Put("a/1", "again"), Delete("b/1")])
+    expect(rows(page)).to_have_text(["a/3", "b/1"])
+    assert not calls
+    client.delete("b/2")
+    expect(rows(page)).to_have_text(["a/3"])
+
+
+def test_the_tree_shows_an_older_store_after_a_restore(page: Page, kvorum: Member) -> None:
+    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+        for _ in range(5):
+            client.put("lost", "")
+        visit(page, console)
+        expect(rows(page)).to_have_text(["lost"])
+        kvorum.kill()
+        shutil.rmtree(kvorum.data_dir)
+        kvorum.start()
+        expect(page.get_by_role("heading", name="No keys")).to_be_visible()

@@ -9,6 +9,7 @@ from playwright.sync_api import Page, expect
 from kvorum.client import EVERYTHING, Client
 from tests.browser.steps import editor, press, row, rows, save, value, visit
 from tests.support.console import Console
+from tests.support.process import Member
 
 SCRIPTS: Final = (
     "<script>alert(1)<\\/script>",
@@ -167,8 +168,87 @@ def test_a_deleted_key_can_be_restored(page: Page, console: Console, client: Cli
         press(page, "Delete", "Delete")
         expect(page.get_by_text("This key was deleted")).to_be_visible()
         assert stored(client) == {}
-        press(page, "Restore its last value")
+        press(page, "Restore the value that was shown last")
         expect(page.locator("dialog")).to_contain_text("will not expire")
         press(page, "Restore")
         expect(value(page)).to_have_text("green")
     assert stored(client) == {b"colour": b"green"}
+
+
+def test_a_write_cannot_be_cancelled_while_it_runs(page: Page, kvorum: Member) -> None:
+    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+        client.put("colour", "green")
+        visit(page, console, "colour")
+        press(page, "Edit")
+        editor(page).fill("red")
+        kvorum.pause()
+        press(page, "Review and save", "Save")
+        expect(page.locator("dialog").get_by_role("button", name="Cancel")).to_be_disabled()
+        for _ in range(3):
+            page.keyboard.press("Escape")
+        expect(page.locator("dialog")).to_be_visible()
+        kvorum.resume()
+        expect(value(page)).to_have_text("red")
+
+
+def test_holding_enter_does_not_confirm(page: Page, console: Console, client: Client) -> None:
+    client.put("colour", "green")
+    visit(page, console, "colour")
+    press(page, "Edit")
+    page.get_by_role("button", name="Review and save").focus()
+    for _ in range(3):
+        page.keyboard.down("Enter")
+    page.keyboard.up("Enter")
+    assert page.locator("dialog").get_by_role("button", name="Save", exact=True).is_enabled()
+    press(page, "Cancel")
+    assert [kv.version for kv in client.range("colour")] == [1]
+
+
+_LINES: Final = "".join(f"line {number}\n" for number in range(2500))
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "added"),
+    [
+        (f"a\n{_LINES}b", f"first\n{_LINES}last", ["first", "last"]),
+        (_LINES, _LINES.upper(), ["LINE 0"]),
+        ("x" * 110_000 + "old\nb", "x" * 110_000 + "new\nlast", ["xnew", "last"]),
+        ("role=user", "role=\u202eresu", ["role=<U+202E>resu"]),
+    ],
+    ids=["many lines", "many changes", "a long line", "an invisible character"],
+)
+def test_the_difference_shows_what_is_written(
+    before: str, after: str, added: list[str], page: Page, console: Console, client: Client
+) -> None:
+    client.put("file", after)
+    client.put("file", before)
+    visit(page, console, "file")
+    page.get_by_role("button", name="Version 1").click()
+    press(page, "Restore")
+    expect(page.locator("dialog ins")).to_contain_text(added)
+
+
+@pytest.mark.parametrize("line", ["a" + "\u0301" * 99_000, "a\u05d0" * 50_000], ids=["accents", "directions"])
+def test_a_long_line_does_not_freeze_the_page(
+    line: str, page: Page, console: Console, client: Client
+) -> None:
+    """The time to lay out such a line grows with the square of its length: 15 to 25 s."""
+    client.put("file", line)
+    visit(page, console, "file")
+    assert value(page).text_content() == line
+    longest = "(pre) => Math.max(...[...pre.childNodes].map((node) => node.textContent.length))"
+    assert value(page).evaluate(longest) <= 2000
+
+
+def test_the_history_of_a_changing_key_reads_only_new_versions(
+    page: Page, console: Console, client: Client
+) -> None:
+    for number in range(1, 31):
+        client.put("counter", str(number))
+    visit(page, console, "counter")
+    expect(page.locator("key-history li")).to_have_count(20)
+    with page.expect_response("**/api/history") as response:
+        client.put("counter", "31")
+    assert [one["version"] for one in response.value.json()["versions"]] == [31, 30]
+    press(page, "Show older versions")
+    expect(page.locator("key-history .name")).to_have_text([str(number) for number in range(31, 0, -1)])

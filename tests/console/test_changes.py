@@ -1,7 +1,5 @@
 """The stream of changes."""
 
-import re
-import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,12 +7,12 @@ from kvorum.client import Client, Put, prefix
 from kvorum.console import limits
 from tests.support.console import Console
 from tests.support.process import Member
+from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
 
-def watchers(member: Member) -> int:
-    with urllib.request.urlopen(f"{member.url}/metrics") as response:
-        return int(re.findall(rb"^etcd_debugging_mvcc_watcher_total (\d+)", response.read(), re.MULTILINE)[0])
+def watchers(member: Member) -> float:
+    return metric(member.url, "etcd_debugging_mvcc_watcher_total")
 
 
 def next_news(messages: Iterator[Any]) -> Any:
@@ -45,8 +43,8 @@ def test_too_many_changes_make_the_page_read_again(console: Console, client: Cli
         deleted = client.delete(prefix("many/")).revision
         assert next_news(messages) == {"busy": True}
         assert next(messages) == {"since": deleted}
-        client.put("later", "")
-        assert next_news(messages) == {"changes": [{"key": "later", "kind": "created"}]}
+        later = client.put("later", "").revision
+        assert next_news(messages) == {"changes": [{"key": "later", "kind": "created", "revision": later}]}
 
 
 def test_the_watch_ends_with_its_page(kvorum: Member) -> None:

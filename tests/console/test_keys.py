@@ -11,8 +11,12 @@ from kvorum.client import EVERYTHING, Client, Put
 from kvorum.console import limits
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
+from tests.support.streams import metric
 
 Row = tuple[bytes, int | None]
+_RANGE_CALLS = (
+    'grpc_server_started_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}'
+)
 
 
 def put_all(client: Client, keys: Iterable[bytes]) -> None:
@@ -53,9 +57,9 @@ def test_the_tree_equals_a_model(seed: int, console: Console, client: Client) ->
 
 
 def test_a_wide_branch_comes_in_parts(console: Console, client: Client) -> None:
-    put_all(client, (b"wide/%04d" % number for number in range(2 * limits.KEYS_PER_READ + 1)))
+    put_all(client, (b"wide/%04d" % number for number in range(2 * limits.ROWS + 1)))
     parts = listings(console, b"wide/", b"/")
-    assert [len(part) for part in parts] == [limits.KEYS_PER_READ, limits.KEYS_PER_READ, 1]
+    assert [len(part) for part in parts] == [limits.ROWS, limits.ROWS, 1]
 
 
 def test_very_long_keys_come_in_small_parts(kvorum: Member) -> None:
@@ -139,3 +143,12 @@ def test_the_oldest_version_after_a_compaction_can_be_read(console: Console, cli
     assert console.call("get", key="colour", revision=versions[1]["read_at"])["kv"]["value"] == "green"
     with pytest.raises(RefusedCallError, match="410 compacted"):
         console.call("get", key="colour", revision=versions[1]["mod_revision"])
+
+
+def test_branches_of_a_middle_size_are_read_together(kvorum: Member) -> None:
+    """A member of etcd counts all further keys for each read, so one read for each branch takes very long."""
+    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+        put_all(client, (b"%02d/%d" % (branch, number) for branch in range(40) for number in range(250)))
+        parts = listings(console, b"", b"/")
+    assert [count for part in parts for _, count in part] == [250] * 40
+    assert 0 < metric(kvorum.url, _RANGE_CALLS) < 40

@@ -87,7 +87,7 @@ def test_the_console_works(kvorum: Member) -> None:
         with console.stream("changes", prefix="") as messages:
             assert next(messages) == {"since": 1}
             console.call("put", key="colour", value="green", mod_revision=0)
-            assert next(messages) == {"changes": [{"key": "colour", "kind": "created"}]}
+            assert next(messages) == {"changes": [{"key": "colour", "kind": "created", "revision": 2}]}
 
 
 if _WINDOWS_PYTHON:

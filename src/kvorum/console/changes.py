@@ -45,7 +45,7 @@ async def _gather(watch: AsyncWatch) -> list[Answer] | None:
         size += sum(len(event.key) for event in events)
         if size > limits.PAGE_BYTES:
             return None
-        changes += ({"key": event.key, "kind": _kind(event)} for event in events)
+        changes += ({"key": event.key, "kind": _kind(event), "revision": event.revision} for event in events)
         left = deadline - time.monotonic()
         events = await watch.batch(wait_seconds=left) if left > 0 else ()
     return changes

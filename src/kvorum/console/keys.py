@@ -27,8 +27,8 @@ from kvorum.key_range import prefix_end
 async def list_branch(client: AsyncClient, call: CallArguments) -> Answer:
     """Return the first rows of the branch ``prefix``, from the key ``start`` on.
 
-    A row is a key, or a branch with the number of its keys. ``next`` is the ``start`` of the next listing.
-    The rows include at least all changes up to ``revision``.
+    A row is a key, or a branch with the ``count`` of its keys at a ``revision``. ``next`` is the ``start`` of
+    the next listing. The rows include at least all changes up to the listing's ``revision``.
     """
     branch, separator = call.data("prefix"), call.data("separator")
     keys = prefix(branch)
@@ -37,29 +37,36 @@ async def list_branch(client: AsyncClient, call: CallArguments) -> Answer:
     rows: list[Answer] = []
     size = revision = 0
     while True:
-        page = await _read_keys(client, KeyRange(start, keys.end))
+        is_small = bool(rows) and rows[-1].get("count", 1) < limits.SMALL_BRANCH_KEYS
+        limit = limits.MANY_KEYS_PER_READ if is_small else limits.ROWS
+        page = await _read_keys(client, KeyRange(start, keys.end), limit)
         revision = revision or page.revision
         found = _rows(page, len(branch), separator)
         for row in found:
             if row is found[-1] and "count" in row and page.more:  # the branch may continue after the page
-                row["count"] = await client.count(prefix(row["key"]))
+                counted = await _read_keys(client, prefix(row["key"]), 1)
+                row |= {"count": counted.total, "revision": counted.revision}
             rows.append(row)
             size += len(row["key"])
-            if size >= limits.PAGE_BYTES:
+            if len(rows) == limits.ROWS or size >= limits.PAGE_BYTES:
                 break
         is_complete = not found or (rows[-1] is found[-1] and not page.more)
         after = None if is_complete else _after(rows[-1])
-        is_full = len(rows) >= limits.KEYS_PER_READ or size >= limits.PAGE_BYTES
-        if after is None or is_full or time.monotonic() > deadline:
+        if (
+            after is None
+            or len(rows) == limits.ROWS
+            or size >= limits.PAGE_BYTES
+            or time.monotonic() > deadline
+        ):
             return {"rows": rows, "next": after, "revision": revision}
         start = after
 
 
-async def _read_keys(client: AsyncClient, keys: KeyRange) -> KeyValues:
+async def _read_keys(client: AsyncClient, keys: KeyRange, limit: int) -> KeyValues:
     try:
-        return await client.range(keys, limit=limits.KEYS_PER_READ, keys_only=True)
+        return await client.range(keys, limit=limit, keys_only=True)
     except EtcdError as error:
-        if error.code != RESOURCE_EXHAUSTED:
+        if error.code != RESOURCE_EXHAUSTED or limit <= limits.LONG_KEYS_PER_READ:
             raise
     return await client.range(keys, limit=limits.LONG_KEYS_PER_READ, keys_only=True)
 
@@ -74,7 +81,7 @@ def _rows(page: KeyValues, depth: int, separator: bytes) -> list[Answer]:
             continue
         branch = kv.key[: at + len(separator)]
         if not rows or rows[-1]["key"] != branch:
-            rows.append({"key": branch, "count": 0})
+            rows.append({"key": branch, "count": 0, "revision": page.revision})
         rows[-1]["count"] += 1
     return rows
 
@@ -105,9 +112,10 @@ async def history(client: AsyncClient, call: CallArguments) -> Answer:
     """Return the versions of ``key`` from ``revision`` back to its creation, newest first.
 
     ``read_at`` is a revision at which a version can be read. Its own revision may be compacted. ``next`` is
-    the ``revision`` for older versions. ``compacted`` says that a compaction has removed them.
+    the ``revision`` for older versions. ``compacted`` says that a compaction has removed them. The answer
+    ends early with the version of the revision ``known``.
     """
-    key, revision = call.key(), call.revision("revision")
+    key, revision, known = call.key(), call.revision("revision"), call.revision("known", 0)
     deadline = time.monotonic() + limits.PAGE_SECONDS
     versions: list[Answer] = []
     while True:
@@ -122,7 +130,7 @@ async def history(client: AsyncClient, call: CallArguments) -> Answer:
         if kv is None or kv.version == 1:
             return {"versions": versions, "next": None, "compacted": False}
         revision = kv.mod_revision - 1
-        if len(versions) == limits.VERSIONS or time.monotonic() > deadline:
+        if kv.mod_revision == known or len(versions) == limits.VERSIONS or time.monotonic() > deadline:
             return {"versions": versions, "next": revision, "compacted": False}
 
 

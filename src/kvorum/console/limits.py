@@ -19,15 +19,20 @@ STATUS_SECONDS: Final = 2.0
 """How long a member may take to send its status. The page of members waits for the slowest one."""
 
 # --- keys ---------------------------------------------------------------------------------------------------
-KEYS_PER_READ: Final = 200
-"""Keys in one read for the tree. It is also the number of rows after which a listing ends."""
+ROWS: Final = 200
+"""Rows in one listing of the tree. Its first read has as many keys."""
+MANY_KEYS_PER_READ: Final = 5000
+"""Keys in a read that follows small branches. etcd counts the whole range for each read, so one read for each
+branch would take far longer."""
+SMALL_BRANCH_KEYS: Final = 1000
+"""The size of such a branch. It is cheaper to count a larger one than to read its keys."""
 LONG_KEYS_PER_READ: Final = 8
-"""The same if the answer with KEYS_PER_READ keys is too large."""
+"""Keys in a read if the answer with more keys is too large."""
 PAGE_BYTES: Final = 1024 * 1024
 """Bytes of keys after which a listing or a message about changes ends."""
 PAGE_SECONDS: Final = 0.5
-"""Time after which a listing or a part of a history ends, so that the browser shows it. etcd counts the whole
-range for each read, which takes up to half a second with a million keys."""
+"""Time after which a listing or a part of a history ends, so that the browser shows it. One read of etcd
+takes up to half a second with a million keys."""
 VERSIONS: Final = 20
 """Versions of a key in one part of its history. Each takes one read."""
 PREVIEW_BYTES: Final = 120

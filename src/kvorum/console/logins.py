@@ -95,5 +95,5 @@ async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
                     ranges[KeyRange(permission.start, permission.end)] = None
     return [
         {"start": keys.start, "end": keys.end, "is_prefix": keys == prefix(keys.start)}
-        for keys in sorted(ranges)[: limits.KEYS_PER_READ]
+        for keys in sorted(ranges)[: limits.ROWS]
     ]

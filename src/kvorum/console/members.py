@@ -30,7 +30,7 @@ async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
     try:
         return await client.maintenance.status(endpoint)
     except EtcdError as error:
-        return error.message
+        return error.message.replace("no member answers", "it does not answer")
 
 
 async def _status_of(

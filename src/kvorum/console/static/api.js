@@ -14,15 +14,19 @@ export class CallError extends Error {
 /** Sends the event `access` or `login` when a call fails because one of them is missing. */
 export const refusals = new EventTarget();
 
-/** Move the access key from the address to the storage of all tabs. Return whether the address had one. */
-export function takeAccessKey() {
-  const found = /^#access=([\w-]+)$/.exec(location.hash);
-  if (found) {
-    localStorage.setItem(ACCESS_KEY, found[1]);
-    sessionStorage.removeItem(LOGIN);
-    history.replaceState(null, "", location.pathname);
-  }
-  return found !== null;
+/**
+ * Move an access key from the address to the storage of all tabs. Any web page can open an address, so a key
+ * that the console refuses does not replace the stored one.
+ */
+export async function takeAccessKey() {
+  const [, key] = /^#access=([\w-]+)$/.exec(location.hash) ?? [];
+  if (!key) return;
+  history.replaceState(null, "", location.pathname);
+  if (key === localStorage.getItem(ACCESS_KEY)) return;
+  const check = fetch("api/about", { method: "POST", headers: { Authorization: `Bearer ${key}` } });
+  if (!(await check.catch(() => null))?.ok) return;
+  localStorage.setItem(ACCESS_KEY, key);
+  sessionStorage.removeItem(LOGIN);
 }
 
 export async function logIn(user, password) {

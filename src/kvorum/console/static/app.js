@@ -14,6 +14,7 @@ let about = null;
 
 async function start() {
   try {
+    await takeAccessKey();
     about = await call("about");
     fill(main);
     showRoute();
@@ -57,14 +58,16 @@ function showInstead(content) {
   fill(main, h("div", { class: "alone" }, content));
 }
 
-function askForLogin() {
+/** Show the form for a login. `event.detail` says whether the user may continue without one. */
+function askForLogin(event) {
   if (main.querySelector("form.login")) return;
   const user = h("input", { autocomplete: "username", autocapitalize: "off", required: true });
   const password = h("input", { type: "password", autocomplete: "current-password" });
   const submit = h("button", { class: "primary" }, texts.logIn);
+  const cancel = event.detail?.isOptional && button(texts.cancel, start);
   const problem = h("div");
-  const onsubmit = async (event) => {
-    event.preventDefault();
+  const onsubmit = async (submission) => {
+    submission.preventDefault();
     submit.disabled = true;
     try {
       await logIn(user.value, password.value);
@@ -78,7 +81,16 @@ function askForLogin() {
   const fields = [field(texts.user, user), field(texts.password, password)];
   const advice = h("p", { class: "hint" }, texts.whyLogIn);
   showInstead(
-    h("form", { class: "login", onsubmit }, h("h2", {}, texts.logIn), advice, fields, problem, submit),
+    h(
+      "form",
+      { class: "login", onsubmit },
+      h("h2", {}, texts.logIn),
+      advice,
+      fields,
+      problem,
+      submit,
+      cancel,
+    ),
   );
   user.focus();
 }
@@ -87,6 +99,5 @@ refusals.addEventListener("login", askForLogin);
 refusals.addEventListener("access", () =>
   showInstead(emptyState(texts.noAccess, h("p", {}, texts.errors.access))),
 );
-addEventListener("popstate", () => (takeAccessKey() || !about ? start() : showRoute()));
-takeAccessKey();
+addEventListener("popstate", () => (about && !location.hash.startsWith("#access=") ? showRoute() : start()));
 start();

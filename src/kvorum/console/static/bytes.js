@@ -7,6 +7,7 @@ const encoder = new TextEncoder();
 const CHARACTER = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
 /** Characters that are invisible, look like a space, or change the direction of the text. */
 const MISLEADING = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/u;
+const MISLEADING_IN_TEXT = new RegExp(`(?![\\t\\n\\r])${MISLEADING.source}`, "gu");
 const CONTROL = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/;
 const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
@@ -33,9 +34,16 @@ export function toText(bytes) {
   return CONTROL.test(bytes) ? null : decode(bytes);
 }
 
+/** Return a text with `<U+202E>` and the like for misleading characters. Tabs and line ends stay. */
+export function revealHidden(text) {
+  const code = (character) => character.codePointAt(0).toString(16).toUpperCase().padStart(4, "0");
+  return text.replace(MISLEADING_IN_TEXT, (character) => `<U+${code(character)}>`);
+}
+
 /** Return a key as one line, with `\xNN` for each byte that is not a visible character. */
 export function showKey(bytes) {
-  return bytes.replace(CHARACTER, (character) => {
+  return bytes.replace(CHARACTER, (character, at) => {
+    if (character === " " && (at === 0 || at === bytes.length - 1)) return "\\x20";
     if (character === "\\") return "\\\\";
     const text = character < "\x80" ? character : decode(character);
     return text === null || MISLEADING.test(text)
@@ -44,9 +52,11 @@ export function showKey(bytes) {
   });
 }
 
-/** Do the same as `showKey` with the first `most` bytes. A key may have a megabyte. */
+/** Do the same as `showKey`, but leave out the middle of a key that has more than `most` bytes. */
 export function showShortKey(bytes, most = 200) {
-  return bytes.length > most ? `${showKey(withoutSplitEnd(bytes.slice(0, most)))}…` : showKey(bytes);
+  if (bytes.length <= most) return showKey(bytes);
+  const end = bytes.slice(-most / 4).replace(/^[\x80-\xbf]{1,3}/, "");
+  return `${showKey(withoutSplitEnd(bytes.slice(0, most - most / 4)))}…${showKey(end)}`;
 }
 
 /** Remove the last character of UTF-8 if it has several bytes, because it may be incomplete. */

@@ -1,47 +1,60 @@
-// The difference between two lists of lines, by their longest common subsequence.
+// The difference between two lists of lines (Myers, "An O(ND) Difference Algorithm and Its Variations").
 
-/** The largest table to compute, in cells: about 20 ms. Beyond it, the changed part counts as replaced. */
-const MAX_CELLS = 4_000_000;
+/** The search ends after this many changed lines. All lines between the first and last change then count. */
+const MAX_CHANGES = 1000;
 
 /** Return pairs of a mark and a line. The mark is "-" (only in `before`), "+" (only in `after`) or " ". */
 export function diffLines(before, after) {
-  const shorter = Math.min(before.length, after.length);
-  let head = 0;
-  while (head < shorter && before[head] === after[head]) head++;
-  let tail = 0;
-  while (tail < shorter - head && before.at(-1 - tail) === after.at(-1 - tail)) tail++;
+  const [head, tail] = commonEnds(before, after);
+  const [removed, added] = [before, after].map((lines) => lines.slice(head, lines.length - tail));
   return [
     ...marked(" ", before.slice(0, head)),
-    ...diffMiddle(before.slice(head, before.length - tail), after.slice(head, after.length - tail)),
+    ...(shortestEdit(removed, added) ?? [...marked("-", removed), ...marked("+", added)]),
     ...marked(" ", before.slice(before.length - tail)),
   ];
+}
+
+/** Return how many items two lists or strings share at their beginning, and then at their end. */
+export function commonEnds(first, second) {
+  const shorter = Math.min(first.length, second.length);
+  let [head, tail] = [0, 0];
+  while (head < shorter && first[head] === second[head]) head++;
+  while (tail < shorter - head && first.at(-1 - tail) === second.at(-1 - tail)) tail++;
+  return [head, tail];
 }
 
 function marked(mark, lines) {
   return lines.map((line) => [mark, line]);
 }
 
-function diffMiddle(before, after) {
-  const width = after.length + 1;
-  const cells = (before.length + 1) * width;
-  if (cells > MAX_CELLS) return [...marked("-", before), ...marked("+", after)];
-  // Cell i * width + j has the number of common lines from before[i] and after[j] on.
-  const common = new Uint16Array(cells);
-  for (let i = before.length - 1; i >= 0; i--) {
-    for (let j = after.length - 1; j >= 0; j--) {
-      const at = i * width + j;
-      common[at] =
-        before[i] === after[j] ? common[at + width + 1] + 1 : Math.max(common[at + width], common[at + 1]);
-    }
+/** Return the marked lines with the fewest changes, or null if there are too many. */
+function shortestEdit(before, after) {
+  // A path has used `x` lines of `before` and `y` lines of `after`. Its last change has `mark`, and equal
+  // lines follow from `equalFrom` on. For each number of changes, the longest path for each x - y is kept.
+  const extend = (previous, mark, x, y) => {
+    const equalFrom = x;
+    while (x < before.length && y < after.length && before[x] === after[y]) [x, y] = [x + 1, y + 1];
+    return { previous, mark, equalFrom, x, y };
+  };
+  let paths = [extend(null, "", 0, 0)];
+  for (let changes = 1; changes <= MAX_CHANGES; changes++) {
+    const whole = paths.find(({ x, y }) => x === before.length && y === after.length);
+    if (whole) return linesOf(whole, before, after);
+    paths = [...paths, null].map((adding, at, shorter) => {
+      const removing = shorter[at - 1];
+      if (!removing || (adding && removing.x < adding.x)) return extend(adding, "+", adding.x, adding.y + 1);
+      return extend(removing, "-", removing.x + 1, removing.y);
+    });
   }
-  const lines = [];
-  let [i, j] = [0, 0];
-  while (i < before.length && j < after.length) {
-    if (before[i] === after[j]) {
-      lines.push([" ", before[i++]]);
-      j++;
-    } else if (common[(i + 1) * width + j] >= common[i * width + j + 1]) lines.push(["-", before[i++]]);
-    else lines.push(["+", after[j++]]);
+  return null;
+}
+
+function linesOf(last, before, after) {
+  const parts = [];
+  for (let path = last; path; path = path.previous) {
+    const { previous, mark } = path;
+    parts.push(marked(" ", before.slice(path.equalFrom, path.x)));
+    if (previous) parts.push([[mark, mark === "-" ? before[previous.x] : after[previous.y]]]);
   }
-  return [...lines, ...marked("-", before.slice(i)), ...marked("+", after.slice(j))];
+  return parts.reverse().flat();
 }

@@ -3,11 +3,11 @@
 import { call, failure } from "./api.js";
 import { fromText, parseHex, parseKey, showKey, toHex, toText } from "./bytes.js";
 import { confirmWrite } from "./confirm.js";
+import { diffView } from "./diff-view.js";
 import { button, errorBox, field, fill, h, redraw, toggle, warning } from "./dom.js";
 import { indentJson, isJson } from "./json.js";
 import { navigate } from "./router.js";
 import { texts } from "./texts.js";
-import { diffView } from "./values.js";
 
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
 const editors = new Map();
@@ -84,7 +84,8 @@ class KeyEditor extends HTMLElement {
   }
 
   get hasChanges() {
-    return this.#value !== (this.#base?.value ?? "");
+    const hasName = this.#keyInput !== null && this.#keyInput.value !== this.#keyInput.defaultValue;
+    return hasName || this.#value !== (this.#base?.value ?? "");
   }
 
   /** The bytes in the editor, or null for invalid hexadecimal digits. */

@@ -1,10 +1,14 @@
 // The versions of a key since its creation. A chosen version is compared with the current value.
 
 import { call, failure } from "./api.js";
-import { toHex, toText, withoutSplitEnd } from "./bytes.js";
+import { revealHidden, toHex, toText, withoutSplitEnd } from "./bytes.js";
+import { diffView } from "./diff-view.js";
 import { button, Component, errorBox, fill, h, redraw } from "./dom.js";
+import { throttled } from "./schedule.js";
 import { texts } from "./texts.js";
-import { diffView } from "./values.js";
+
+/** With this many rows, the next change of the key begins the list again. */
+const MAX_KEPT_VERSIONS = 200;
 
 export class KeyHistory extends Component {
   #key;
@@ -16,6 +20,7 @@ export class KeyHistory extends Component {
   #chosen = null;
   #comparison = null;
   #error = null;
+  #update;
 
   /** `onRestore` gets the key-value of a version. It is null if the console is read-only. */
   constructor(key, onRestore) {
@@ -25,8 +30,8 @@ export class KeyHistory extends Component {
   }
 
   start() {
-    this.#history = null;
-    this.#current = null;
+    [this.#history, this.#current] = [null, null];
+    this.#update = throttled(() => this.#attempt(() => this.#readNewer()), this.signal);
   }
 
   /** Show the history of a key-value. The rows stay while one of them is chosen, so that they do not move. */
@@ -35,23 +40,31 @@ export class KeyHistory extends Component {
     const isSameKey = kv.create_revision === this.#current?.create_revision;
     this.#current = kv;
     this.#choose(isSameKey && kv.value !== this.#chosen?.value ? this.#chosen : null);
-    if (!this.#chosen) this.#load(0, []);
+    if (!this.#chosen) this.#update();
   }
 
-  /** Read the versions from a revision back, and show them after `newer`. 0 is now. */
-  async #load(revision, newer) {
-    const current = this.#current;
-    await this.#attempt(async () => {
-      const part = await call("history", { key: this.#key, revision }, this.signal);
-      if (current === this.#current || !this.#history)
-        this.#history = { ...part, versions: [...newer, ...part.versions] };
-    });
+  /** Read the versions after the first row. Each read has the whole value, so known rows are kept. */
+  async #readNewer() {
+    const former = this.#history;
+    const known = former?.versions.length < MAX_KEPT_VERSIONS ? former.versions[0]?.mod_revision : undefined;
+    if (known === this.#current.mod_revision) return;
+    const part = await call("history", { key: this.#key, revision: 0, known }, this.signal);
+    const meets = known && part.versions.at(-1)?.mod_revision === known;
+    const older = this.#history;
+    this.#history = meets ? { ...older, versions: [...part.versions, ...older.versions.slice(1)] } : part;
+  }
+
+  async #readOlder() {
+    const { next } = this.#history;
+    const part = await call("history", { key: this.#key, revision: next }, this.signal);
+    const newer = this.#history;
+    if (newer?.next === next) this.#history = { ...part, versions: [...newer.versions, ...part.versions] };
   }
 
   async #open({ mod_revision, read_at }) {
     if (mod_revision === this.#chosen?.mod_revision) {
       this.#choose(null);
-      if (this.#history.versions[0].mod_revision < this.#current.mod_revision) await this.#load(0, []);
+      this.#update();
     } else {
       const read = async () => (await call("get", { key: this.#key, revision: read_at }, this.signal)).kv;
       await this.#attempt(async () => this.#choose(await read()));
@@ -91,7 +104,7 @@ export class KeyHistory extends Component {
         versions.map((version) => this.#row(version)),
       ),
       this.#error && errorBox(this.#error),
-      next && button(texts.olderVersions, () => this.#load(next, versions), { name: "older" }),
+      next && button(texts.olderVersions, () => this.#attempt(() => this.#readOlder()), { name: "older" }),
       compacted && h("p", { class: "hint" }, texts.olderAreCompacted),
     );
   }
@@ -116,5 +129,6 @@ export class KeyHistory extends Component {
 customElements.define("key-history", KeyHistory);
 
 function preview({ preview: bytes, size }) {
-  return (toText(bytes.length < size ? withoutSplitEnd(bytes) : bytes) ?? toHex(bytes)).replace(/\s+/g, " ");
+  const text = toText(bytes.length < size ? withoutSplitEnd(bytes) : bytes) ?? toHex(bytes);
+  return revealHidden(text).replace(/\s+/g, " ");
 }

@@ -9,6 +9,8 @@ import { texts } from "./texts.js";
 
 /** Rows that a branch shows at first, and that "Show more" adds. */
 const ROWS = 200;
+/** Changes that wait for the end of a listing. With more, the branch is listed again. */
+const WAITING_CHANGES = 5000;
 /** Branches open by themselves only to this depth. One key can have a million separators. */
 const SELF_OPENING_DEPTH = 16;
 
@@ -16,6 +18,7 @@ export class KeyTree extends Component {
   #root;
   #about;
   #problem = h("div");
+  #hasWatched = false;
   /** The key that the page shows. */
   selected = "";
 
@@ -40,19 +43,22 @@ export class KeyTree extends Component {
     for (const branch of this.#root.openBranches()) branch.showSelection();
   }
 
-  /** Show changes from the stream. Only new and deleted keys change the rows. */
+  /** Show changes from the stream. */
   apply(changes) {
-    for (const branch of this.#root.openBranches()) {
-      const own = changes.filter(({ key }) => key.startsWith(branch.prefix));
-      branch.flash(own);
-      branch.isStale ||= own.some(({ kind }) => kind !== "changed");
-    }
+    for (const branch of this.#root.openBranches()) branch.apply(changes);
     this.refresh();
   }
 
-  /** List the branches again that may lack changes up to a revision. */
+  /**
+   * List the branches again that may lack changes before a watch that has begun at a revision. After the
+   * first watch, these are all branches: the cluster may have been restored, with lower revisions.
+   */
   refreshBefore(revision) {
-    for (const branch of this.#root.openBranches()) branch.staleBefore = revision;
+    for (const branch of this.#root.openBranches()) {
+      branch.staleBefore = revision;
+      branch.isStale ||= this.#hasWatched;
+    }
+    this.#hasWatched = true;
     this.refresh();
   }
 
@@ -88,7 +94,9 @@ export class KeyTree extends Component {
       return texts.keyRange(showShortKey(start), end === "\0" ? "" : showShortKey(end));
     };
     const items = ranges.map((range) => h("li", { class: "code" }, item(range)));
-    const logIn = button(texts.otherUser, () => refusals.dispatchEvent(new Event("login")));
+    const askForLogin = () =>
+      refusals.dispatchEvent(new CustomEvent("login", { detail: { isOptional: true } }));
+    const logIn = button(texts.otherUser, askForLogin);
     return h(
       "div",
       {},
@@ -117,19 +125,23 @@ customElements.define("key-tree", KeyTree);
 class Branch {
   #tree;
   #depth;
-  /** By key: `item` and `element`. The row of a branch also has `count`, and `branch` while it is open. */
+  /** By key: `item` and `element`. A branch also has `counter`, `count`, `revision`, and `branch` if open. */
   #rows = new Map();
   #wanted = ROWS;
   /** The revision of the last listing, or -1 before the first one. */
   #revision = -1;
+  /** The first key after the rows, or null if there are no more. */
+  #next = null;
   #loading = null;
+  /** The keys that were created or deleted while a listing runs. */
+  #waiting = [];
   #more = h(
     "li",
     {},
     button(texts.showMore, () => this.#showMore(), { class: "row more" }),
   );
   list = h("ul", {}, h("li", { class: "loading" }, texts.loading));
-  /** Whether keys were created or deleted since the last listing began. */
+  /** Whether the branch needs another listing. */
   isStale = false;
   /** A listing before this revision may lack changes that the stream has not reported. */
   staleBefore = 0;
@@ -159,9 +171,10 @@ class Branch {
     this.#loading?.abort();
     const loading = (this.#loading = new AbortController());
     const stop = AbortSignal.any([signal, loading.signal]);
-    [this.isStale, this.staleBefore] = [false, 0];
+    [this.isStale, this.staleBefore, this.#waiting] = [false, 0, []];
     try {
       await this.#list(stop);
+      this.#waiting.splice(0).forEach((change) => this.#count(change));
     } catch (error) {
       if (!stop.aborted) {
         this.isStale = true;
@@ -185,10 +198,10 @@ class Branch {
       );
       rows.push(...page.rows);
       [start, revision] = [page.next, revision || page.revision];
-      if (rows.length > this.#rows.size) this.#draw(rows, start !== null);
+      if (rows.length > this.#rows.size) this.#draw(rows, start);
     }
     this.#revision = revision;
-    this.#draw(rows, start !== null);
+    this.#draw(rows, start);
     if (isFirst) this.showSelection(rows.length === 1);
   }
 
@@ -197,18 +210,15 @@ class Branch {
     this.#tree.load(this);
   }
 
-  #draw(found, hasMore) {
-    this.#rows = new Map(
-      found.map(({ key, count }) => [key, this.#rows.get(key) ?? this.#newRow(key, count)]),
-    );
-    for (const { key, count } of found) {
-      if (count !== undefined) this.#rows.get(key).count.textContent = texts.number(count);
-    }
-    fill(
-      this.list,
-      [...this.#rows.values()].map(({ item }) => item),
-      hasMore && this.#more,
-    );
+  #draw(found, next) {
+    const rowOf = ({ key, count, revision }) => {
+      const row = this.#rows.get(key) ?? this.#newRow(key, count);
+      if (row.counter) row.counter.textContent = texts.number(count);
+      return [key, Object.assign(row, { count, revision })];
+    };
+    [this.#rows, this.#next] = [new Map(found.map(rowOf)), next];
+    const items = [...this.#rows.values()].map(({ item }) => item);
+    fill(this.list, items, next !== null && this.#more);
   }
 
   #newRow(key, count) {
@@ -218,8 +228,8 @@ class Branch {
       const isCurrent = key === this.#tree.selected;
       row.element = link({ page: "keys", key }, { class: "row", "aria-current": String(isCurrent) }, label);
     } else {
-      row.count = h("span", { class: "count" });
-      row.element = button([label, row.count], () => this.#toggle(key), {
+      row.counter = h("span", { class: "count" });
+      row.element = button([label, row.counter], () => this.#toggle(key), {
         class: "row",
         "aria-expanded": "false",
       });
@@ -249,21 +259,38 @@ class Branch {
     const { selected } = this.#tree;
     for (const [key, row] of this.#rows) {
       const opens = (opensAll || selected.startsWith(key)) && this.#depth < SELF_OPENING_DEPTH;
-      if (!row.count) row.element.setAttribute("aria-current", String(key === selected));
+      if (!row.counter) row.element.setAttribute("aria-current", String(key === selected));
       else if (opens && !row.branch) this.#toggle(key);
     }
   }
 
-  /** Highlight the rows of changed keys for a moment. */
-  flash(changes) {
-    const { separator } = this.#tree;
-    const rowKey = ({ key }) => {
-      const at = separator ? key.indexOf(separator, this.prefix.length) : -1;
-      return at < 0 ? key : key.slice(0, at + separator.length);
-    };
-    for (const key of new Set(changes.map(rowKey))) {
-      const row = this.#rows.get(key);
+  /** Highlight the rows of changed keys for a moment, and count new and deleted keys. */
+  apply(changes) {
+    const own = changes.filter(({ key }) => key.startsWith(this.prefix));
+    for (const row of new Set(own.map(({ key }) => this.#rows.get(this.#rowKey(key))))) {
       if (row && !row.branch) row.element.animate([{ backgroundColor: "var(--flash)" }, {}], 1200);
     }
+    for (const change of own.filter(({ kind }) => kind !== "changed")) {
+      if (!this.#loading) this.#count(change);
+      else if (this.#waiting.length < WAITING_CHANGES) this.#waiting.push(change);
+      else this.isStale = true;
+    }
+  }
+
+  /** Add a new or deleted key to the count of its row. If it adds or removes a row, a listing is needed. */
+  #count({ key, kind, revision }) {
+    const row = this.#rows.get(this.#rowKey(key));
+    if (revision <= (row?.revision ?? this.#revision) || (this.#next !== null && key >= this.#next)) return;
+    if (row?.counter) {
+      row.count += kind === "created" ? 1 : -1;
+      row.counter.textContent = texts.number(row.count);
+    }
+    this.isStale ||= !row?.count;
+  }
+
+  #rowKey(key) {
+    const { separator } = this.#tree;
+    const at = separator ? key.indexOf(separator, this.prefix.length) : -1;
+    return at < 0 ? key : key.slice(0, at + separator.length);
   }
 }

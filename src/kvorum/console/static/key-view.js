@@ -3,12 +3,13 @@
 import { call, failure } from "./api.js";
 import { showShortKey } from "./bytes.js";
 import { confirmWrite } from "./confirm.js";
+import { diffView } from "./diff-view.js";
 import { button, Component, emptyState, errorBox, fill, h, redraw, warning } from "./dom.js";
 import { editorOf, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { throttled } from "./schedule.js";
 import { texts } from "./texts.js";
-import { diffView, ValueView } from "./values.js";
+import { ValueView } from "./value-view.js";
 
 export class KeyView extends Component {
   #key;

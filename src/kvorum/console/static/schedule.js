@@ -1,9 +1,9 @@
 // Decides when a page calls the cluster. A hidden page makes no calls, and slow calls are made less often.
 
-/** The rest after a refresh, as a multiple of its time. So refreshes take a tenth of the time at most. */
+/** The rest after a refresh, as a multiple of its time. So refreshes take about a tenth of the time. */
 const REST_FACTOR = 9;
-/** The longest such wait. A refresh that has timed out has cost the member nothing. */
-const LONGEST_REST_MS = 10_000;
+/** The longest such rest. A refresh may also be slow because it has waited for an election. */
+const LONGEST_REST_MS = 30_000;
 
 /** Wait, but not longer than until the signal aborts. */
 export function sleep(milliseconds, signal) {

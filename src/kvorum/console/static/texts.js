@@ -22,11 +22,12 @@ export const texts = {
   loading: "Loading…",
   retry: "Try again",
   cancel: "Cancel",
+  waiting: "Waiting for the cluster…",
   close: "Close",
   noAccess: "This browser has no access",
   logIn: "Log in",
   logOut: (user) => `Log out ${user}`,
-  whyLogIn: "The cluster checks permissions. Use one of its users, as with etcdctl --user.",
+  whyLogIn: "The cluster checks permissions. Use one of its users, as with etcdctl.",
   user: "User",
   password: "Password",
 
@@ -42,7 +43,7 @@ export const texts = {
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
     read_only: "This console cannot change keys.",
     refused: "The cluster has refused the call.",
-    unavailable: "The cluster does not answer. Check --endpoints, and look at the members.",
+    unavailable: "The cluster does not answer. Check the endpoints, and look at the members.",
     uncertain: "There was no answer, but the change may have happened. It is safe to try again.",
   },
 
@@ -72,7 +73,7 @@ export const texts = {
   noSuchKey: "This key does not exist",
   whyNoSuchKey: "It appears here as soon as a client writes it.",
   wasDeleted: "This key was deleted",
-  restoreLast: "Restore its last value",
+  restoreLast: "Restore the value that was shown last",
   key: "Key",
   value: "Value",
   version: "Version",
@@ -100,6 +101,9 @@ export const texts = {
   difference: "Difference",
   sameValue: "The values are equal.",
   unchangedLines: (count) => counted(count, "unchanged line"),
+  moreLines: (count) => `and ${counted(count, "more line")}`,
+  omitted: (count) => `[${counted(count, "character")}]`,
+  comparedAsJson: "Shown as indented JSON. Spaces and line breaks outside strings are not compared.",
   diffIsCut: "The rest of the difference is too long to show.",
 
   // Changes

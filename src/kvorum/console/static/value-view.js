@@ -1,17 +1,15 @@
-// Shows a value, and the difference between two values.
+// Shows a value.
 
-import { hexDump, toArray, toHex, toText } from "./bytes.js";
-import { diffLines } from "./diff.js";
+import { hexDump, revealHidden, toArray, toText } from "./bytes.js";
 import { button, fill, h, redraw, toggle } from "./dom.js";
 import { indentJson, isJson } from "./json.js";
 import { texts } from "./texts.js";
 
 /** Characters of a value that are shown at first. A browser takes seconds to lay out a megabyte. */
 const SHOWN_CHARACTERS = 100_000;
-/** Lines of a difference that are shown, for the same reason. */
-const SHOWN_LINES = 2000;
-/** Unchanged lines before and after each change. */
-const CONTEXT_LINES = 3;
+/** The time to lay out some lines grows with the square of their length. 100,000 accents take 24 s. */
+const LONG_LINE = /(?<![^\n])([^\n]{2000,})/;
+const BOX = /[^]{1,2000}/gu;
 
 /** A value as JSON, text or hexadecimal bytes. Copy and Download always give the stored bytes. */
 export class ValueView extends HTMLElement {
@@ -56,10 +54,8 @@ export class ValueView extends HTMLElement {
       button(texts.download, () => download(value, this.#fileName), { class: "quiet", name: "download" }),
     );
     this.#content.dataset.form = form;
-    fill(
-      this.#content,
-      value ? whole.slice(0, isCut ? SHOWN_CHARACTERS : undefined) : h("em", {}, texts.emptyValue),
-    );
+    const shown = revealHidden(isCut ? whole.slice(0, SHOWN_CHARACTERS) : whole);
+    fill(this.#content, value ? boxed(shown) : h("em", {}, texts.emptyValue));
     fill(this, this.#bar, this.#content, isCut && button(texts.showAll, showAll));
   }
 }
@@ -84,36 +80,9 @@ function download(value, fileName) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** Return the changed lines between two values, with some lines around them. Null is a missing key. */
-export function diffView(before, after) {
-  if (before === after) return h("p", { class: "hint" }, texts.sameValue);
-  const lines = diffLines(...comparableLines(before, after));
-  const isNear = (at) =>
-    lines.slice(Math.max(at - CONTEXT_LINES, 0), at + CONTEXT_LINES + 1).some(([mark]) => mark !== " ");
-  const rows = [];
-  let [at, skipped, characters] = [0, 0, 0];
-  const gap = () => skipped > 0 && h("div", { class: "skipped" }, texts.unchangedLines(skipped));
-  for (; at < lines.length && rows.length < SHOWN_LINES && characters < SHOWN_CHARACTERS; at++) {
-    if (!isNear(at)) {
-      skipped++;
-      continue;
-    }
-    const [mark, line] = lines[at];
-    if (skipped) rows.push(gap());
-    rows.push(h({ "-": "del", "+": "ins", " ": "div" }[mark], {}, line.slice(0, SHOWN_CHARACTERS)));
-    skipped = 0;
-    characters += line.length;
-  }
-  const isCut = at < lines.length || characters > SHOWN_CHARACTERS;
-  const end = isCut ? h("div", { class: "skipped" }, texts.diffIsCut) : gap();
-  return h("div", { class: "diff", tabindex: 0, role: "group", "aria-label": texts.difference }, rows, end);
-}
-
-/** Return the lines of two values in the most readable form in which they differ. */
-function comparableLines(...values) {
-  const split = (forms) => forms.map((form, at) => (values[at] === null ? [] : form.split("\n")));
-  const plain = values.map((value) => toText(value ?? ""));
-  if (plain.includes(null)) return split(values.map((value) => toHex(value ?? "")));
-  const indented = plain.map((text) => (isJson(text) ? indentJson(text) : text));
-  return split((indented[0] === indented[1] ? plain : indented).map((text) => text.replaceAll("\r", "␍")));
+/** Return the nodes for a text. Long lines become boxes, which a selection copies without line breaks. */
+function boxed(text) {
+  const parts = text.split(LONG_LINE); // those with odd positions have matched
+  const boxes = (line) => line.match(BOX).map((part) => h("span", { class: "box" }, part));
+  return parts.flatMap((part, at) => (at % 2 ? boxes(part) : part));
 }
