@@ -131,7 +131,7 @@ class Follower:
     def may_change_lease(self, lease_id: int) -> bool:
         return False
 
-    def lease_restarted_at(self, lease_id: int) -> int:
+    def lease_logged_at(self, number: int, lease_id: int) -> int:
         return 0
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:

@@ -61,7 +61,7 @@ class Member:
     def may_change_lease(self, lease_id: int) -> bool:
         return self.backlog_seconds > 0
 
-    def lease_restarted_at(self, lease_id: int) -> int:
+    def lease_logged_at(self, number: int, lease_id: int) -> int:
         return self.granted_again.get(lease_id, 0)
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:

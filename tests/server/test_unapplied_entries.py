@@ -15,7 +15,14 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
+from kvorum.sim.member import SimulatedMember
 from tests.support.simulated import leader_of, propose, simulate
+
+
+def stall_commits(cluster: SimulatedCluster, leader: SimulatedMember) -> None:
+    """Cut the leader off for less than an election timeout."""
+    cluster.network.cuts = {(leader.id, member.id) for member in cluster.members}
+    cluster.loop.call_later(0.4, cluster.network.cuts.clear)
 
 
 def test_a_learner_is_not_promoted_while_its_addition_is_in_the_log(tmp_path: Path) -> None:
@@ -38,8 +45,7 @@ def test_the_expiry_of_a_lease_does_not_revoke_a_new_one_with_its_id(tmp_path: P
         leader = await leader_of(cluster)
         await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3))
         await asyncio.sleep(2.9)
-        cluster.network.cuts = {(leader.id, member.id) for member in cluster.members}
-        cluster.loop.call_later(0.4, cluster.network.cuts.clear)  # the first lease expires meanwhile
+        stall_commits(cluster, leader)  # the first lease expires meanwhile
         results = await asyncio.gather(
             propose(leader, requests.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
             propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=10)),
@@ -83,8 +89,7 @@ def test_the_checkpoint_of_a_lease_does_not_shorten_a_new_one_with_its_id(tmp_pa
         leader = await leader_of(cluster)
         await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
         await asyncio.sleep(299.9)
-        cluster.network.cuts = {(leader.id, member.id) for member in cluster.members}
-        cluster.loop.call_later(0.4, cluster.network.cuts.clear)  # the checkpoint is due meanwhile
+        stall_commits(cluster, leader)  # the checkpoint is due meanwhile
         await asyncio.gather(
             propose(leader, requests.LEASE_REVOKE, LeaseRevokeRequest(ID=7)),
             propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3600)),
@@ -101,8 +106,7 @@ def test_no_checkpoint_follows_a_reset_that_is_not_applied(tmp_path: Path) -> No
         leader = await leader_of(cluster)
         await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=305))
         await asyncio.sleep(299.9)
-        cluster.network.cuts = {(leader.id, member.id) for member in cluster.members}
-        cluster.loop.call_later(0.4, cluster.network.cuts.clear)
+        stall_commits(cluster, leader)
         reset = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=7)])
         await propose(leader, requests.LEASE_CHECKPOINT, reset)
         assert await _remaining_after_a_change_of_leader(cluster, 7) > 300
@@ -124,3 +128,19 @@ def test_a_waiting_promotion_goes_to_the_next_leader(tmp_path: Path) -> None:
         assert list(outcome) == [errors.ERR_MEMBER_NOT_LEARNER()]  # only a leader's log gives this answer
 
     simulate(scenario, tmp_path, streams=True)
+
+
+def test_a_reset_does_not_delay_an_expiry(tmp_path: Path) -> None:
+    """A renewal that comes just too late proposes such a reset."""
+
+    async def scenario(cluster: SimulatedCluster) -> None:
+        leader = await leader_of(cluster)
+        await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=3))
+        await asyncio.sleep(2.9)
+        stall_commits(cluster, leader)
+        reset = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=7)])
+        await propose(leader, requests.LEASE_CHECKPOINT, reset)
+        await asyncio.sleep(0.5)
+        assert 7 not in leader.require().node.lessor
+
+    simulate(scenario, tmp_path)

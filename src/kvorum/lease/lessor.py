@@ -437,7 +437,7 @@ class Lessor:
         return self._deadlines.next_at()
 
     def due_checkpoints(
-        self, now: float, is_outdated: Callable[[int], object] = lambda _: False
+        self, now: float, is_outdated: Callable[[int], bool] = lambda _: False
     ) -> list[tuple[int, int]]:
         """Return checkpoints (ID, remaining TTL) to propose now, at most as many as one entry may have.
 

@@ -71,10 +71,10 @@ class LeaseBacklog:
             committed.read_index = self._raft.commit
         return committed.get(LEASE_REVOKE if exists else LEASE_GRANT, lease_id) > applied
 
-    def restarted_at(self, lease_id: int, applied: int) -> int:
-        """Return the index of a leader's last entry that may give a lease's ID a new deadline, or 0.
+    def logged_at(self, number: int, lease_id: int, applied: int) -> int:
+        """Return the index of a leader's last entry with this request about a lease, or 0.
 
-        Such an entry resets the lease's checkpoint, or grants the ID after a revocation.
+        A grant counts only after a revocation, and a checkpoint only if it is a reset.
         """
         if self._logged_term != self._raft.term:
             self._logged, self._logged_term = _LastIndexes(), self._raft.term
@@ -82,11 +82,11 @@ class LeaseBacklog:
         logged.forget(applied)
         if (start := max(applied, logged.read_index)) < self._raft.last_index:
             entries = [entry for entry in self._raft.entries_after(start) if entry.data.startswith(_TAGS)]
-            for index, number, changed in _changes(entries):
-                if number != LEASE_GRANT or logged.get(LEASE_REVOKE, changed):
-                    logged.note(index, number, changed)
+            for index, request, changed in _changes(entries):
+                if request != LEASE_GRANT or logged.get(LEASE_REVOKE, changed):
+                    logged.note(index, request, changed)
             logged.read_index = self._raft.last_index
-        return max(logged.get(LEASE_GRANT, lease_id), logged.get(LEASE_CHECKPOINT, lease_id))
+        return logged.get(number, lease_id)
 
 
 def _changes(entries: Iterable[Entry]) -> Iterator[tuple[int, int, int]]:

@@ -128,8 +128,8 @@ class LeaseHost(Protocol):
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""
 
-    def lease_restarted_at(self, lease_id: int) -> int:
-        """Return the index of the last unapplied entry that may give a lease's ID a new deadline, or 0."""
+    def lease_logged_at(self, number: int, lease_id: int) -> int:
+        """Return the index of the last unapplied request about a lease, or 0 (``LeaseBacklog.logged_at``)."""
 
     async def linearizable_read(self, *, is_health_check: bool = False) -> None:
         """Return once a majority has confirmed the leader after this call. Raises EtcdError.
@@ -220,7 +220,7 @@ class Leases:
             )
             for lease_id in expired
         ]
-        due = self.lessor.due_checkpoints(now, self._member.lease_restarted_at)
+        due = self.lessor.due_checkpoints(now, self._may_get_new_deadline)
         if due:
             batch.append((requests.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
         if batch:
@@ -232,9 +232,15 @@ class Leases:
         The lessor returns the lease again after some seconds, unless it is gone. Each lease waits only
         once, because a client without permissions can add refused revocations and grants all the time.
         """
-        if index := self._postponed.get(lease_id) or self._member.lease_restarted_at(lease_id):
+        if index := self._postponed.get(lease_id) or self._member.lease_logged_at(
+            requests.LEASE_GRANT, lease_id
+        ):
             self._postponed[lease_id] = index
         return index > self._member.applied_index
+
+    def _may_get_new_deadline(self, lease_id: int) -> bool:
+        numbers = requests.LEASE_GRANT, requests.LEASE_CHECKPOINT
+        return any(self._member.lease_logged_at(number, lease_id) for number in numbers)
 
     def _revoked(self, lease_id: int, result: Result) -> None:
         if result.error is None:

@@ -307,9 +307,9 @@ class Node:
         backlog = self._apply_queue.lease_backlog
         return backlog.may_change(lease_id, self.applied_index, exists=lease_id in self.lessor)
 
-    def lease_restarted_at(self, lease_id: int) -> int:
-        """Return the index of the last unapplied entry that may give a lease's ID a new deadline, or 0."""
-        return self._apply_queue.lease_backlog.restarted_at(lease_id, self.applied_index)
+    def lease_logged_at(self, number: int, lease_id: int) -> int:
+        """Return the index of the last unapplied request about a lease, or 0 (``LeaseBacklog.logged_at``)."""
+        return self._apply_queue.lease_backlog.logged_at(number, lease_id, self.applied_index)
 
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
         """Run a part of the member's own work, and stop the member if it raises."""
