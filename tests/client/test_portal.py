@@ -134,6 +134,8 @@ def test_the_garbage_collector_may_close_a_client_in_its_own_thread(member: Memb
 
 def test_a_client_that_was_never_closed_leaves_nothing(member: Member) -> None:
     """Programs forget to close clients, and each has a thread and connections."""
+    with Client(member.endpoint) as first:  # uvloop keeps a pipe for the whole process after its first loop
+        first.get("a")
     before = threading.active_count(), len(os.listdir("/proc/self/fd"))
     for _ in range(3):
         Client(member.endpoint).with_timeout(5).get("a")
