@@ -1,10 +1,12 @@
 """The connections of the client: how they are named, replaced and closed."""
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 
 import anyio
 import pytest
+import uvloop
 from cryptography.hazmat.primitives import serialization
 
 from kvorum.client import AsyncClient, Client, Tls, UnavailableError
@@ -13,6 +15,7 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.client.scripted import Served, serving
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
+from tests.support.process import Member
 
 
 @pytest.mark.parametrize("seconds_to_connect", [0, 0.3])
@@ -120,3 +123,21 @@ def test_an_encrypted_key_is_named(tmp_path: Path) -> None:
     )
     with pytest.raises(OSError, match=f"{own.key.name}: the key is encrypted"):
         AsyncClient("https://127.0.0.1:1", tls=Tls(cert=str(own.cert), key=str(own.key)))
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+def test_a_write_avoids_a_connection_that_ended_while_the_loop_was_blocked(
+    new_loop: Callable[[], asyncio.AbstractEventLoop], kvorum: Member
+) -> None:
+    """An async test kills a member in this way. A write to the dead connection could not be repeated."""
+
+    async def scenario() -> None:
+        async with AsyncClient(kvorum.endpoint) as client, client.watch("a") as watch:
+            await client.put("a", "1")
+            kvorum.kill()
+            kvorum.start()
+            await client.put("a", "2")
+            assert [(await anext(watch)).value for _ in range(2)] == [b"1", b"2"]
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(scenario())

@@ -191,7 +191,7 @@ class MemberPool:
         repeats, most_repeats = 0, limits.REPEATS if deadline is None else inf
         connection: MemberConnection | None = None
         while True:
-            if connection is None or not connection.usable:
+            while connection is None or not connection.usable or not (repeatable or connection.is_alive()):
                 connection = (self._pick() if endpoint is None else None) or await self._connect(
                     endpoint, deadline
                 )

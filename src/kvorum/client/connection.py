@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import select
 import ssl
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, cast, final
 
@@ -20,6 +22,8 @@ from kvorum.client.security import context_of
 from kvorum.rpc.frames import encode_fields
 
 _USER_AGENT: Final = "kvorum"
+_POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)
+"""Only Linux has it. Other systems report POLLHUP, at the latest after a reset."""
 _HTTPS_ONLY: Final = b"Client sent an HTTP request to an HTTPS server"
 """What Kvorum answers on a port with TLS. etcd only closes the connection."""
 
@@ -61,6 +65,7 @@ class MemberConnection(asyncio.Protocol):
         self._loop: Final = asyncio.get_running_loop()
         self.ready: Final[asyncio.Future[None]] = self._loop.create_future()
         self._transport: asyncio.Transport | None = None
+        self._descriptor = -1
         self._flushing = False
         self._new_calls = 0
         """The calls that have begun since the last write."""
@@ -155,6 +160,19 @@ class MemberConnection(asyncio.Protocol):
         """Whether the connection has ended."""
         return self._closed.is_set()
 
+    def is_alive(self) -> bool:
+        """Return False, and retire the connection, if the member has closed it.
+
+        The program may have blocked the event loop, so that it has not noticed that. A write would then fail,
+        and could not be repeated. Only the first call of each batch asks the system.
+        """
+        if sys.platform != "win32" and not self._new_calls and hasattr(select, "poll"):  # eventlet removes it
+            poll = select.poll()
+            poll.register(self._descriptor, select.POLLIN | _POLLRDHUP)
+            if any(events & ~select.POLLIN for _, events in poll.poll(0)):
+                self.retire()
+        return not self.engine.draining
+
     def start(
         self, call: ClientCall, path: str, metadata: bytes, message: bytes | None, *, last: bool
     ) -> None:
@@ -229,6 +247,7 @@ class MemberConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the preface."""
         self._transport = cast("asyncio.Transport", transport)
+        self._descriptor = transport.get_extra_info("socket").fileno()
         self._flush()
 
     def data_received(self, data: bytes) -> None:
