@@ -19,7 +19,7 @@ from kvorum.member.fork_server import LENGTH_BYTES, NUMBER_BYTES
 
 _BEGIN: Final = """
 import sys
-sys.path[:] = {path!r}
+sys.path[:] = [{standard!r}, *{path!r}]  # the program may have a secrets.py
 from kvorum.member.fork_server import serve
 if serve({fd}, {data!r}):
     from kvorum.main import main
@@ -129,6 +129,7 @@ class Starter:
         path = [entry for entry in cast("list[object]", sys.path) if isinstance(entry, str)]  # as imports do
         with theirs:
             begin = _BEGIN.format(
+                standard=os.path.dirname(os.__file__),
                 path=path,
                 fd=theirs.fileno(),
                 data=self.directory,
