@@ -301,6 +301,7 @@ class AsyncClient:
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        max_bytes: int = 0,
     ) -> AsyncWatch:
         """Return a watch for a key or a range.
 
@@ -311,6 +312,8 @@ class AsyncClient:
             previous: Return also what each change has replaced.
             puts: Return puts.
             deletes: Return deletions.
+            max_bytes: End with an EtcdError instead of reading an answer that is larger. With 0, an answer
+                above ``max_message_bytes`` is read in parts.
         """
         return AsyncWatch(
             self._session,
@@ -319,6 +322,7 @@ class AsyncClient:
             previous=previous,
             puts=puts,
             deletes=deletes,
+            max_bytes=max_bytes,
             timeout_seconds=self._timeout,
         )
 

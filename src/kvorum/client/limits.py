@@ -70,6 +70,11 @@ RENEWAL_PAUSE_SECONDS: Final = 0.1
 # --- reads --------------------------------------------------------------------------------------------------
 PAGE_KEYS: Final = 1000
 """Keys in one page of a scan. With usual values, a page has about 100 kB."""
+EVENTS_PER_TURN: Final = 10_000
+"""Events of a watch that are converted in one turn of the loop, in about 30 ms. Other tasks run between."""
+FRAGMENT_BYTES: Final = 1536 * 1024
+"""The size of etcd's fragments, by default. If a connection breaks during a larger answer, the watch asks for
+fragments. Otherwise a bad connection might never carry the whole answer."""
 ITEMS_TOGETHER_SECONDS: Final = 0.005
 """How long a blocking client gathers the items of a scan before it returns them. Each change of the thread
 costs as much as some dozens of items."""

@@ -25,6 +25,7 @@ from kvorum.errors import (
     ERR_NO_LEADER,
     INTERNAL,
     PERMISSION_DENIED,
+    RESOURCE_EXHAUSTED,
     UNAVAILABLE,
     UNKNOWN,
 )
@@ -71,6 +72,23 @@ class Event:
 
 
 @final
+class _Answer:
+    """A response, and those of its events that are converted already."""
+
+    __slots__ = ("events", "response")
+
+    def __init__(self, response: pb.WatchResponse) -> None:
+        self.response: Final = response
+        self.events: Final[list[Event]] = []
+
+    def convert_some(self) -> bool:
+        """Convert the next events. Return whether all are converted."""
+        done, raw = len(self.events), self.response.events
+        self.events.extend(map(_event, raw[done : done + limits.EVENTS_PER_TURN]))
+        return len(self.events) == len(raw)
+
+
+@final
 class AsyncWatch:
     """The changes of a key or a range, as an asynchronous iterator.
 
@@ -99,6 +117,7 @@ class AsyncWatch:
         previous: bool,
         puts: bool,
         deletes: bool,
+        max_bytes: int,
         timeout_seconds: float | None,
     ) -> None:
         self._call: ClientStream | None = None
@@ -106,9 +125,10 @@ class AsyncWatch:
         self._attempts: Final = WatchAttempts(patience_seconds(timeout_seconds))
         self._session: Final = session
         self._timeout_seconds: Final = timeout_seconds
+        self._max_bytes: Final = max_bytes
         start, end = key_range(keys)
         self._create: Final = pb.WatchCreateRequest(
-            key=start, range_end=end, prev_kv=previous, progress_notify=True, fragment=True
+            key=start, range_end=end, prev_kv=previous, progress_notify=True
         )
         if not puts:
             self._create.filters.append(pb.WatchCreateRequest.NOPUT)
@@ -136,6 +156,8 @@ class AsyncWatch:
         self._failure: tuple[int, str] | None = None
         """The code and message of the last error."""
         self._has_new_login = False
+        self._answer: _Answer | None = None
+        """The response whose events are being converted."""
         self._fragments: Final[list[Event]] = []
         """The events of a revision whose end is missing."""
         self._events: Final[deque[Event]] = deque()
@@ -259,6 +281,8 @@ class AsyncWatch:
         """Return the events of the next response. Continue the watch at another member if it has ended."""
         if self._work is not None or self._attempts.has_reader:
             raise second_reader()
+        if self._answer is not None:
+            return await self._continue_answer(self._answer)
         call = self._call
         try:
             if call is None:
@@ -268,7 +292,8 @@ class AsyncWatch:
                 response = decode(pb.WatchResponse, message)
                 if response.canceled:
                     raise _refusal(response)
-                return self._take(response)
+                self._answer = _Answer(response)
+                return await self._continue_answer(self._answer)
             if self._closed:
                 return ()
             raise error_of(UNAVAILABLE, "the member has ended the watch")
@@ -278,6 +303,15 @@ class AsyncWatch:
                 call.cancel()
             await self._recover(error, call)
             return ()
+
+    async def _continue_answer(self, answer: _Answer) -> Sequence[Event]:
+        """Return the events of an answer. After a cancellation, the next reader continues with it."""
+        while not answer.convert_some():  # noqa: ASYNC110 - it lets other tasks run, and waits for nothing
+            await asyncio.sleep(0)
+        if self._answer is not answer:
+            raise second_reader()
+        self._answer = None
+        return self._take(answer.response, answer.events)
 
     async def _open(self) -> ClientStream | None:
         """Ask members for the watch. Return the first stream with an answer, or None after ``close``."""
@@ -303,6 +337,7 @@ class AsyncWatch:
     async def _begin(self) -> None:
         start_revision = await self._revision_to_resume() if self._created else self._next
         call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
+        call.max_message_bytes = self._max_bytes or call.max_message_bytes
         self._fragments.clear()
         if start_revision != self._create.start_revision:
             self._attempts.cancel()
@@ -371,6 +406,8 @@ class AsyncWatch:
         """Prepare the next attempt after an error that another one may not get. Raise every other error."""
         self._failure = error.code, error.message
         self._member_failures = 0 if error.message == ERR_NO_LEADER.message else self._member_failures + 1
+        if call is not None and self._asks_for_fragments(error, call):
+            return
         needs_login = self._session.is_stale_token(error)
         if error.code == PERMISSION_DENIED and not self._has_new_login:
             # etcd 3.5.1 says this also if the token is too old.
@@ -389,7 +426,24 @@ class AsyncWatch:
         if self._failures > 1:
             await self._unless_closed(asyncio.sleep(repeat_seconds(self._failures)))
 
-    def _take(self, response: pb.WatchResponse) -> Sequence[Event]:
+    def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
+        """Ask for fragments from now on if a stream has ended in a large answer. Return whether that helps.
+
+        A watch begins without them. The time that etcd needs for a fragment grows with the square of its
+        events: a deletion of 150,000 keys takes minutes in fragments, and a second without them.
+        """
+        is_too_large = error.code == RESOURCE_EXHAUSTED and call.need > 0
+        if (
+            self._create.fragment
+            or self._max_bytes
+            or not (is_too_large or call.need > limits.FRAGMENT_BYTES)
+        ):
+            return False
+        self._create.fragment = True
+        self._attempts.cancel()
+        return is_too_large
+
+    def _take(self, response: pb.WatchResponse, converted: Sequence[Event]) -> Sequence[Event]:
         """Return the events of a response, and note where to continue.
 
         If further parts of the response follow, the last revision waits for them. The others do not, because
@@ -398,8 +452,7 @@ class AsyncWatch:
         # etcd's gRPC proxy may confirm a watch with its start revision, which the store has not reached.
         if not response.created or response.header.revision != self._create.start_revision:
             self._note_revision(response.header.revision)
-        new = (event for event in response.events if event.kv.mod_revision >= self._next)
-        events = [*self._fragments, *map(_event, new)]
+        events = [*self._fragments, *(event for event in converted if event.kv.mod_revision >= self._next)]
         self._fragments.clear()
         if response.fragment and events:
             last = events[-1].revision

@@ -243,6 +243,7 @@ class Client(Blocking[AsyncClient]):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
+        max_bytes: int = 0,
     ) -> Watch:
         """Return a watch for a key or a range.
 
@@ -253,11 +254,18 @@ class Client(Blocking[AsyncClient]):
             previous: Return also what each change has replaced.
             puts: Return puts.
             deletes: Return deletions.
+            max_bytes: End with an EtcdError instead of reading an answer that is larger. With 0, an answer
+                above ``max_message_bytes`` is read in parts.
         """
         return Watch.wrap(
             self._portal,
             self._inner.watch(
-                keys, start_revision=start_revision, previous=previous, puts=puts, deletes=deletes
+                keys,
+                start_revision=start_revision,
+                previous=previous,
+                puts=puts,
+                deletes=deletes,
+                max_bytes=max_bytes,
             ),
         )
 
