@@ -49,6 +49,26 @@ def test_json_is_indented_as_by_python(page: Page, console: Console) -> None:
     assert found == [*(json.dumps(one, indent=2) for one in values), deep]
 
 
+def test_one_slow_refresh_does_not_delay_the_next_ones(page: Page, console: Console) -> None:
+    """A member has hung for a moment. A rest of nine times as long would leave the page behind."""
+    visit(page, console)
+    script = """async () => {
+      const { throttled } = await import("./schedule.js");
+      const began = performance.now();
+      let runs = 0;
+      await new Promise((resolve) => {
+        const request = throttled(async () => {
+          if (++runs === 2) return resolve();
+          request();
+          await new Promise((wake) => setTimeout(wake, 2000));
+        }, new AbortController().signal);
+        request();
+      });
+      return performance.now() - began;
+    }"""
+    assert page.evaluate(script) < 10_000
+
+
 def common_length(before: list[str], after: list[str]) -> int:
     """Return the length of the longest common subsequence."""
     row = [0] * (len(after) + 1)

@@ -238,6 +238,8 @@ def test_a_long_line_does_not_freeze_the_page(
     assert value(page).text_content() == line
     longest = "(pre) => Math.max(...[...pre.childNodes].map((node) => node.textContent.length))"
     assert value(page).evaluate(longest) <= 2000
+    press(page, "Edit")
+    expect(page.get_by_role("button", name="Hex")).to_have_attribute("aria-pressed", "true")
 
 
 def test_the_history_of_a_changing_key_reads_only_new_versions(
@@ -252,3 +254,35 @@ def test_the_history_of_a_changing_key_reads_only_new_versions(
     assert [one["version"] for one in response.value.json()["versions"]] == [31, 30]
     press(page, "Show older versions")
     expect(page.locator("key-history .name")).to_have_text([str(number) for number in range(31, 0, -1)])
+
+
+def test_a_version_can_be_chosen_after_the_key_has_changed(
+    page: Page, console: Console, client: Client
+) -> None:
+    for number in (1, 2, 3):
+        client.put("counter", str(number))
+    visit(page, console, "counter")
+    page.get_by_role("button", name="Version 1").click()
+    expect(page.locator(".diff > *")).to_have_text(["1", "3"])
+    client.put("counter", "4")
+    page.get_by_role("button", name="Version 3").click()
+    expect(page.locator(".diff > *")).to_have_text(["3", "4"])
+
+
+def test_the_history_drops_compacted_versions(page: Page, console: Console, client: Client) -> None:
+    client.put("counter", "1")
+    newest = client.put("counter", "2").revision
+    visit(page, console, "counter")
+    expect(page.locator("key-history li")).to_have_count(2)
+    client.compact(newest)
+    page.get_by_role("button", name="Version 1").click()
+    expect(page.locator("key-history .name")).to_have_text(["2"])
+    expect(page.get_by_text("A compaction has removed the older versions")).to_be_visible()
+
+
+def test_a_failed_history_can_be_read_again(page: Page, console: Console, client: Client) -> None:
+    client.put("counter", "1")
+    page.route("**/api/history", lambda route: route.abort(), times=1)
+    visit(page, console, "counter")
+    press(page, "Try again")
+    expect(page.locator("key-history .name")).to_have_text(["1"])

@@ -65,3 +65,13 @@ def test_the_stream_ends_if_the_cluster_is_gone(kvorum: Member) -> None:
         (last,) = messages
     assert last["error"] == "unavailable"
     assert "connection refused" in last["message"]
+
+
+def test_a_very_large_change_is_not_read(console: Console, client: Client) -> None:
+    for number in range(limits.CHANGE_BYTES // 1_000_000 + 1):
+        client.put(b"long/%d" % number + bytes(1_000_000), "")
+    with console.stream("changes", prefix="") as messages:
+        next(messages)
+        deleted = client.delete(prefix("long/")).revision
+        assert next_news(messages) == {"busy": True}
+        assert next(messages) == {"since": deleted}

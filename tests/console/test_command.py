@@ -32,7 +32,7 @@ def test_it_prints_an_address_on_loopback_with_a_new_key() -> None:
 def test_the_command_of_the_guide() -> None:
     (command,) = page_commands(page("docs/console.md"))
     with Console(*command.text.removeprefix("kvorum console ").split()) as console:
-        printed = f"{console.address}\n{console.stop(signal.SIGTERM)}"
+        printed = f"{console.stop(signal.SIGTERM)}{console.address}\n"
     default = FLAGS["listen-addr"].default
     assert matches(command.output, printed.replace(console.authority, default))
 

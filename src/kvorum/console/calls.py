@@ -15,6 +15,7 @@ from kvorum.client import (
     PermissionDeniedError,
     UnavailableError,
 )
+from kvorum.client.channel import is_from_learner
 from kvorum.golang import MAX_INT64
 
 Answer: TypeAlias = dict[str, Any]
@@ -55,7 +56,9 @@ class ConsoleError(Exception):
 def console_error(error: EtcdError, *, writes: bool = False) -> ConsoleError:
     """Return the error for the page. ``writes`` says whether the failed call was a write."""
     kind = next((kind for known, kind in _KINDS if isinstance(error, known)), "refused")
-    was_not_sent = isinstance(error, UnavailableError) and error.unprocessed
+    was_not_sent = isinstance(error, UnavailableError) and (
+        error.unprocessed or is_from_learner(error.message)
+    )
     if writes and kind == "unavailable" and not was_not_sent:
         kind = "uncertain"
     return ConsoleError(kind, error.message)

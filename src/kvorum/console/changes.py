@@ -10,18 +10,19 @@ Each message is one line of JSON:
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from kvorum.client import AsyncClient, AsyncWatch, EtcdError, Event, KeyRange
 from kvorum.console import limits
 from kvorum.console.calls import Answer, console_error, encode
+from kvorum.errors import RESOURCE_EXHAUSTED
 
 
 async def follow(client: AsyncClient, keys: KeyRange) -> AsyncIterator[bytes]:
     """Yield the messages about a range of keys."""
     try:
         while True:
-            async with client.watch(keys) as watch:
+            async with client.watch(keys, max_bytes=limits.CHANGE_BYTES) as watch:
                 yield encode({"since": watch.revision})
                 while (changes := await _gather(watch)) is not None:
                     if not changes:
@@ -37,7 +38,7 @@ async def _gather(watch: AsyncWatch) -> list[Answer] | None:
     """Return the changes for the next message, or None if there are too many."""
     changes: list[Answer] = []
     size = 0
-    events = await watch.batch(wait_seconds=limits.QUIET_SECONDS)
+    events = await _batch(watch, limits.QUIET_SECONDS)
     deadline = time.monotonic() + limits.GATHER_SECONDS
     while events:
         if len(changes) + len(events) > limits.CHANGES:
@@ -47,8 +48,18 @@ async def _gather(watch: AsyncWatch) -> list[Answer] | None:
             return None
         changes += ({"key": event.key, "kind": _kind(event), "revision": event.revision} for event in events)
         left = deadline - time.monotonic()
-        events = await watch.batch(wait_seconds=left) if left > 0 else ()
-    return changes
+        events = await _batch(watch, left) if left > 0 else ()
+    return None if events is None else changes
+
+
+async def _batch(watch: AsyncWatch, wait_seconds: float) -> Sequence[Event] | None:
+    """Return the next events, or None if they are too large to read."""
+    try:
+        return await watch.batch(wait_seconds=wait_seconds)
+    except EtcdError as error:
+        if error.code != RESOURCE_EXHAUSTED:
+            raise
+        return None
 
 
 def _kind(event: Event) -> str:

@@ -138,6 +138,6 @@ def _print_address(host: str, port: int, access_key: str) -> None:
     if not address.is_loopback:
         sys.stderr.write("kvorum console: warning: other machines can connect, and nothing is encrypted\n")
     shown = "localhost" if address.is_unspecified else host
+    sys.stderr.write("Open this address in a browser. It is valid until you stop the console with Ctrl-C.\n")
     sys.stdout.write(f"http://{join_host_port(shown, port)}{ROOT}#access={access_key}\n")
     sys.stdout.flush()
-    sys.stderr.write("Open this address in a browser. It is valid until you stop the console with Ctrl-C.\n")

@@ -120,9 +120,10 @@ async def history(client: AsyncClient, call: CallArguments) -> Answer:
     versions: list[Answer] = []
     while True:
         try:
-            kv = await client.get(key, revision=revision)
+            found = await client.range(key, revision=revision)
         except CompactedError:
             return {"versions": versions, "next": None, "compacted": True}
+        kv, revision = found[0] if found else None, revision or found.revision
         if kv is not None:
             versions.append(
                 _described(kv) | {"read_at": revision, "preview": kv.value[: limits.PREVIEW_BYTES]}

@@ -44,8 +44,10 @@ GATHER_SECONDS: Final = 0.25
 CHANGES: Final = 250
 """Changes in one message. If there are more, the console ends its watch, and the page reads the keys again.
 So a page costs a busy member few events."""
+CHANGE_BYTES: Final = 2 * 1024 * 1024
+"""The same for one answer of the member, which is then not read. A million deletions would take 250 MB."""
 BUSY_SECONDS: Final = 2.0
-"""The pause before the next watch in that case."""
+"""The pause before the next watch in both cases."""
 QUIET_SECONDS: Final = 5.0
 """Time without changes after which a read confirms that the cluster serves. A watch alone would wait for a
 member without a limit, and the page would still say that it is live."""

@@ -9,6 +9,8 @@ import { indentJson, isJson } from "./json.js";
 import { navigate } from "./router.js";
 import { texts } from "./texts.js";
 
+/** See `isSlowToLayOut`. The time grows with the square of this number: 100,000 take 18 s. */
+const SLOW_CHARACTERS = 5000;
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
 const editors = new Map();
 
@@ -160,10 +162,16 @@ class KeyEditor extends HTMLElement {
 
 customElements.define("key-editor", KeyEditor);
 
-/** Return the `text` and `lineEnd` of a value, or null if a text area cannot keep its bytes. */
+/** Return the `text` and `lineEnd` of a value, or null if a text area cannot show it or keep its bytes. */
 function editableText(value) {
   const text = toText(value);
-  if (text === null) return null;
+  if (text === null || text.split("\n").some(isSlowToLayOut)) return null;
   if (!text.includes("\r")) return { text, lineEnd: "\n" };
   return /[\r\n]/.test(text.replaceAll("\r\n", "")) ? null : { text, lineEnd: "\r\n" };
+}
+
+/** Return whether a line has so many accents or right-to-left letters that a text area takes seconds. */
+function isSlowToLayOut(line) {
+  const slow = /[\p{M}\p{Cf}\p{sc=Hebrew}\p{sc=Arabic}]/gu;
+  return line.length > SLOW_CHARACTERS && line.match(slow)?.length > SLOW_CHARACTERS;
 }

@@ -49,9 +49,11 @@ export class KeyHistory extends Component {
     const known = former?.versions.length < MAX_KEPT_VERSIONS ? former.versions[0]?.mod_revision : undefined;
     if (known === this.#current.mod_revision) return;
     const part = await call("history", { key: this.#key, revision: 0, known }, this.signal);
-    const meets = known && part.versions.at(-1)?.mod_revision === known;
     const older = this.#history;
+    const meets = older && known && part.versions.at(-1)?.mod_revision === known;
     this.#history = meets ? { ...older, versions: [...part.versions, ...older.versions.slice(1)] } : part;
+    if (!this.#history.versions.some((one) => one.mod_revision === this.#chosen?.mod_revision))
+      this.#choose(null);
   }
 
   async #readOlder() {
@@ -88,12 +90,25 @@ export class KeyHistory extends Component {
       this.#error = null;
     } catch (error) {
       this.#error = failure(error);
+      if (this.#error?.kind === "compacted") return this.#readAgain();
     }
     this.#draw();
   }
 
+  #readAgain() {
+    [this.#history, this.#error] = [null, null];
+    this.#choose(null);
+    this.#update();
+  }
+
   #draw() {
-    if (!this.#history) return fill(this, this.#error && errorBox(this.#error));
+    const problem =
+      this.#error &&
+      errorBox(
+        this.#error,
+        button(texts.retry, () => this.#readAgain()),
+      );
+    if (!this.#history) return fill(this, problem);
     const { versions, next, compacted } = this.#history;
     redraw(
       this,
@@ -103,7 +118,7 @@ export class KeyHistory extends Component {
         {},
         versions.map((version) => this.#row(version)),
       ),
-      this.#error && errorBox(this.#error),
+      problem,
       next && button(texts.olderVersions, () => this.#attempt(() => this.#readOlder()), { name: "older" }),
       compacted && h("p", { class: "hint" }, texts.olderAreCompacted),
     );

@@ -2,7 +2,7 @@
 
 /** The rest after a refresh, as a multiple of its time. So refreshes take about a tenth of the time. */
 const REST_FACTOR = 9;
-/** The longest such rest. A refresh may also be slow because it has waited for an election. */
+/** The longest such rest. */
 const LONGEST_REST_MS = 30_000;
 
 /** Wait, but not longer than until the signal aborts. */
@@ -35,6 +35,7 @@ export function whileVisible(work, signal) {
 export function throttled(refresh, signal) {
   let isRunning = false;
   let isWanted = false;
+  let lastMs = 0;
   return async () => {
     isWanted = true;
     if (isRunning) return;
@@ -44,7 +45,11 @@ export function throttled(refresh, signal) {
         isWanted = false;
         const began = performance.now();
         await refresh();
-        await sleep(Math.min(REST_FACTOR * (performance.now() - began), LONGEST_REST_MS), signal);
+        const tookMs = performance.now() - began;
+        // One slow run may only have waited for an election, so the faster one of the last two counts.
+        const restMs = Math.min(REST_FACTOR * Math.min(tookMs, lastMs), LONGEST_REST_MS);
+        lastMs = tookMs;
+        await sleep(restMs, signal);
       }
     } finally {
       isRunning = false;

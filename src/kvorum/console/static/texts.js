@@ -120,7 +120,7 @@ export const texts = {
   notJson: "The value is not a JSON object or array.",
   noLongerJson: "The old value is JSON, but the new one is not.",
   invalidHex: "Write each byte as two hexadecimal digits.",
-  notText: "These bytes cannot be edited as text without changing them.",
+  notText: "The text editor cannot show these bytes, or would change them.",
   keyIsEmpty: "The key is empty. Type its name.",
   keyExists: "This key exists already. Choose another name, or open the key and edit it.",
   changedMeanwhile:
