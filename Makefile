@@ -95,12 +95,12 @@ test-portable: TESTS := $(addprefix tests/, wal log snapshot server cluster/test
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
 	PYTHONPATH=$(CURDIR)/tests/portable $(PYTEST) $(TESTS)
 
-# Python for Windows, with the packages that the client needs.
+# Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run
 	rm -rf $@ $@.new
 	micromamba create -q -y -p $@.new --platform win-64 -c conda-forge python=3.12
 	$(PIP) install --platform win_amd64 --python-version 3.12 --only-binary=:all: \
-		--target $@.new/Lib/site-packages hpack protobuf
+		--target $@.new/Lib/site-packages hpack httptools protobuf
 	mv $@.new $@
 
 test-windows: export WINEPREFIX := $(CURDIR)/dist/wine

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-from kvorum.client import EVERYTHING, Client
+from tests.console.conftest import client as client
+from tests.console.conftest import console as console
 from tests.support import peers, process
-from tests.support.console import Console
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS
 
@@ -35,17 +35,3 @@ def page(browser: Browser) -> Iterator[Page]:
 def member(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
     with Member(process.kvorum(), tmp_path_factory.mktemp("browser") / "member.etcd") as started:
         yield started
-
-
-@pytest.fixture(scope="package")
-def console(member: Member) -> Iterator[Console]:
-    with Console("--endpoints", member.endpoint) as started:
-        yield started
-
-
-@pytest.fixture
-def client(member: Member) -> Iterator[Client]:
-    """A client of the shared member, which has no keys at the beginning of each test."""
-    with Client(member.endpoint) as found:
-        found.delete(EVERYTHING)
-        yield found
