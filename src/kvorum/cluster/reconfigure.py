@@ -263,9 +263,8 @@ class Reconfigure:
 
     async def promote_as_leader(self, member_id: int) -> list[MemberInfo]:
         """Promote a learner as ``promote_member`` does, or raise ERR_NOT_LEADER."""
-        members = await self._configure(
-            conf_changes.promoting(member_id), partial(self._check_promotion, member_id)
-        )
+        check = partial(self._check_promotion, member_id)
+        members = await self._configure(conf_changes.promoting(member_id), check)
         self.promotions_total += 1
         return members
 

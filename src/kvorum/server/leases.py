@@ -232,9 +232,8 @@ class Leases:
         The lessor returns the lease again after some seconds, unless it is gone. Each lease waits only
         once, because a client without permissions can add refused revocations and grants all the time.
         """
-        if index := self._postponed.get(lease_id) or self._member.lease_logged_at(
-            requests.LEASE_GRANT, lease_id
-        ):
+        index = self._postponed.get(lease_id) or self._member.lease_logged_at(requests.LEASE_GRANT, lease_id)
+        if index:
             self._postponed[lease_id] = index
         return index > self._member.applied_index
 
