@@ -136,7 +136,7 @@ def test_a_write_avoids_a_connection_that_ended_while_the_loop_was_blocked(
             await client.put("a", "1")
             kvorum.kill()
             kvorum.start()
-            await client.put("a", "2")
+            await asyncio.gather(client.get("a"), client.put("a", "2"))
             assert [(await anext(watch)).value for _ in range(2)] == [b"1", b"2"]
 
     with asyncio.Runner(loop_factory=new_loop) as runner:

@@ -50,6 +50,15 @@ def test_an_answer_above_the_clients_limit_comes_in_parts(member: Member) -> Non
     assert revisions == [*range(first, first + 5), *[deleted] * 5]
 
 
+def test_such_an_answer_does_not_resume_from_a_compacted_revision(member: Member) -> None:
+    with Client(member.endpoint, max_message_bytes=2_500_000) as client:
+        _large_revisions(client, "idle")
+        with client.watch(prefix("idle/"), previous=True) as watch:
+            client.compact(max(client.put("elsewhere", "").revision for _ in range(3)))
+            client.delete(prefix("idle/"))
+            assert [next(watch).deleted for _ in range(5)] == [True] * 5
+
+
 def test_a_watch_with_its_own_limit_ends_instead(client: Client) -> None:
     _large_revisions(client, "limit")
     with client.watch(prefix("limit/"), previous=True, max_bytes=2_500_000) as watch:

@@ -66,6 +66,8 @@ class MemberConnection(asyncio.Protocol):
         self.ready: Final[asyncio.Future[None]] = self._loop.create_future()
         self._transport: asyncio.Transport | None = None
         self._descriptor = -1
+        self._polled = False
+        """Whether ``is_alive`` has asked the system since the last write."""
         self._flushing = False
         self._new_calls = 0
         """The calls that have begun since the last write."""
@@ -164,9 +166,10 @@ class MemberConnection(asyncio.Protocol):
         """Return False, and retire the connection, if the member has closed it.
 
         The program may have blocked the event loop, so that it has not noticed that. A write would then fail,
-        and could not be repeated. Only the first call of each batch asks the system.
+        and could not be repeated. The system is asked once for each batch of calls.
         """
-        if sys.platform != "win32" and not self._new_calls and hasattr(select, "poll"):  # eventlet removes it
+        if sys.platform != "win32" and not self._polled and hasattr(select, "poll"):  # eventlet removes it
+            self._polled = True
             poll = select.poll()
             poll.register(self._descriptor, select.POLLIN | _POLLRDHUP)
             if any(events & ~select.POLLIN for _, events in poll.poll(0)):
@@ -326,7 +329,7 @@ class MemberConnection(asyncio.Protocol):
     def _flush(self) -> None:
         """Write what the calls have to send."""
         self._new_calls = 0
-        self._flushing = False
+        self._flushing = self._polled = False
         out = self.engine.out
         if out and self._transport is not None and not self._transport.is_closing():
             self._transport.write(b"".join(out))

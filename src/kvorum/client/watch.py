@@ -250,7 +250,7 @@ class AsyncWatch:
             self._call.write(_PROGRESS_REQUEST)
 
     def close(self) -> None:
-        """End the watch. Events that have arrived can still be read."""
+        """End the watch. Events that it has taken from the stream can still be read."""
         self._closed = True
         if self._call is not None:
             self._call.cancel()
@@ -337,7 +337,10 @@ class AsyncWatch:
     async def _begin(self) -> None:
         start_revision = await self._revision_to_resume() if self._created else self._next
         call = await self._session.stream("Watch/Watch", self._timeout_seconds, require_leader=True)
-        call.max_message_bytes = self._max_bytes or call.max_message_bytes
+        if self._max_bytes:
+            call.max_message_bytes = self._max_bytes
+        elif call.max_message_bytes < limits.MESSAGE_BYTES:
+            self._create.fragment = True  # a large answer would end the stream
         self._fragments.clear()
         if start_revision != self._create.start_revision:
             self._attempts.cancel()
@@ -429,10 +432,10 @@ class AsyncWatch:
     def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
         """Ask for fragments from now on if a stream has ended in a large answer. Return whether that helps.
 
-        A watch begins without them. The time that etcd needs for a fragment grows with the square of its
-        events: a deletion of 150,000 keys takes minutes in fragments, and a second without them.
+        By default, a watch begins without them. The time that etcd needs for a fragment grows with the square
+        of its events: a deletion of 150,000 keys takes minutes in fragments, and a second without them.
         """
-        is_too_large = error.code == RESOURCE_EXHAUSTED and call.need > 0
+        is_too_large = error.code == RESOURCE_EXHAUSTED and not _is_transient(error)
         if (
             self._create.fragment
             or self._max_bytes
