@@ -131,3 +131,21 @@ def test_a_wrong_access_key_does_not_replace_the_right_one(
     other = page.context.new_page()
     other.goto(f"http://{console.authority}/console/#access=wrong")
     expect(rows(other)).to_have_text(["colour"])
+
+
+def test_the_next_user_does_not_see_an_edit_of_the_former_one(page: Page, kvorum: Member) -> None:
+    with Client(kvorum.endpoint) as client:
+        client.put("secret", "42")
+        client.users.add("ada", "lovelace")
+    enable_root(kvorum.endpoint)
+    with Console("--endpoints", kvorum.endpoint) as console:
+        page.goto(console.address)
+        log_in(page, "root", "secret")
+        row(page, "secret").click()
+        press(page, "Edit", "Review and save")
+        console.call("logout", login=page.evaluate("sessionStorage.getItem('kvorum-login')"))
+        expect(page.get_by_label("Password")).to_be_visible()
+        expect(page.locator("dialog")).to_have_count(0)
+        log_in(page, "ada", "lovelace")
+        expect(page.locator("key-view")).to_contain_text("permission denied")
+        expect(editor(page)).to_have_count(0)

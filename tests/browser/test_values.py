@@ -228,7 +228,7 @@ def test_the_difference_shows_what_is_written(
     expect(page.locator("dialog ins")).to_contain_text(added)
 
 
-@pytest.mark.parametrize("line", ["a" + "\u0301" * 99_000, "a\u05d0" * 50_000], ids=["accents", "directions"])
+@pytest.mark.parametrize("line", ["a" + "\u0301" * 99_000, "a\u0780" * 50_000], ids=["accents", "directions"])
 def test_a_long_line_does_not_freeze_the_page(
     line: str, page: Page, console: Console, client: Client
 ) -> None:

@@ -2,6 +2,7 @@
 
 import { call, failure, logIn, logOut, refusals, takeAccessKey } from "./api.js";
 import { button, emptyState, errorBox, field, fill, h, redraw } from "./dom.js";
+import { discardEdits } from "./key-editor.js";
 import { KeysPage } from "./keys-page.js";
 import { MembersPage } from "./members-page.js";
 import { currentRoute, link } from "./router.js";
@@ -11,11 +12,15 @@ const header = document.querySelector("header");
 const main = document.querySelector("main");
 /** The answer to the call `about`, or null while the pages cannot be shown. */
 let about = null;
+/** The user of the open edits. They stay if the same user logs in again. */
+let lastUser = "";
 
 async function start() {
   try {
     await takeAccessKey();
     about = await call("about");
+    if (lastUser && about.user !== lastUser) discardEdits();
+    lastUser = about.user;
     fill(main);
     showRoute();
   } catch (error) {
@@ -54,6 +59,7 @@ function drawHeader(route) {
 
 function showInstead(content) {
   about = null;
+  document.querySelector("dialog")?.close();
   drawHeader();
   fill(main, h("div", { class: "alone" }, content));
 }

@@ -9,14 +9,20 @@ import { indentJson, isJson } from "./json.js";
 import { navigate } from "./router.js";
 import { texts } from "./texts.js";
 
-/** See `isSlowToLayOut`. The time grows with the square of this number: 100,000 take 18 s. */
-const SLOW_CHARACTERS = 5000;
+/** Accents, marks of direction, and the scripts that are written from right to left. */
+const SLOW_CHARACTER = /[\p{M}\p{Cf}\u0590-\u08ff\ufb1d-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/gu;
+/** So many of them in one line take a text area 0.7 s. The time grows with the square of their number. */
+const MAX_SLOW_CHARACTERS = 20_000;
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
 const editors = new Map();
 
 addEventListener("beforeunload", (event) => {
   if ([...editors.values()].some((editor) => editor.hasChanges)) event.preventDefault();
 });
+
+export function discardEdits() {
+  editors.clear();
+}
 
 export function editorOf(key) {
   return editors.get(key);
@@ -165,13 +171,12 @@ customElements.define("key-editor", KeyEditor);
 /** Return the `text` and `lineEnd` of a value, or null if a text area cannot show it or keep its bytes. */
 function editableText(value) {
   const text = toText(value);
-  if (text === null || text.split("\n").some(isSlowToLayOut)) return null;
+  if (text === null || isSlowToLayOut(text)) return null;
   if (!text.includes("\r")) return { text, lineEnd: "\n" };
   return /[\r\n]/.test(text.replaceAll("\r\n", "")) ? null : { text, lineEnd: "\r\n" };
 }
 
-/** Return whether a line has so many accents or right-to-left letters that a text area takes seconds. */
-function isSlowToLayOut(line) {
-  const slow = /[\p{M}\p{Cf}\p{sc=Hebrew}\p{sc=Arabic}]/gu;
-  return line.length > SLOW_CHARACTERS && line.match(slow)?.length > SLOW_CHARACTERS;
+function isSlowToLayOut(text) {
+  const cost = (line) => (line.match(SLOW_CHARACTER)?.length ?? 0) ** 2;
+  return text.split("\n").reduce((sum, line) => sum + cost(line), 0) > MAX_SLOW_CHARACTERS ** 2;
 }
