@@ -286,3 +286,17 @@ def test_a_failed_history_can_be_read_again(page: Page, console: Console, client
     visit(page, console, "counter")
     press(page, "Try again")
     expect(page.locator("key-history .name")).to_have_text(["1"])
+
+
+@pytest.mark.parametrize(
+    ("line", "form"),
+    [("\u05d0" + "1 " * 50_000, "Hex"), ("\u0e01\u0e32" * 50_000, "Hex"), ("\u00e9\u4e2d " * 30_000, "Text")],
+    ids=["one Hebrew letter", "Thai", "simple scripts"],
+)
+def test_the_editor_avoids_only_slow_lines(
+    line: str, form: str, page: Page, console: Console, client: Client
+) -> None:
+    client.put("file", line)
+    visit(page, console, "file")
+    press(page, "Edit")
+    expect(page.get_by_role("button", name=form)).to_have_attribute("aria-pressed", "true")

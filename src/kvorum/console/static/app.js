@@ -12,7 +12,7 @@ const header = document.querySelector("header");
 const main = document.querySelector("main");
 /** The answer to the call `about`, or null while the pages cannot be shown. */
 let about = null;
-/** The user of the open edits. They stay if the same user logs in again. */
+/** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
 let lastUser = "";
 
 async function start() {

@@ -9,10 +9,10 @@ import { indentJson, isJson } from "./json.js";
 import { navigate } from "./router.js";
 import { texts } from "./texts.js";
 
-/** Accents, marks of direction, and the scripts that are written from right to left. */
-const SLOW_CHARACTER = /[\p{M}\p{Cf}\u0590-\u08ff\ufb1d-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/gu;
-/** So many of them in one line take a text area 0.7 s. The time grows with the square of their number. */
-const MAX_SLOW_CHARACTERS = 20_000;
+/** Accents, marks of direction, and scripts that need shaping or are written from right to left. */
+const SLOW_CHARACTER = /[\p{M}\p{Cf}\u0590-\u1dff\ufb1d-\ufefc\u{10000}-\u{1efff}]/u;
+/** A line of this length with such a character takes a text area 0.7 s. The time is quadratic. */
+const MAX_SLOW_LINE = 20_000;
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
 const editors = new Map();
 
@@ -177,6 +177,6 @@ function editableText(value) {
 }
 
 function isSlowToLayOut(text) {
-  const cost = (line) => (line.match(SLOW_CHARACTER)?.length ?? 0) ** 2;
-  return text.split("\n").reduce((sum, line) => sum + cost(line), 0) > MAX_SLOW_CHARACTERS ** 2;
+  const cost = (line) => (SLOW_CHARACTER.test(line) ? line.length ** 2 : 0);
+  return text.split("\n").reduce((sum, line) => sum + cost(line), 0) > MAX_SLOW_LINE ** 2;
 }
