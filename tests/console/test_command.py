@@ -4,6 +4,7 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 
 import pytest
 
@@ -45,7 +46,12 @@ def test_a_flag_replaces_its_variable() -> None:
 
 
 def test_ctrl_c_ends_it_quietly_beside_an_open_page(kvorum: Member) -> None:
-    with Console("--endpoints", kvorum.endpoint) as console:
+    # A shell starts background jobs with SIGINT ignored, and the tests may be one.
+    program = (
+        "import signal, sys, kvorum.main; signal.signal(signal.SIGINT, signal.default_int_handler);"
+        " sys.exit(kvorum.main.main())"
+    )
+    with Console("--endpoints", kvorum.endpoint, command=[sys.executable, "-c", program]) as console:
         with console.stream("changes", prefix="", login=console.log_in("any", "user")) as messages:
             next(messages)
             stderr = console.stop(signal.SIGINT)
