@@ -29,7 +29,7 @@ FIRST_SEEDS = {
     "refuse-long-records": 22,
     "snapshot-before-commit": 10,
     "snapshot-index-too-high": 10,
-    "snapshot-not-reported": 4,
+    "snapshot-not-reported": 2,
     "stop-commits-snapshot": 4,
     "v2-skips-a-deletion": 3,
     "vote-for-short-log": 3,

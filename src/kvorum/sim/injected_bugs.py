@@ -385,7 +385,7 @@ BUGS: Final[dict[str, Bug]] = {
         ((Node, "snapshot_sent", bug_patches.do_nothing),),
         ("liveness",), 10,
         {
-            **_IGNORED, "members": 3, "seconds": 20.0, "streams": True, "faults": ("isolate", "kill"),
+            **_IGNORED, "members": 3, "seconds": 45.0, "streams": True, "faults": ("isolate", "kill"),
             "fault_seconds": 0.7, "leader_share": 0.0,
         },
     ),
