@@ -1,6 +1,7 @@
 """The console refuses strangers and bad input, and has no rights of its own."""
 
 import json
+import signal
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -100,19 +101,26 @@ def test_a_malformed_call_is_refused(body: bytes, alone: Console) -> None:
     assert refusal(alone, "/console/api/put", body, alone.headers) == (400, "invalid")
 
 
-def test_connections_are_limited(alone: Console) -> None:
-    host, _, port = alone.authority.partition(":")
-    with ExitStack() as held:
-        for _ in range(limits.CONNECTIONS + 20):
-            last = held.enter_context(socket.create_connection((host, int(port)), 30))
-        assert last.recv(1) == b""
-
-    def about() -> object:
+def test_connections_are_limited() -> None:
+    def is_served(connection: socket.socket) -> bool:
         with suppress(ConnectionError):
-            return alone.call("about")
-        return None
+            connection.sendall(b"HEAD /console/ HTTP/1.1\r\nHost: x\r\n\r\n")
+            return connection.recv(4) == b"HTTP"
+        return False
 
-    wait_until(about, "a free connection")
+    with Console() as console, ExitStack() as held:
+        host, _, port = console.authority.partition(":")
+
+        def connect() -> socket.socket:
+            return held.enter_context(socket.create_connection((host, int(port)), 30))
+
+        assert all(is_served(connect()) for _ in range(limits.CONNECTIONS - 5))
+        console.process.send_signal(signal.SIGSTOP)  # it accepts the next ones together
+        burst = [connect() for _ in range(20)]
+        console.process.send_signal(signal.SIGCONT)
+        assert sum(map(is_served, burst)) == 5
+        held.close()
+        wait_until(lambda: is_served(connect()), "a free connection")
 
 
 def test_a_write_that_was_not_sent_differs_from_one_without_an_answer(kvorum: Member, alone: Console) -> None:

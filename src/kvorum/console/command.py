@@ -5,6 +5,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
 from typing import Final, final
 
@@ -17,6 +18,7 @@ from kvorum.console.server import ROOT, ConsoleServer
 from kvorum.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
 from kvorum.logging import Logger
 from kvorum.redaction import without_credentials
+from kvorum.rpc.http1 import HttpServer
 from kvorum.urls import join_host_port, split_host_port
 
 _ENDPOINTS: Final = Flag("endpoints", STRING, "127.0.0.1:2379", "Members of the cluster, with commas.")
@@ -104,19 +106,24 @@ class _Stderr:
 
 
 @final
-class _Surplus(asyncio.Protocol):
-    """A connection beyond the limit."""
+class _NewConnection(asyncio.Protocol):
+    """Passes a connection to the server, or closes it if there are too many."""
+
+    def __init__(self, http: HttpServer) -> None:
+        self._http: Final = http
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport.close()
+        if len(self._http.connections) >= limits.CONNECTIONS:
+            transport.close()
+            return
+        protocol = self._http.protocol()
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
 
 
 async def _serve(server: ConsoleServer, logins: Logins, host: str, port: int) -> None:
     """Listen, and print the address. ``Listener`` is not used, because it does not work on Windows."""
-
-    def protocol() -> asyncio.Protocol:
-        return server.http.protocol() if len(server.http.connections) < limits.CONNECTIONS else _Surplus()
-
+    protocol = partial(_NewConnection, server.http)
     try:
         listener = await asyncio.get_running_loop().create_server(protocol, host, port)
     except OSError as error:
