@@ -19,6 +19,7 @@ def visit(page: Page, console: Console, key: str | bytes = "") -> None:
 def press(page: Page, *labels: str) -> None:
     """Press buttons. While a dialog is open, they are those of the dialog."""
     for label in labels:
+        expect(page.locator("dialog:not([open])")).to_have_count(0)  # a closed one is removed a moment later
         within = page.locator("dialog") if page.locator("dialog").count() else page
         within.get_by_role("button", name=label, exact=True).click()
 
