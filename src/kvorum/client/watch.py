@@ -250,7 +250,7 @@ class AsyncWatch:
             self._call.write(_PROGRESS_REQUEST)
 
     def close(self) -> None:
-        """End the watch. Events that it has taken from the stream can still be read."""
+        """End the watch. Events that have arrived can still be read, but a very large answer may be lost."""
         self._closed = True
         if self._call is not None:
             self._call.cancel()
@@ -430,7 +430,7 @@ class AsyncWatch:
             await self._unless_closed(asyncio.sleep(repeat_seconds(self._failures)))
 
     def _asks_for_fragments(self, error: EtcdError, call: ClientStream) -> bool:
-        """Ask for fragments from now on if a stream has ended in a large answer. Return whether that helps.
+        """Ask for fragments from now on if a stream ended in a large answer. Return whether to retry now.
 
         By default, a watch begins without them. The time that etcd needs for a fragment grows with the square
         of its events: a deletion of 150,000 keys takes minutes in fragments, and a second without them.

@@ -12,7 +12,6 @@ from importlib.resources import files
 from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
-from kvorum import __version__
 from kvorum.client import AsyncClient, EtcdError, prefix
 from kvorum.client.address import Address
 from kvorum.console import changes, keys, limits
@@ -120,7 +119,6 @@ class ConsoleServer:
 
     async def _about(self, request: HttpRequest) -> Answer:
         return {
-            "version": __version__,
             "endpoints": [str(address) for address in self._endpoints],
             "read_only": self._read_only,
             "user": self._user(request).name,

@@ -77,6 +77,6 @@ class Watch(Blocking[AsyncWatch]):
         self._portal.call(lambda: self._inner.request_progress())
 
     def close(self) -> None:
-        """End the watch. Events that it has taken from the stream can still be read."""
+        """End the watch. Events that have arrived can still be read, but a very large answer may be lost."""
         with suppress(EtcdError):  # the client is closed already
             self._portal.call(lambda: self._inner.close())
