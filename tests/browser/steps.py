@@ -2,6 +2,7 @@
 
 from urllib.parse import quote
 
+from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Locator, Page, expect
 
 from tests.support.console import Console
@@ -14,6 +15,20 @@ def visit(page: Page, console: Console, key: str | bytes = "") -> None:
     if key:
         page.goto(f"http://{console.authority}/console/#/keys?key={quote(key)}")
         expect(page.locator("key-view .facts")).to_be_visible()
+
+
+def open_page(page: Page, name: str) -> None:
+    """Follow a link of the sidebar."""
+    page.get_by_role("navigation").get_by_role("link", name=name, exact=True).click()
+
+
+def check_layout(page: Page) -> None:
+    """Fail if axe-core has a finding, or if the page is wider than the window."""
+    page.wait_for_function("() => document.getAnimations().length === 0")
+    found = Axe().run(page)
+    assert not found.violations_count, found.generate_report()
+    too_wide = "(panes) => panes.some((pane) => pane.scrollWidth > pane.clientWidth)"
+    assert not page.locator("html, main, .detail-pane, dialog").evaluate_all(too_wide)
 
 
 def press(page: Page, *labels: str) -> None:

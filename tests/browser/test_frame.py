@@ -5,11 +5,10 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
 from kvorum.client import Client, prefix
-from tests.browser.steps import editor, log_in, press, row, rows, value, visit
+from tests.browser.steps import check_layout, editor, log_in, press, row, rows, value, visit
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.cluster import forming
@@ -93,33 +92,26 @@ def test_the_members_show_a_new_leader(page: Page, tmp_path: Path) -> None:
 def test_all_pages_are_accessible_and_fit(
     scheme: Literal["light", "dark"], width: int, page: Page, console: Console, client: Client
 ) -> None:
-    def check() -> None:
-        page.wait_for_function("() => document.getAnimations().length === 0")
-        found = Axe().run(page)
-        assert not found.violations_count, found.generate_report()
-        too_wide = "(panes) => panes.some((pane) => pane.scrollWidth > pane.clientWidth)"
-        assert not page.locator("html, main, .detail-pane, dialog").evaluate_all(too_wide)
-
     for size in (1, 2):
         client.put("app/" + "long" * 50, f'{{"size": {size}, "name": "{"long" * 50}"}}')
     page.emulate_media(color_scheme=scheme)
     page.set_viewport_size({"width": width, "height": 700})
     visit(page, console)
     expect(rows(page)).to_have_count(2)
-    check()
+    check_layout(page)
     rows(page).last.click()
     page.get_by_role("button", name="Version 1").click()
     expect(page.locator(".diff")).to_be_visible()
-    check()
+    check_layout(page)
     press(page, "Edit")
     editor(page).fill("other")
-    check()
+    check_layout(page)
     press(page, "Review and save")
-    check()
+    check_layout(page)
     press(page, "Cancel", "Cancel")
     page.get_by_role("link", name="Members").click()
     expect(page.get_by_text("1 of 1 member answers")).to_be_visible()
-    check()
+    check_layout(page)
 
 
 def test_a_wrong_access_key_does_not_replace_the_right_one(

@@ -25,7 +25,7 @@ def test_keys_and_hex_are_read_as_they_are_shown(page: Page, console: Console) -
     ]
     keys = [b"".join(chance.choices(parts, k=chance.randrange(20))).decode("latin-1") for _ in range(3000)]
     function = "(key) => [m.parseKey(m.showKey(key)), m.parseHex(m.toHex(key))]"
-    assert results(page, console, "bytes.js", function, keys) == [[key, key] for key in keys]
+    assert results(page, console, "lib/bytes.js", function, keys) == [[key, key] for key in keys]
 
 
 def random_json(chance: random.Random, depth: int) -> object:
@@ -45,7 +45,7 @@ def test_json_is_indented_as_by_python(page: Page, console: Console) -> None:
     values = [[random_json(chance, 4)] for _ in range(1000)]
     texts = [json.dumps(one, indent=chance.choice([None, 0, 7])) for one in values]
     deep = "[" * 100_000 + "]" * 100_000
-    found = results(page, console, "json.js", "m.indentJson", [*texts, deep])
+    found = results(page, console, "values/json.js", "m.indentJson", [*texts, deep])
     assert found == [*(json.dumps(one, indent=2) for one in values), deep]
 
 
@@ -53,7 +53,7 @@ def test_one_slow_refresh_does_not_delay_the_next_ones(page: Page, console: Cons
     """A member has hung for a moment. A rest of nine times as long would leave the page behind."""
     visit(page, console)
     script = """async () => {
-      const { throttled } = await import("./schedule.js");
+      const { throttled } = await import("./lib/schedule.js");
       const began = performance.now();
       let runs = 0;
       await new Promise((resolve) => {
@@ -84,7 +84,7 @@ def test_a_difference_has_all_lines_of_both_values(page: Page, console: Console)
     sizes = [*(chance.randrange(12) for _ in range(1000)), 3000]
     pairs = [[chance.choices("abc", k=size + chance.randrange(3)) for _ in range(2)] for size in sizes]
     pairs.append([list("abxcd"), list("zabcdz")])
-    found = results(page, console, "diff.js", "(pair) => m.diffLines(...pair)", pairs)
+    found = results(page, console, "values/diff.js", "(pair) => m.diffLines(...pair)", pairs)
     for (before, after), lines in zip(pairs, found, strict=True):
         assert [line for mark, line in lines if mark != "+"] == before
         assert [line for mark, line in lines if mark != "-"] == after

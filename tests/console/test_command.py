@@ -27,7 +27,7 @@ def test_it_prints_an_address_on_loopback_with_a_new_key() -> None:
     with Console() as first, Console() as second:
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/console/#access=[\w-]{22}", first.address)
         assert first.headers != second.headers
-        assert first.call("about")["endpoints"] == ["127.0.0.1:2379"]
+        assert first.call("about")["cluster"] == "127.0.0.1:2379"
 
 
 def test_the_command_of_the_guide() -> None:
@@ -41,8 +41,8 @@ def test_the_command_of_the_guide() -> None:
 def test_a_flag_replaces_its_variable() -> None:
     variables = {"ETCDCTL_ENDPOINTS": "a:1,http://b:2"}
     with Console(env=variables) as inherited, Console("--endpoints=c:3", env=variables) as given:
-        assert inherited.call("about")["endpoints"] == ["a:1", "b:2"]
-        assert given.call("about")["endpoints"] == ["c:3"]
+        assert inherited.call("about")["cluster"] == "a:1, b:2"
+        assert given.call("about")["cluster"] == "c:3"
 
 
 def test_ctrl_c_ends_it_quietly_beside_an_open_page(kvorum: Member) -> None:

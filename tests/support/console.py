@@ -6,6 +6,7 @@ import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from itertools import takewhile
 from typing import Any, Final, final
 from urllib.parse import urlsplit
 
@@ -83,7 +84,7 @@ class Console:
             if response.status != 200:
                 refusal = json.load(response)
                 raise RefusedCallError(f"{response.status} {refusal['error']}: {refusal['message']}")
-            yield map(json.loads, response)
+            yield takewhile(lambda message: message is not None, map(json.loads, response))
 
     def log_in(self, user: str, password: str) -> str:
         """Return the ID of a new login."""

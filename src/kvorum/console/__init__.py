@@ -4,6 +4,8 @@ The browser calls this process, and this process calls the cluster with ``kvorum
 
     command.py     the flags, and the start
     server.py      the routes, and the checks before them
+    table.py       the name and the function of each call
+    clusters.py    a cluster that the console shows
     calls.py       the JSON of calls, answers and errors
     logins.py      one client for each user that has logged in
     keys.py        branches of the tree, values, history, writes

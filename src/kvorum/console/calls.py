@@ -2,10 +2,14 @@
 
 Keys and values are strings with one character for each byte (Latin-1), so any bytes arrive unchanged. IDs are
 hexadecimal strings, because a number of JavaScript has only 53 bits.
+
+A stream has one line of JSON for each message. Its last line is an error, or ``null`` if it is complete.
 """
 
 import json
-from typing import Any, Final, TypeAlias, final
+import re
+from collections.abc import Collection
+from typing import Any, Final, TypeAlias, TypeVar, final
 
 from kvorum.client import (
     AuthenticationError,
@@ -19,6 +23,7 @@ from kvorum.client.channel import is_from_learner
 from kvorum.golang import MAX_INT64
 
 Answer: TypeAlias = dict[str, Any]
+_Choice = TypeVar("_Choice", bound=str)
 
 _STATUSES: Final = {
     "invalid": 400,
@@ -29,11 +34,12 @@ _STATUSES: Final = {
     "read_only": 403,
     "conflict": 409,
     "compacted": 410,
+    "needs_kvorum": 501,
     "refused": 502,  # any other error of a member
     "unavailable": 503,
     "uncertain": 503,  # a write may have happened
 }
-"""The HTTP status of each kind of error. ``static/texts.js`` has the advice for each kind."""
+"""The HTTP status of each kind of error. ``static/texts/common.js`` has the advice for each kind."""
 _KINDS: Final = (
     (AuthenticationError, "login"),
     (PermissionDeniedError, "denied"),
@@ -73,18 +79,24 @@ def _latin1(data: bytes) -> str:
     return data.decode("latin-1")
 
 
-@final
-class CallArguments:
-    """The JSON object of a call. All methods raise ConsoleError for a missing or invalid field."""
+def decode(body: bytes) -> object:
+    """Return the JSON of a call, or None if it is invalid."""
+    try:
+        return json.loads(body)
+    except (ValueError, RecursionError):
+        return None
 
-    def __init__(self, body: bytes) -> None:
-        try:
-            fields = json.loads(body)
-        except (ValueError, RecursionError):
-            fields = None
+
+class CallArguments:
+    """A JSON object in a call. All methods raise ConsoleError for a missing or invalid field."""
+
+    def __init__(self, fields: object) -> None:
         if not isinstance(fields, dict):
             raise ConsoleError("invalid", "the body is not a JSON object")
         self._fields: Final[dict[str, object]] = fields
+
+    def __contains__(self, name: str) -> bool:
+        return self._fields.get(name) is not None
 
     def data(self, name: str, default: bytes | None = None) -> bytes:
         """Return a field with bytes."""
@@ -108,6 +120,42 @@ class CallArguments:
         if type(found) is not int or not 0 <= found <= MAX_INT64:
             raise ConsoleError("invalid", f"{name} is not a revision")
         return found
+
+    def number(self, name: str, least: int, most: int) -> int:
+        """Return a field with an integer."""
+        found = self._fields.get(name)
+        if type(found) is not int or not least <= found <= most:
+            raise ConsoleError("invalid", f"{name} is not a number from {least} to {most}")
+        return found
+
+    def flag(self, name: str) -> bool:
+        """Return a field with true or false. A missing one is false."""
+        found = self._fields.get(name, False)
+        if not isinstance(found, bool):
+            raise ConsoleError("invalid", f"{name} is not true or false")
+        return found
+
+    def choice(self, name: str, choices: Collection[_Choice]) -> _Choice:
+        """Return a field with one of several words."""
+        for choice in choices:
+            if self._fields.get(name) == choice:
+                return choice
+        raise ConsoleError("invalid", f"{name} is not one of {', '.join(choices)}")
+
+    def hex_id(self, name: str, *, signed: bool = False) -> int:
+        """Return a field with the ID of a member, or with the signed ID of a lease."""
+        if re.fullmatch("-?[0-9a-fA-F]{1,16}", digits := self.text(name)):
+            least = -(1 << 63) if signed else 0
+            if least <= (found := int(digits, 16)) < least + (1 << 64):
+                return found
+        raise ConsoleError("invalid", f"{name} is not a hexadecimal ID")
+
+    def objects(self, name: str, most: int) -> list["CallArguments"]:
+        """Return a field with a list of objects."""
+        found = self._fields.get(name)
+        if not isinstance(found, list) or len(found) > most or any(type(one) is not dict for one in found):
+            raise ConsoleError("invalid", f"{name} is not a list of at most {most} objects")
+        return [CallArguments(one) for one in found]
 
     def _encoded(self, name: str, encoding: str) -> bytes:
         found = self._fields.get(name)

@@ -10,28 +10,27 @@ Each message is one line of JSON:
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
 
-from kvorum.client import AsyncClient, AsyncWatch, EtcdError, Event, KeyRange
+from kvorum.client import AsyncWatch, EtcdError, Event, prefix
 from kvorum.console import limits
-from kvorum.console.calls import Answer, console_error, encode
+from kvorum.console.calls import Answer
+from kvorum.console.clusters import PageCall
 from kvorum.errors import RESOURCE_EXHAUSTED
 
 
-async def follow(client: AsyncClient, keys: KeyRange) -> AsyncIterator[bytes]:
-    """Yield the messages about a range of keys."""
-    try:
-        while True:
-            async with client.watch(keys, max_bytes=limits.CHANGE_BYTES) as watch:
-                yield encode({"since": watch.revision})
-                while (changes := await _gather(watch)) is not None:
-                    if not changes:
-                        await client.count(keys.start)  # raises if the cluster does not serve
-                    yield encode({"changes": changes})
-            yield encode({"busy": True})
-            await asyncio.sleep(limits.BUSY_SECONDS)
-    except EtcdError as error:
-        yield encode(console_error(error).answer)
+async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Yield the messages about the keys with ``prefix``."""
+    keys = prefix(call.data("prefix"))
+    while True:
+        async with call.client.watch(keys, max_bytes=limits.CHANGE_BYTES) as watch:
+            yield {"since": watch.revision}
+            while (changes := await _gather(watch)) is not None:
+                if not changes:
+                    await call.client.count(keys.start)  # raises if the cluster does not serve
+                yield {"changes": changes}
+        yield {"busy": True}
+        await asyncio.sleep(limits.BUSY_SECONDS)
 
 
 async def _gather(watch: AsyncWatch) -> list[Answer] | None:

@@ -13,7 +13,7 @@ from kvorum.client import from_environment
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
 from kvorum.console import limits
-from kvorum.console.logins import Logins
+from kvorum.console.clusters import ShownCluster
 from kvorum.console.server import ROOT, ConsoleServer
 from kvorum.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
 from kvorum.logging import Logger
@@ -63,11 +63,11 @@ def run(arguments: Sequence[str]) -> int:
     try:
         host, port = _parse_listen_address(str(own["listen-addr"]))
         cluster = _cluster(line.values)
-        logins = Logins(cluster)
-        endpoints = parse_endpoints(cluster["endpoints"])
-        server = ConsoleServer(logins, endpoints, Logger([_Stderr()]), read_only=bool(own["read-only"]))
+        name = ", ".join(map(str, parse_endpoints(cluster["endpoints"])))
+        shown = ShownCluster(name, cluster, read_only=bool(own["read-only"]))
+        server = ConsoleServer([shown], Logger([_Stderr()]))
         with suppress(KeyboardInterrupt):
-            asyncio.run(_serve(server, logins, host, port))
+            asyncio.run(_serve(server, host, port))
     except (ValueError, OSError) as error:
         sys.stderr.write(f"kvorum console: {without_credentials(str(error))}\n")
         return 1
@@ -121,7 +121,7 @@ class _NewConnection(asyncio.Protocol):
         protocol.connection_made(transport)
 
 
-async def _serve(server: ConsoleServer, logins: Logins, host: str, port: int) -> None:
+async def _serve(server: ConsoleServer, host: str, port: int) -> None:
     """Listen, and print the address. ``Listener`` is not used, because it does not work on Windows."""
     protocol = partial(_NewConnection, server.http)
     try:
@@ -136,8 +136,7 @@ async def _serve(server: ConsoleServer, logins: Logins, host: str, port: int) ->
         await asyncio.Event().wait()
     finally:
         listener.close()
-        await server.http.shutdown(0)
-        await logins.close()
+        await server.close()
 
 
 def _print_address(host: str, port: int, access_key: str) -> None:

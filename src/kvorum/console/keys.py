@@ -19,12 +19,14 @@ from kvorum.client import (
     prefix,
 )
 from kvorum.console import limits
-from kvorum.console.calls import Answer, CallArguments, ConsoleError
+from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.clusters import PageCall
+from kvorum.console.logins import readable_ranges
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.key_range import prefix_end
 
 
-async def list_branch(client: AsyncClient, call: CallArguments) -> Answer:
+async def list_branch(call: PageCall) -> Answer:
     """Return the first rows of the branch ``prefix``, from the key ``start`` on.
 
     A row is a key, or a branch with the ``count`` of its keys at a ``revision``. ``next`` is the ``start`` of
@@ -39,12 +41,12 @@ async def list_branch(client: AsyncClient, call: CallArguments) -> Answer:
     while True:
         is_small = bool(rows) and rows[-1].get("count", 1) < limits.SMALL_BRANCH_KEYS
         limit = limits.MANY_KEYS_PER_READ if is_small else limits.ROWS
-        page = await _read_keys(client, KeyRange(start, keys.end), limit)
+        page = await _read_keys(call.client, KeyRange(start, keys.end), limit)
         revision = revision or page.revision
         found = _rows(page, len(branch), separator)
         for row in found:
             if row is found[-1] and "count" in row and page.more:  # the branch may continue after the page
-                counted = await _read_keys(client, prefix(row["key"]), 1)
+                counted = await _read_keys(call.client, prefix(row["key"]), 1)
                 row |= {"count": counted.total, "revision": counted.revision}
             rows.append(row)
             size += len(row["key"])
@@ -92,9 +94,14 @@ def _after(row: Answer) -> bytes | None:
     return prefix_end(key) if "count" in row else key + b"\0"
 
 
-async def get(client: AsyncClient, call: CallArguments) -> Answer:
+async def readable(call: PageCall) -> Answer:
+    """Return the ranges that the user may read."""
+    return {"ranges": await readable_ranges(call.user)}
+
+
+async def get(call: PageCall) -> Answer:
     """Return ``key`` with its value as of ``revision``, or None if it did not exist. 0 is now."""
-    kv = await client.get(call.key(), revision=call.revision("revision", 0))
+    kv = await call.client.get(call.key(), revision=call.revision("revision", 0))
     return {"kv": None if kv is None else _described(kv) | {"value": kv.value}}
 
 
@@ -108,7 +115,7 @@ def _described(kv: KeyValue) -> Answer:
     }
 
 
-async def history(client: AsyncClient, call: CallArguments) -> Answer:
+async def history(call: PageCall) -> Answer:
     """Return the versions of ``key`` from ``revision`` back to its creation, newest first.
 
     ``read_at`` is a revision at which a version can be read. Its own revision may be compacted. ``next`` is
@@ -120,7 +127,7 @@ async def history(client: AsyncClient, call: CallArguments) -> Answer:
     versions: list[Answer] = []
     while True:
         try:
-            found = await client.range(key, revision=revision)
+            found = await call.client.range(key, revision=revision)
         except CompactedError:
             return {"versions": versions, "next": None, "compacted": True}
         kv, revision = found[0] if found else None, revision or found.revision
@@ -135,16 +142,18 @@ async def history(client: AsyncClient, call: CallArguments) -> Answer:
             return {"versions": versions, "next": revision, "compacted": False}
 
 
-async def put(client: AsyncClient, call: CallArguments) -> Answer:
+async def put(call: PageCall) -> Answer:
     """Set ``key`` to ``value`` if it still has ``mod_revision``, which is 0 for a new key. Keep its lease."""
     key, seen = call.key(), call.revision("mod_revision")
-    return await _write_if_unchanged(client, key, seen, Put(key, call.data("value"), keep_lease=seen > 0))
+    return await _write_if_unchanged(
+        call.client, key, seen, Put(key, call.data("value"), keep_lease=seen > 0)
+    )
 
 
-async def delete(client: AsyncClient, call: CallArguments) -> Answer:
+async def delete(call: PageCall) -> Answer:
     """Delete ``key`` if it still has ``mod_revision``."""
     key = call.key()
-    return await _write_if_unchanged(client, key, call.revision("mod_revision"), Delete(key))
+    return await _write_if_unchanged(call.client, key, call.revision("mod_revision"), Delete(key))
 
 
 async def _write_if_unchanged(client: AsyncClient, key: bytes, seen: int, write: Operation) -> Answer:

@@ -1,22 +1,22 @@
 """The members of the cluster, each with its status. This also works while the cluster has no leader."""
 
 import asyncio
-from collections.abc import Sequence
 from contextlib import suppress
 
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
 from kvorum.console import limits
 from kvorum.console.calls import Answer
+from kvorum.console.clusters import PageCall
 
 
-async def list_members(client: AsyncClient, endpoints: Sequence[Address]) -> Answer:
+async def list_members(call: PageCall) -> Answer:
     """Return the members. Each has its ``status``, or the ``problem`` that hides it.
 
     The console asks the endpoints first, because they may be tunnels to members that it cannot reach in
     another way. It asks each other member at the URL that the member advertises.
     """
-    quick = client.with_timeout(limits.STATUS_SECONDS)
+    quick, endpoints = call.client.with_timeout(limits.STATUS_SECONDS), call.cluster.endpoints
     asked = await asyncio.gather(*(_ask(quick, address.endpoint) for address in endpoints))
     answers = dict(zip(endpoints, asked, strict=True))
     members = await quick.members.list(serializable=True)  # by now, the client avoids members that hang

@@ -6,18 +6,18 @@ key and the login in headers. Cookies would also go to every other port of the s
 """
 
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing
 from functools import partial
 from importlib.resources import files
+from importlib.resources.abc import Traversable
 from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
-from kvorum.client import AsyncClient, EtcdError, prefix
-from kvorum.client.address import Address
-from kvorum.console import changes, keys, limits
-from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, encode
-from kvorum.console.logins import Logins, UserClient, readable_ranges
-from kvorum.console.members import list_members
+from kvorum.client import EtcdError
+from kvorum.console import limits, table
+from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
+from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.logging import Logger
 from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
@@ -44,41 +44,35 @@ _HEADERS: Final = (
 """For all answers. The policy forbids the pages to parse strings as HTML, so values cannot become code."""
 
 _Handler: TypeAlias = Callable[[HttpRequest], Awaitable[Answer | HttpResponse]]
-_KeyCall: TypeAlias = Callable[[AsyncClient, CallArguments], Awaitable[Answer]]
 
 
 @final
 class ConsoleServer:
     """Serves the pages and their calls. ``http`` has the protocol for a listening socket."""
 
-    def __init__(self, logins: Logins, endpoints: Sequence[Address], log: Logger, *, read_only: bool) -> None:
-        self._logins: Final = logins
-        self._endpoints: Final = endpoints
-        self._read_only: Final = read_only
+    def __init__(self, clusters: Sequence[ShownCluster], log: Logger) -> None:
+        self._clusters: Final = {cluster.name: cluster for cluster in clusters}
         self.access_key: Final = secrets.token_urlsafe(16)
         self.http: Final = HttpServer(log, gate=self._check)
         self._add_files()
-        reads: dict[str, _Handler] = {
-            "about": self._about,
-            "login": self._log_in,
-            "logout": self._log_out,
-            "readable": self._readable,
-            "members": self._members,
-            "changes": self._changes,
-            "list": partial(self._about_keys, keys.list_branch),
-            "get": partial(self._about_keys, keys.get),
-            "history": partial(self._about_keys, keys.history),
-        }
-        for name, handler in reads.items():
-            self._add_call(name, handler, writes=False)
-        self._add_call("put", partial(self._about_keys, keys.put), writes=True)
-        self._add_call("delete", partial(self._about_keys, keys.delete), writes=True)
+        self._add_call("about", self._about)
+        self._add_call("login", self._log_in)
+        self._add_call("logout", self._log_out)
+        for calls, writes in ((table.READS, False), (table.WRITES, True)):
+            for name, handler in calls.items():
+                self._add_call(name, partial(self._answer, handler, writes=writes), writes=writes)
+        for name, file_handler in table.FILES.items():
+            self._add_call(name, partial(self._send_file, file_handler))
+
+    async def close(self) -> None:
+        """Close the connections to browsers and members."""
+        await self.http.shutdown(0)
+        for cluster in self._clusters.values():
+            await cluster.close()
 
     def _add_files(self) -> None:
-        pages = {"/": HttpResponse(302, b"", (("Location", ROOT),))}
-        for file in files(__package__).joinpath("static").iterdir():
-            if kind := _TYPES.get(PurePath(file.name).suffix):
-                pages[ROOT + file.name] = HttpResponse(200, file.read_bytes(), (("Content-Type", kind),))
+        pages = dict(_static_files(files(__package__).joinpath("static"), ROOT))
+        pages["/"] = HttpResponse(302, b"", (("Location", ROOT),))
         pages[ROOT] = pages[f"{ROOT}index.html"]
         pages[ROOT.rstrip("/")] = pages["/"]
         missing = HttpResponse(404, b"404 page not found\n")
@@ -86,10 +80,10 @@ class ConsoleServer:
             ("GET", "HEAD"), "/", lambda request: pages.get(request.path, missing), max_body_bytes=0
         )
 
-    def _add_call(self, name: str, handler: _Handler, *, writes: bool) -> None:
+    def _add_call(self, name: str, handler: _Handler, *, writes: bool = False) -> None:
         async def answer(request: HttpRequest) -> HttpResponse:
             try:
-                if writes and self._read_only:
+                if writes and self._cluster(request).read_only:
                     raise ConsoleError("read_only", "the console runs with --read-only")
                 result = await handler(request)
             except ConsoleError as error:
@@ -114,41 +108,81 @@ class ConsoleServer:
             return _refusal(ConsoleError("access", "the access key is missing or wrong"))
         return None
 
-    def _user(self, request: HttpRequest) -> UserClient:
-        return self._logins.find(request.header(_LOGIN_HEADER))
+    def _cluster(self, request: HttpRequest) -> ShownCluster:
+        """Return the cluster that the query names, or the first one."""
+        name = request.query().get("cluster", list(self._clusters))[0]
+        if name not in self._clusters:
+            raise ConsoleError("invalid", "the console has no cluster with this name")
+        return self._clusters[name]
+
+    def _call(self, request: HttpRequest) -> PageCall:
+        cluster = self._cluster(request)
+        user = cluster.logins.find(request.header(_LOGIN_HEADER))
+        body, request.body = request.body, b""  # a stream would keep it for hours
+        return PageCall(decode(body), cluster, user)
 
     async def _about(self, request: HttpRequest) -> Answer:
+        cluster = self._cluster(request)
         return {
-            "endpoints": [str(address) for address in self._endpoints],
-            "read_only": self._read_only,
-            "user": self._user(request).name,
+            "cluster": cluster.name,
+            "read_only": cluster.read_only,
+            "user": cluster.logins.find(request.header(_LOGIN_HEADER)).name,
         }
 
     async def _log_in(self, request: HttpRequest) -> Answer:
-        call = CallArguments(request.body)
+        call = CallArguments(decode(request.body))
         if not (name := call.text("user")):
             raise ConsoleError("invalid", "the user is empty")
-        login_id = await self._logins.begin(name, call.text("password"))
+        login_id = await self._cluster(request).logins.begin(name, call.text("password"))
         await self._log_out(request)
         return {"login": login_id}
 
     async def _log_out(self, request: HttpRequest) -> Answer:
-        await self._logins.end(request.header(_LOGIN_HEADER) or "")
+        await self._cluster(request).logins.end(request.header(_LOGIN_HEADER) or "")
         return {}
 
-    async def _readable(self, request: HttpRequest) -> Answer:
-        return {"ranges": await readable_ranges(self._user(request))}
+    async def _answer(
+        self, handler: table.CallHandler, request: HttpRequest, *, writes: bool
+    ) -> Answer | HttpResponse:
+        result = handler(self._call(request))
+        if isinstance(result, AsyncGenerator):
+            return HttpResponse(200, _lines(result, writes), (("Content-Type", "application/x-ndjson"),))
+        return await result
 
-    async def _members(self, request: HttpRequest) -> Answer:
-        return await list_members(self._user(request).client, self._endpoints)
+    async def _send_file(self, handler: table.FileHandler, request: HttpRequest) -> HttpResponse:
+        pieces = handler(self._call(request))
+        first = await anext(pieces, b"")  # until now, an error can be the answer
 
-    async def _changes(self, request: HttpRequest) -> HttpResponse:
-        watched = prefix(CallArguments(request.body).data("prefix"))
-        messages = changes.follow(self._user(request).client, watched)
-        return HttpResponse(200, messages, (("Content-Type", "application/x-ndjson"),))
+        async def content() -> AsyncGenerator[bytes, None]:
+            async with aclosing(pieces):
+                try:
+                    yield first
+                    async for piece in pieces:
+                        yield piece
+                except (ConsoleError, EtcdError):
+                    request.abort()  # so that the browser does not save a part
 
-    async def _about_keys(self, call: _KeyCall, request: HttpRequest) -> Answer:
-        return await call(self._user(request).client, CallArguments(request.body))
+        return HttpResponse(200, content(), (("Content-Type", "application/octet-stream"),))
+
+
+def _static_files(folder: Traversable, path: str) -> Iterator[tuple[str, HttpResponse]]:
+    for file in folder.iterdir():
+        if file.is_dir():
+            yield from _static_files(file, f"{path}{file.name}/")
+        elif kind := _TYPES.get(PurePath(file.name).suffix):
+            yield path + file.name, HttpResponse(200, file.read_bytes(), (("Content-Type", kind),))
+
+
+async def _lines(messages: AsyncGenerator[Answer, None], writes: bool) -> AsyncGenerator[bytes, None]:
+    async with aclosing(messages):
+        try:
+            async for message in messages:
+                yield encode(message)
+            yield b"null\n"
+        except ConsoleError as error:
+            yield encode(error.answer)
+        except EtcdError as error:
+            yield encode(console_error(error, writes=writes).answer)
 
 
 def _json(status: int, answer: Answer) -> HttpResponse:

@@ -1,15 +1,15 @@
 // The frame of the console. It shows the page of the route, or asks for what the calls need first.
 
-import { call, failure, logIn, logOut, refusals, takeAccessKey } from "./api.js";
-import { button, emptyState, errorBox, field, fill, h, redraw } from "./dom.js";
-import { discardEdits } from "./key-editor.js";
-import { KeysPage } from "./keys-page.js";
-import { MembersPage } from "./members-page.js";
-import { currentRoute, link } from "./router.js";
-import { texts } from "./texts.js";
+import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
+import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
+import { discardEdits } from "./keys/key-editor.js";
+import { currentRoute } from "./lib/router.js";
+import { drawSidebar, pageOf } from "./sidebar.js";
+import { texts } from "./texts/common.js";
 
-const header = document.querySelector("header");
 const main = document.querySelector("main");
+/** The classes of the pages that are loaded, by name. */
+const pages = new Map();
 /** The answer to the call `about`, or null while the pages cannot be shown. */
 let about = null;
 /** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
@@ -29,38 +29,41 @@ async function start() {
   }
 }
 
-function showRoute() {
-  const route = currentRoute();
-  const Page = route.page === "members" ? MembersPage : KeysPage;
+/** Show the page of the route. Its class is the default export of `page.js` in the folder of its name. */
+async function showRoute() {
+  const name = pageOf(currentRoute());
+  document.title = texts.title(texts.pages[name], about.cluster);
+  drawSidebar(about);
+  if (!pages.has(name)) {
+    fill(main);
+    if (!(await load(name)) || !about || name !== pageOf(currentRoute())) return;
+  }
+  const Page = pages.get(name);
   if (!(main.firstChild instanceof Page)) fill(main, new Page(about));
-  main.firstChild.show?.(route);
-  document.title = texts.title(route.page === "members" ? texts.members : texts.keys, about.endpoints[0]);
-  drawHeader(route);
+  main.firstChild.show?.(currentRoute());
 }
 
-function drawHeader(route) {
-  const tab = (page, isCurrent) =>
-    link({ page }, { name: page, "aria-current": isCurrent && "page" }, texts[page]);
-  const leave = () =>
-    logOut()
-      .catch(failure)
-      .then(() => location.reload());
-  redraw(
-    header,
-    h("h1", {}, h("img", { src: "icon.svg", alt: "" }), texts.product),
-    about && [
-      h("nav", {}, tab("keys", route.page !== "members"), tab("members", route.page === "members")),
-      h("span", { class: "endpoints" }, about.endpoints.join(", ")),
-      about.read_only && h("span", { class: "badge" }, texts.readOnly),
-      about.user !== "" && button(texts.logOut(about.user), leave, { class: "quiet" }),
-    ],
-  );
+/** Load the class of a page. Returns whether that has worked. */
+async function load(name) {
+  try {
+    pages.set(name, (await import(`./${name}/page.js`)).default);
+  } catch (error) {
+    if (!(error instanceof TypeError)) throw error;
+    // A browser does not repeat a failed import.
+    showInstead(
+      errorBox(
+        { kind: "offline", message: error.message },
+        button(texts.retry, () => location.reload()),
+      ),
+    );
+  }
+  return pages.has(name);
 }
 
 function showInstead(content) {
   about = null;
   document.querySelector("dialog")?.close();
-  drawHeader();
+  drawSidebar(null);
   fill(main, h("div", { class: "alone" }, content));
 }
 

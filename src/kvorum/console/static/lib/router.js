@@ -7,12 +7,12 @@ import { h } from "./dom.js";
 const MAX_ADDRESS = 8192;
 const DEFAULTS = { page: "keys", prefix: "", separator: "/", key: "" };
 
-/** Return the route: `page` ("keys", "new" or "members"), and the bytes `prefix`, `separator` and `key`. */
+/** Return the route: `page`, the bytes `prefix`, `separator` and `key`, and further bytes that a page has set. */
 export function currentRoute() {
   if (history.state) return history.state;
-  const [, page, query = ""] = /^#\/(keys|new|members)(?:\?(.*))?$/.exec(location.hash) ?? [];
+  const [, page, query = ""] = /^#\/(\w+)(?:\?(.*))?$/.exec(location.hash) ?? [];
   const route = { ...DEFAULTS, page: page ?? DEFAULTS.page };
-  for (const [, name, text] of query.matchAll(/(?:^|&)(prefix|separator|key)=([ -%'-~]*)/g)) {
+  for (const [, name, text] of query.matchAll(/(?:^|&)([a-z]+)=([ -%'-~]*)/g)) {
     route[name] = text.replace(/%([0-9a-fA-F]{2})/g, (_, digits) => byteOf(digits));
   }
   return route;
@@ -20,7 +20,7 @@ export function currentRoute() {
 
 /** Change some parts of the route. The window gets the event `popstate`, as for the browser's own buttons. */
 export function navigate(changes, { replace = false } = {}) {
-  const route = { ...currentRoute(), ...changes };
+  const route = changed(changes);
   history[replace ? "replaceState" : "pushState"](route, "", addressOf(route));
   dispatchEvent(new PopStateEvent("popstate"));
 }
@@ -32,12 +32,24 @@ export function link(changes, attributes, ...children) {
     event.preventDefault();
     navigate(changes);
   };
-  return h("a", { href: addressOf({ ...currentRoute(), ...changes }), onclick, ...attributes }, ...children);
+  return h("a", { href: addressOf(changed(changes)), onclick, ...attributes }, ...children);
+}
+
+/** Return the route after changes. Another page keeps only the parts that all pages share. */
+function changed(changes) {
+  const route = currentRoute();
+  const { prefix, separator, key } = route;
+  return {
+    ...((changes.page ?? route.page) === route.page ? route : { prefix, separator, key }),
+    ...changes,
+  };
 }
 
 function addressOf(route) {
-  const query = ["prefix", "separator", "key"]
-    .filter((name) => route[name] !== DEFAULTS[name] && route[name].length < MAX_ADDRESS)
+  const query = Object.keys(route)
+    .filter(
+      (name) => name !== "page" && route[name] !== (DEFAULTS[name] ?? "") && route[name].length < MAX_ADDRESS,
+    )
     .map((name) => `${name}=${route[name].replace(/[^\w/.:~-]/g, (byte) => `%${hex(byte)}`)}`)
     .join("&");
   return `#/${route.page}${query && "?"}${query}`;

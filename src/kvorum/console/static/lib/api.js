@@ -1,7 +1,9 @@
 // Calls to the console's process. calls.py describes their JSON.
 
 const ACCESS_KEY = "kvorum-access-key";
-const LOGIN = "kvorum-login";
+/** The name of the chosen cluster, or empty for the first one. Another choice loads the page again. */
+const CLUSTER = encodeURIComponent(new URLSearchParams(location.search).get("cluster") ?? "");
+const LOGIN = `kvorum-login${CLUSTER}`;
 
 /** A failed call. `kind` is a key of `texts.errors`. */
 export class CallError extends Error {
@@ -46,17 +48,40 @@ export async function call(name, fields = {}, signal = undefined) {
   }
 }
 
-/** Yield the messages of a stream. It ends only with an error, as in `call`. */
+/** Yield the messages of a stream. Throws as `call` does, also if the connection ends too early. */
 export async function* stream(name, fields, signal) {
+  let reader;
   try {
-    const reader = (await post(name, fields, signal)).body.pipeThrough(new TextDecoderStream()).getReader();
+    reader = (await post(name, fields, signal)).body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
     for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
       const lines = (rest + piece.value).split("\n");
       rest = lines.pop();
-      for (const line of lines) yield checked(JSON.parse(line));
+      for (const line of lines) {
+        if (line === "null") return;
+        signal?.throwIfAborted();
+        yield checked(JSON.parse(line));
+      }
     }
     throw new Error("the stream has ended");
+  } catch (error) {
+    throw explained(error, signal);
+  } finally {
+    reader?.cancel().catch(() => {}); // it fails if the stream has failed
+  }
+}
+
+/** Return a file as a Blob. `onprogress` gets the number of bytes so far. Throws as `stream` does. */
+export async function fetchFile(name, fields, onprogress, signal) {
+  try {
+    const response = await post(name, fields, signal);
+    if (!response.ok) checked(await response.json());
+    let size = 0;
+    const transform = (piece, output) => {
+      onprogress((size += piece.length));
+      output.enqueue(piece);
+    };
+    return await new Response(response.body.pipeThrough(new TransformStream({ transform }))).blob();
   } catch (error) {
     throw explained(error, signal);
   }
@@ -72,13 +97,13 @@ export function failure(error) {
 async function post(name, fields, signal) {
   const headers = { Authorization: `Bearer ${localStorage.getItem(ACCESS_KEY)}` };
   if (sessionStorage.getItem(LOGIN)) headers["Console-Login"] = sessionStorage.getItem(LOGIN);
-  const response = await fetch(`api/${name}`, {
+  const response = await fetch(`api/${name}${CLUSTER && "?cluster="}${CLUSTER}`, {
     method: "POST",
     headers,
     body: JSON.stringify(fields),
     signal,
   });
-  if (!response.headers.get("Content-Type")?.includes("json"))
+  if (!response.ok && !response.headers.get("Content-Type")?.includes("json"))
     throw new CallError("invalid", await response.text());
   return response;
 }

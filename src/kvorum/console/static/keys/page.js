@@ -1,28 +1,25 @@
 // The page of keys: the tree beside one key. One stream of changes keeps both up to date (changes.py).
 
-import { failure, stream } from "./api.js";
-import { parseKey, showKey } from "./bytes.js";
-import { Component, emptyState, field, fill, h } from "./dom.js";
+import { parseKey, showKey } from "../lib/bytes.js";
+import { Component, emptyState, field, fill, h } from "../lib/dom.js";
 import { newKeyEditor } from "./key-editor.js";
 import { KeyTree } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
-import { link, navigate } from "./router.js";
-import { sleep, whileVisible } from "./schedule.js";
-import { texts } from "./texts.js";
+import { link, navigate } from "../lib/router.js";
+import { LiveStatus, follow } from "../lib/live.js";
+import { texts } from "../texts/keys.js";
 
-/** The pause after a stream has failed. */
-const RETRY_MS = 3000;
 /** The pause in typing after which the tree shows another prefix. */
 const TYPING_MS = 250;
 
-export class KeysPage extends Component {
+export default class KeysPage extends Component {
   #about;
   #route = {};
   #tree = null;
   #treePane = h("div", { class: "scrolls" });
   #detail = h("section", { class: "detail-pane scrolls" });
   #newKey = h("span");
-  #status = h("p", { class: "status", role: "status" });
+  #status = new LiveStatus();
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
 
@@ -38,7 +35,7 @@ export class KeysPage extends Component {
       this.#newKey,
     ];
     const side = [h("div", { class: "filters" }, filters), this.#treePane, this.#status];
-    fill(this, h("section", { class: "tree-pane", "aria-label": texts.keys }, side), this.#detail);
+    fill(this, h("section", { class: "tree-pane", "aria-label": texts.pages.keys }, side), this.#detail);
   }
 
   show(wanted) {
@@ -95,35 +92,22 @@ export class KeysPage extends Component {
     );
     this.#tree = new KeyTree(prefix, separator, this.#about);
     fill(this.#treePane, this.#tree);
-    whileVisible((signal) => this.#follow(prefix, signal), this.#tree.signal);
-  }
-
-  async #follow(prefix, signal) {
-    this.#showStatus("connecting");
-    while (!signal.aborted) {
-      try {
-        for await (const message of stream("changes", { prefix }, signal)) this.#receive(message);
-      } catch (error) {
-        if (failure(error)) this.#showStatus("stopped", error.message);
-        await sleep(RETRY_MS, signal);
-      }
-    }
+    follow(
+      "changes",
+      () => ({ prefix }),
+      (message) => this.#receive(message),
+      this.#status,
+      this.#tree.signal,
+    );
   }
 
   #receive({ since, changes, busy }) {
     const view = this.#detail.querySelector("key-view");
-    if (busy) return this.#showStatus("busy");
-    if (changes || this.#status.dataset.state !== "busy") this.#showStatus("live");
+    if (busy) return this.#status.show("busy");
+    if (changes) this.#status.show("live");
     if (changes) this.#tree.apply(changes);
     else this.#tree.refreshBefore(since);
     if (!changes || changes.some(({ key }) => key === this.#route.key)) view?.refresh();
-  }
-
-  #showStatus(state, reason = "") {
-    const text = texts.states[state] + (reason && `: ${reason}`);
-    this.#status.dataset.state = state;
-    // A screen reader announces each assignment.
-    if (this.#status.textContent !== text) this.#status.textContent = text;
   }
 }
 

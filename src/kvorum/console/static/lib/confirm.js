@@ -3,25 +3,35 @@
 import { call, failure } from "./api.js";
 import { showShortKey } from "./bytes.js";
 import { button, errorBox, fill, h } from "./dom.js";
-import { texts } from "./texts.js";
+import { texts } from "../texts/common.js";
 
 /**
  * Show what a write will change, and make the call if the user agrees.
  *
- * Returns "written", "conflict" or "cancelled" when the dialog is closed. The user may repeat a failed
- * call: it compares the key's revision, so it cannot be executed twice.
+ * Returns "written", "conflict" or "cancelled" when the dialog is closed. `fields` may be a function, for a
+ * dialog with inputs. `onanswer` gets the answer. `isRepeatable` says that a second call cannot do the change
+ * twice, for example because it compares a revision.
  */
-export function confirmWrite(name, fields, { title, action, content, isDanger = false }) {
+export function confirmWrite(
+  name,
+  fields,
+  { title, action, content, isDanger = false, isRepeatable = true, onanswer },
+) {
   let outcome = "cancelled";
   const write = async () => {
+    if (![...dialog.querySelectorAll("input")].every((input) => input.reportValidity())) return;
     [agree.disabled, cancel.disabled, agree.textContent] = [true, true, texts.waiting];
     fill(problem);
-    const error = await call(name, fields).then(() => null, failure);
+    const sent = call(name, typeof fields === "function" ? fields() : fields);
+    const error = await sent.then(onanswer).then(() => null, failure);
     if (!error || error.kind === "conflict") outcome = error ? "conflict" : "written";
     [agree.disabled, cancel.disabled, agree.textContent] = [outcome !== "cancelled", false, action];
     if (!error || ["login", "access"].includes(error.kind)) return dialog.close();
     // The page cannot tell whether a call without an answer has reached the console.
-    fill(problem, errorBox(error.kind === "offline" ? { kind: "uncertain", message: error.message } : error));
+    const isUncertain = ["offline", "uncertain"].includes(error.kind);
+    const kind = !isUncertain ? error.kind : isRepeatable ? "uncertain" : "unknown_outcome";
+    agree.disabled ||= kind === "unknown_outcome";
+    fill(problem, errorBox({ kind, message: error.message }));
     cancel.textContent = texts.close;
     cancel.focus();
   };
@@ -34,14 +44,14 @@ export function confirmWrite(name, fields, { title, action, content, isDanger = 
     "dialog",
     { "aria-label": title, onkeydown, oncancel: (event) => cancel.disabled && event.preventDefault() },
     h("h2", {}, title),
-    h("p", { class: "code" }, showShortKey(fields.key, 600)),
+    fields.key !== undefined && h("p", { class: "code" }, showShortKey(fields.key, 600)),
     content,
     problem,
     h("div", { class: "bar" }, h("span", { class: "gap" }), cancel, agree),
   );
   document.body.append(dialog);
   dialog.showModal();
-  (isDanger ? cancel : agree).focus();
+  (dialog.querySelector("input, select") ?? (isDanger ? cancel : agree)).focus();
   return new Promise((resolve) => {
     dialog.addEventListener("close", () => {
       // A write that was sent cannot be cancelled. Browsers close a dialog anyway at the second Escape.

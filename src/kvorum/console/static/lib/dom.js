@@ -1,10 +1,18 @@
 // Builds elements. Strings become text nodes, so a key or value is never parsed as HTML.
 
-import { texts } from "./texts.js";
+import { texts } from "../texts/common.js";
 
 /** Return an element. An attribute `onclick` and the like is a listener. False and null are left out. */
 export function h(tag, attributes = {}, ...children) {
-  const element = document.createElement(tag);
+  return build(document.createElement(tag), attributes, children);
+}
+
+/** Do the same for an element of a drawing. */
+export function svg(tag, attributes = {}, ...children) {
+  return build(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+}
+
+function build(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
     else if (value === true) element.setAttribute(name, "");
@@ -57,6 +65,59 @@ export function redraw(element, ...children) {
 
 export function field(label, control) {
   return h("label", { class: "field" }, h("span", {}, label), control);
+}
+
+/** Return an input for a key or another exact text. */
+export function codeInput(attributes = {}) {
+  return h("input", {
+    class: "code",
+    spellcheck: "false",
+    autocapitalize: "off",
+    autocomplete: "off",
+    ...attributes,
+  });
+}
+
+export function checkbox(label, input) {
+  return h("label", { class: "check" }, input, label);
+}
+
+/** Return a list to choose from. `labels` has the text for each value. */
+export function select(labels, chosen, attributes = {}) {
+  const option = ([value, label]) => h("option", { value, selected: value === chosen }, label);
+  return h("select", attributes, Object.entries(labels).map(option));
+}
+
+/** Return the top of a page: its title, one sentence about it, and controls at the right. */
+export function pageHeading(title, sentence, ...controls) {
+  const words = h("div", { class: "gap" }, h("h2", {}, title), h("p", { class: "hint" }, sentence));
+  return h("div", { class: "bar page-heading" }, words, ...controls);
+}
+
+/** Return a table that scrolls sideways on a phone. A column is a title or a `th`. `body` is a `tbody`. */
+export function table(name, columns, body) {
+  const titles = columns.map((column) => (column instanceof Node ? column : h("th", {}, column)));
+  const content = h("table", {}, h("thead", {}, h("tr", {}, titles)), body);
+  return h("div", { class: "table", tabindex: 0, role: "group", "aria-label": name }, content);
+}
+
+/** Return a button that copies a text, or null on a page that may not use the clipboard. */
+export function copyButton(label, text) {
+  const copy = async ({ target }) => {
+    target.textContent = await navigator.clipboard.writeText(text).then(
+      () => texts.copied,
+      () => texts.notCopied,
+    );
+    setTimeout(() => (target.textContent = label), 1500);
+  };
+  return navigator.clipboard ? button(label, copy, { class: "quiet", name: "copy" }) : null;
+}
+
+/** Let the browser save a Blob, an array of bytes or a text. */
+export function saveFile(content, fileName) {
+  const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
+  h("a", { href, download: fileName }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
 /** Return a box with the advice for an error of a call, and the error's own text. */

@@ -1,10 +1,10 @@
 // Shows the difference between two values. Each part that is left out has a note.
 
-import { revealHidden, toHex, toText } from "./bytes.js";
+import { revealHidden, toHex, toText } from "../lib/bytes.js";
 import { commonEnds, diffLines } from "./diff.js";
-import { h } from "./dom.js";
+import { h } from "../lib/dom.js";
 import { indentJson, isJson } from "./json.js";
-import { texts } from "./texts.js";
+import { texts } from "../texts/values.js";
 
 /** Unchanged lines before and after each change. */
 const CONTEXT_LINES = 3;

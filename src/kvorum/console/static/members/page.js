@@ -1,13 +1,13 @@
 // The page of members. Members have no stream for their status, so the page asks at intervals.
 
-import { call, failure } from "./api.js";
-import { Component, errorBox, fill, h } from "./dom.js";
-import { sleep, whileVisible } from "./schedule.js";
-import { texts } from "./texts.js";
+import { call, failure } from "../lib/api.js";
+import { Component, errorBox, fill, h } from "../lib/dom.js";
+import { sleep, whileVisible } from "../lib/schedule.js";
+import { texts } from "../texts/members.js";
 
 const INTERVAL_MS = 2000;
 
-export class MembersPage extends Component {
+export default class MembersPage extends Component {
   #lastAnswer = "";
 
   start() {

@@ -1,13 +1,13 @@
 // The editor for a value. It never replaces a value that it has not shown.
 
-import { call, failure } from "./api.js";
-import { fromText, parseHex, parseKey, showKey, toHex, toText } from "./bytes.js";
-import { confirmWrite } from "./confirm.js";
-import { diffView } from "./diff-view.js";
-import { button, errorBox, field, fill, h, redraw, toggle, warning } from "./dom.js";
-import { indentJson, isJson } from "./json.js";
-import { navigate } from "./router.js";
-import { texts } from "./texts.js";
+import { call, failure } from "../lib/api.js";
+import { fromText, parseHex, parseKey, showKey, toHex, toText } from "../lib/bytes.js";
+import { confirmWrite } from "../lib/confirm.js";
+import { diffView } from "../values/diff-view.js";
+import { button, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
+import { indentJson, isJson } from "../values/json.js";
+import { navigate } from "../lib/router.js";
+import { texts } from "../texts/keys.js";
 
 /** Accents, marks of direction, and scripts that need shaping or are written from right to left. */
 const SLOW_CHARACTER = /[\p{M}\p{Cf}\u0590-\u1dff\ufb1d-\ufefc\u{10000}-\u{1efff}]/u;

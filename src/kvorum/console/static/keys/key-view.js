@@ -1,15 +1,15 @@
 // One key: its value, its history, and the actions that change it.
 
-import { call, failure } from "./api.js";
-import { showShortKey } from "./bytes.js";
-import { confirmWrite } from "./confirm.js";
-import { diffView } from "./diff-view.js";
-import { button, Component, emptyState, errorBox, fill, h, redraw, warning } from "./dom.js";
+import { call, failure } from "../lib/api.js";
+import { showShortKey } from "../lib/bytes.js";
+import { confirmWrite } from "../lib/confirm.js";
+import { diffView } from "../values/diff-view.js";
+import { button, Component, emptyState, errorBox, fill, h, redraw, warning } from "../lib/dom.js";
 import { editorOf, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
-import { throttled } from "./schedule.js";
-import { texts } from "./texts.js";
-import { ValueView } from "./value-view.js";
+import { throttled } from "../lib/schedule.js";
+import { texts } from "../texts/keys.js";
+import { ValueView } from "../values/value-view.js";
 
 export class KeyView extends Component {
   #key;

@@ -1,11 +1,11 @@
 // The versions of a key since its creation. A chosen version is compared with the current value.
 
-import { call, failure } from "./api.js";
-import { revealHidden, toHex, toText, withoutSplitEnd } from "./bytes.js";
-import { diffView } from "./diff-view.js";
-import { button, Component, errorBox, fill, h, redraw } from "./dom.js";
-import { throttled } from "./schedule.js";
-import { texts } from "./texts.js";
+import { call, failure } from "../lib/api.js";
+import { revealHidden, toHex, toText, withoutSplitEnd } from "../lib/bytes.js";
+import { diffView } from "../values/diff-view.js";
+import { button, Component, errorBox, fill, h, redraw } from "../lib/dom.js";
+import { throttled } from "../lib/schedule.js";
+import { texts } from "../texts/keys.js";
 
 /** With this many rows, the next change of the key begins the list again. */
 const MAX_KEPT_VERSIONS = 200;

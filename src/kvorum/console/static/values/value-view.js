@@ -1,9 +1,9 @@
 // Shows a value.
 
-import { hexDump, revealHidden, toArray, toText } from "./bytes.js";
-import { button, fill, h, redraw, toggle } from "./dom.js";
+import { hexDump, revealHidden, toArray, toText } from "../lib/bytes.js";
+import { button, copyButton, fill, h, redraw, saveFile, toggle } from "../lib/dom.js";
 import { indentJson, isJson } from "./json.js";
-import { texts } from "./texts.js";
+import { texts } from "../texts/values.js";
 
 /** Characters of a value that are shown at first. A browser takes seconds to lay out a megabyte. */
 const SHOWN_CHARACTERS = 100_000;
@@ -51,7 +51,10 @@ export class ValueView extends HTMLElement {
       toggle(texts.form, texts.forms, forms, form, choose),
       h("span", { class: "gap" }),
       text !== null && copyButton(texts.copy, text),
-      button(texts.download, () => download(value, this.#fileName), { class: "quiet", name: "download" }),
+      button(texts.download, () => saveFile(toArray(value), this.#fileName), {
+        class: "quiet",
+        name: "download",
+      }),
     );
     this.#content.dataset.form = form;
     const shown = revealHidden(isCut ? whole.slice(0, SHOWN_CHARACTERS) : whole);
@@ -61,24 +64,6 @@ export class ValueView extends HTMLElement {
 }
 
 customElements.define("value-view", ValueView);
-
-/** Return a button that copies a text, or null on a page that may not use the clipboard. */
-function copyButton(label, text) {
-  const copy = async ({ target }) => {
-    target.textContent = await navigator.clipboard.writeText(text).then(
-      () => texts.copied,
-      () => texts.notCopied,
-    );
-    setTimeout(() => (target.textContent = label), 1500);
-  };
-  return navigator.clipboard ? button(label, copy, { class: "quiet", name: "copy" }) : null;
-}
-
-function download(value, fileName) {
-  const href = URL.createObjectURL(new Blob([toArray(value)], { type: "application/octet-stream" }));
-  h("a", { href, download: fileName }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
-}
 
 /** Return the nodes for a text. Long lines become boxes, which a selection copies without line breaks. */
 function boxed(text) {

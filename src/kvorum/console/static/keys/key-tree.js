@@ -1,11 +1,11 @@
 // The tree of keys. Each open branch lists its own rows, so the size of the store does not matter.
 
-import { call, failure, refusals } from "./api.js";
-import { showShortKey } from "./bytes.js";
-import { button, Component, emptyState, errorBox, fill, h } from "./dom.js";
-import { link } from "./router.js";
-import { throttled } from "./schedule.js";
-import { texts } from "./texts.js";
+import { call, failure, refusals } from "../lib/api.js";
+import { showShortKey } from "../lib/bytes.js";
+import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
+import { link } from "../lib/router.js";
+import { throttled } from "../lib/schedule.js";
+import { texts } from "../texts/keys.js";
 
 /** Rows that a branch shows at first, and that "Show more" adds. */
 const ROWS = 200;

@@ -1,0 +1,45 @@
+"""A cluster that the console shows, and a page's call about it."""
+
+from typing import Final, final
+
+from kvorum.client.address import parse_endpoints
+from kvorum.client.environment import Arguments
+from kvorum.console.calls import CallArguments
+from kvorum.console.logins import Logins, UserClient
+
+
+@final
+class ShownCluster:
+    """The way to a cluster, and its logins.
+
+    Args:
+        name: What the pages call it.
+        arguments: Endpoints with schemes, certificates and timeout.
+        read_only: Whether the console refuses all changes.
+
+    Raises:
+        ValueError: An endpoint is malformed.
+        OSError: A certificate cannot be read.
+    """
+
+    def __init__(self, name: str, arguments: Arguments, *, read_only: bool) -> None:
+        self.name: Final = name
+        self.read_only: Final = read_only
+        self.endpoints: Final = parse_endpoints(arguments["endpoints"])
+        self.tls: Final = arguments.get("tls")
+        self.logins: Final = Logins(arguments)
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self.logins.close()
+
+
+@final
+class PageCall(CallArguments):
+    """The fields of a call, its cluster, and the client that has the permissions of its user."""
+
+    def __init__(self, fields: object, cluster: ShownCluster, user: UserClient) -> None:
+        super().__init__(fields)
+        self.cluster: Final = cluster
+        self.user: Final = user
+        self.client: Final = user.client

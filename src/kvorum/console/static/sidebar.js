@@ -1,0 +1,69 @@
+// The sidebar: the cluster, the links to the pages, the theme and the user.
+
+import { failure, logOut } from "./lib/api.js";
+import { button, h, redraw, select } from "./lib/dom.js";
+import { currentRoute, link } from "./lib/router.js";
+import { texts } from "./texts/common.js";
+
+const THEME = "kvorum-theme";
+const GROUPS = {
+  data: ["keys", "search", "deleted", "watch", "transaction", "v2"],
+  coordination: ["leases", "locks"],
+  cluster: ["members", "raft", "charts", "users"],
+};
+
+const header = document.querySelector("header");
+
+/** Return the name of the page that shows a route. */
+export function pageOf(route) {
+  return Object.values(GROUPS).flat().includes(route.page) ? route.page : "keys";
+}
+
+/** Draw the sidebar for the answer to the call `about`. With null, it has no links. */
+export function drawSidebar(about) {
+  const leave = () =>
+    logOut()
+      .catch(failure)
+      .then(() => location.reload());
+  redraw(
+    header,
+    h("h1", {}, h("img", { src: "icon.svg", alt: "" }), texts.product),
+    about && [
+      h("span", { class: "cluster" }, about.cluster),
+      h("nav", {}, Object.keys(GROUPS).flatMap(group)),
+    ],
+    h(
+      "div",
+      { class: "settings" },
+      about?.read_only && h("span", { class: "badge" }, texts.readOnly),
+      Boolean(about?.user) && button(texts.logOut(about.user), leave, { class: "quiet", name: "logout" }),
+      themeChoice(),
+    ),
+  );
+  header.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
+}
+
+function group(name) {
+  const current = pageOf(currentRoute());
+  const tab = (page) =>
+    link({ page }, { name: page, "aria-current": page === current && "page" }, texts.pages[page]);
+  return [h("span", { class: "group" }, texts.groups[name]), ...GROUPS[name].map(tab)];
+}
+
+function themeChoice() {
+  const onchange = ({ target }) => {
+    localStorage.setItem(THEME, target.value);
+    applyTheme();
+  };
+  return select(texts.themes, localStorage.getItem(THEME), {
+    name: "theme",
+    "aria-label": texts.theme,
+    onchange,
+  });
+}
+
+function applyTheme() {
+  document.documentElement.dataset.theme = localStorage.getItem(THEME) ?? "auto";
+}
+
+applyTheme();

@@ -1,0 +1,87 @@
+// The texts of the frame, and those that several pages use. This folder has all texts of the console.
+
+export const number = (value) => value.toLocaleString("en");
+export const counted = (count, word) => `${number(count)} ${word}${count === 1 ? "" : "s"}`;
+
+export function bytes(size) {
+  const units = ["KiB", "MiB", "GiB", "TiB"];
+  const power = Math.min(Math.floor(Math.log2(size) / 10), units.length);
+  return power < 1 ? counted(size, "byte") : `${(size / 1024 ** power).toFixed(1)} ${units[power - 1]}`;
+}
+
+export const texts = {
+  number,
+  bytes,
+
+  // The frame
+  product: "Kvorum",
+  title: (page, endpoint) => `${page} · ${endpoint} · Kvorum`,
+  groups: { data: "Data", coordination: "Coordination", cluster: "Cluster" },
+  pages: {
+    keys: "Keys",
+    search: "Search",
+    deleted: "Deleted keys",
+    watch: "Watch",
+    transaction: "Transaction",
+    v2: "v2 keys",
+    leases: "Leases",
+    locks: "Locks",
+    members: "Members",
+    raft: "Raft",
+    charts: "Charts",
+    users: "Users",
+  },
+  cluster: "Cluster",
+  theme: "Theme",
+  themes: { auto: "Auto", light: "Light", dark: "Dark" },
+  needsKvorum: "Needs Kvorum",
+  readOnly: "Read-only",
+  loading: "Loading…",
+  retry: "Try again",
+  cancel: "Cancel",
+  waiting: "Waiting for the cluster…",
+  close: "Close",
+  noAccess: "This browser has no access",
+  logIn: "Log in",
+  logOut: (user) => `Log out ${user}`,
+  whyLogIn: "The cluster checks permissions. Use one of its users, as with etcdctl.",
+  user: "User",
+  password: "Password",
+
+  // Several pages
+  key: "Key",
+  value: "Value",
+  prefix: "Prefix",
+  allKeys: "all keys",
+  revision: "Revision",
+  showMore: "Show more",
+  copy: "Copy",
+  copied: "Copied",
+  notCopied: "The browser has refused",
+  download: "Download",
+  states: {
+    connecting: "Connecting…",
+    live: "Live",
+    busy: "Many changes: updated every few seconds",
+    stopped: "Not live",
+  },
+
+  /** The advice for each kind of error (calls.py). */
+  errors: {
+    access: "Open the address that kvorum console has printed. It changes with each start.",
+    compacted: "A compaction has removed this version.",
+    conflict: "This call has changed nothing, because the key is not as it was shown. Close this to see it.",
+    denied: "The user has no permission for this.",
+    invalid: "The console cannot use this request.",
+    login: "The login has failed. Check the user and the password.",
+    needs_kvorum: "Only a member of Kvorum can show this. etcd does not offer the data.",
+    offline: "The console does not answer. Check that kvorum console is still running.",
+    origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
+    read_only: "This console cannot change anything.",
+    refused: "The cluster has refused the call.",
+    unavailable: "The cluster does not answer. Check the endpoints, and look at the members.",
+    uncertain: "There was no answer, but the change may have happened. It is safe to try again.",
+    unknown_outcome:
+      "There was no answer, but the change may have happened. Check that before you try again.",
+  },
+};

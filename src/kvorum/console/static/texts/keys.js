@@ -1,0 +1,63 @@
+// The texts of the page of keys.
+
+import { number } from "./common.js";
+import { texts as values } from "./values.js";
+
+export const texts = {
+  ...values,
+
+  // The tree
+  separator: "Separator",
+  newKey: "New key",
+  noKeys: "No keys",
+  noKeysYet: "Keys appear here as soon as a client writes them.",
+  noKeysBelowPrefix: "No key begins with this prefix.",
+  mayRead: (user) => `${user} may read:`,
+  keyRange: (start, end) => (end ? `from ${start} to before ${end}` : `from ${start} on`),
+  otherUser: "Log in as another user",
+
+  // One key
+  back: "‹ Keys",
+  noKeyChosen: "No key is open",
+  chooseKey: "Choose a key to see its value and history. The arrow keys move through the tree.",
+  noSuchKey: "This key does not exist",
+  whyNoSuchKey: "It appears here as soon as a client writes it.",
+  wasDeleted: "This key was deleted",
+  restoreLast: "Restore the value that was shown last",
+  version: "Version",
+  changedAt: "Changed in revision",
+  createdAt: "Created in revision",
+  size: "Size",
+  lease: "Lease",
+
+  // The history
+  history: "History",
+  versionNumber: (version) => `Version ${number(version)}`,
+  revisionNumber: (revision) => `revision ${revision}`,
+  current: "current",
+  since: (version) => `Changes from version ${number(version)} to the current value`,
+  olderVersions: "Show older versions",
+  olderAreCompacted: "A compaction has removed the older versions.",
+
+  // Changes
+  edit: "Edit",
+  delete: "Delete",
+  deleteTitle: "Delete this key?",
+  restore: "Restore",
+  restoreTitle: (version) => `Restore version ${number(version)}?`,
+  losesLease: "The key had a lease. The restored key has no lease, so it will not expire.",
+  review: "Review and save",
+  save: "Save",
+  saveTitle: "Save this value?",
+  formatJson: "Format JSON",
+  notJson: "The value is not a JSON object or array.",
+  noLongerJson: "The old value is JSON, but the new one is not.",
+  invalidHex: "Write each byte as two hexadecimal digits.",
+  notText: "The text editor cannot show these bytes, or would change them.",
+  keyIsEmpty: "The key is empty. Type its name.",
+  keyExists: "This key exists already. Choose another name, or open the key and edit it.",
+  changedMeanwhile:
+    "The key has changed. Your edit is kept. Review it again to compare it with the new value.",
+  deletedMeanwhile:
+    "The key was deleted. Your edit is kept. If you save it, it creates the key again, without a lease.",
+};

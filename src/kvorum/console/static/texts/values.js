@@ -1,0 +1,19 @@
+// The texts of values and their differences.
+
+import { counted, texts as common } from "./common.js";
+
+export const texts = {
+  ...common,
+
+  form: "Form of the value",
+  forms: { json: "JSON", text: "Text", hex: "Hex" },
+  emptyValue: "The value is empty.",
+  showAll: "Show the whole value",
+  difference: "Difference",
+  sameValue: "The values are equal.",
+  unchangedLines: (count) => counted(count, "unchanged line"),
+  moreLines: (count) => `and ${counted(count, "more line")}`,
+  omitted: (count) => `[${counted(count, "character")}]`,
+  comparedAsJson: "Shown as indented JSON. Spaces and line breaks outside strings are not compared.",
+  diffIsCut: "The rest of the difference is too long to show.",
+};

@@ -1,0 +1,38 @@
+"""All calls that the pages can make about a cluster, by name.
+
+A coroutine returns one answer. A generator of answers is a stream, and a generator of bytes is a file.
+All may raise ConsoleError and EtcdError. They are cancelled when the page no longer waits.
+"""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from typing import Final, TypeAlias
+
+from kvorum.console import (
+    changes,
+    keys,
+    members,
+)
+from kvorum.console.calls import Answer
+from kvorum.console.clusters import PageCall
+
+CallHandler: TypeAlias = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator[Answer, None]]
+FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
+
+READS: Final[dict[str, CallHandler]] = {
+    "list": keys.list_branch,
+    "get": keys.get,
+    "history": keys.history,
+    "readable": keys.readable,
+    "changes": changes.follow,
+    "members": members.list_members,
+}
+
+WRITES: Final[dict[str, CallHandler]] = {
+    "put": keys.put,
+    "delete": keys.delete,
+}
+"""A read-only console refuses these."""
+
+FILES: Final[dict[str, FileHandler]] = {
+    # The browser discards a file if its generator fails.
+}
