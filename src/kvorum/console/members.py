@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from typing import NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
@@ -10,19 +11,36 @@ from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 
 
-async def list_members(call: PageCall) -> Answer:
-    """Return the members. Each has its ``status``, or the ``problem`` that hides it.
+@final
+class LocatedMember(NamedTuple):
+    """A member with its ``status`` and the ``endpoint`` that has sent it, or else with a ``problem``."""
+
+    member: ListedMember
+    endpoint: str = ""
+    status: Status | None = None
+    problem: str = ""
+
+
+async def locate(call: PageCall) -> list[LocatedMember]:
+    """Return the members in the order of their names. Raises EtcdError if no member lists them.
 
     The console asks the endpoints first, because they may be tunnels to members that it cannot reach in
     another way. It asks each other member at the URL that the member advertises.
+
+    A learner does not list the members. If only learners answer, the result has only them, with their IDs as
+    names and without URLs.
     """
     quick, endpoints = call.client.with_timeout(limits.STATUS_SECONDS), call.cluster.endpoints
     asked = await asyncio.gather(*(_ask(quick, address.endpoint) for address in endpoints))
     answers = dict(zip(endpoints, asked, strict=True))
-    members = await quick.members.list(serializable=True)  # by now, the client avoids members that hang
-    found = await asyncio.gather(*(_status_of(member, quick, answers) for member in members))
-    described = [_described(member, status) for member, status in zip(members, found, strict=True)]
-    return {"members": sorted(described, key=lambda member: (member["name"], member["id"]))}
+    statuses = {answer.member_id: answer for answer in asked if isinstance(answer, Status)}
+    if statuses and all(status.is_learner for status in statuses.values()):
+        members = [ListedMember(one, f"{one:x}", (), (), is_learner=True) for one in statuses]
+    else:  # by now, the client avoids members that hang
+        members = list(await quick.members.list(serializable=True))
+    members.sort(key=lambda member: (member.name, member.id))
+    needs_tls = call.cluster.tls is not None or any(address.secured for address in endpoints)
+    return await asyncio.gather(*(_find(member, quick, answers, needs_tls) for member in members))
 
 
 async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
@@ -33,26 +51,35 @@ async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
         return error.message.replace("no member answers", "it does not answer")
 
 
-async def _status_of(
-    member: ListedMember, client: AsyncClient, answers: dict[Address, Status | str]
-) -> Status | str:
-    """Return a member's status, or why there is no status. ``answers`` are those of the endpoints."""
-    for answer in answers.values():
+async def _find(
+    member: ListedMember, client: AsyncClient, answers: dict[Address, Status | str], needs_tls: bool
+) -> LocatedMember:
+    """Find one member. ``answers`` are those of the endpoints."""
+    for address, answer in answers.items():
         if isinstance(answer, Status) and answer.member_id == member.id:
-            return answer
-    needs_tls = any(address.secured for address in answers)
+            return LocatedMember(member, address.endpoint, answer)
     for url in member.client_urls:
         with suppress(ValueError):  # the client does not support this URL
             address = parse_address(url)
             if needs_tls and not address.secured:
                 continue  # the call has the user's token
             answer = answers.get(address) or await _ask(client, url)
-            is_other = isinstance(answer, Status) and answer.member_id != member.id
-            return f"another member answers at {url}" if is_other else answer
-    return "it advertises no URL that the console can use" if member.name else "it has not started yet"
+            if isinstance(answer, str):
+                return LocatedMember(member, problem=answer)
+            if answer.member_id != member.id:
+                return LocatedMember(member, problem=f"another member answers at {url}")
+            return LocatedMember(member, address.endpoint, answer)
+    problem = "it advertises no URL that the console can use" if member.name else "it has not started yet"
+    return LocatedMember(member, problem=problem)
 
 
-def _described(member: ListedMember, status: Status | str) -> Answer:
+async def list_members(call: PageCall) -> Answer:
+    """Return the members. Each has its ``status``, or the ``problem`` that hides it."""
+    return {"members": [_described(found) for found in await locate(call)]}
+
+
+def _described(found: LocatedMember) -> Answer:
+    member, status = found.member, found.status
     described = {
         "id": f"{member.id:x}",
         "name": member.name,
@@ -60,8 +87,8 @@ def _described(member: ListedMember, status: Status | str) -> Answer:
         "client_urls": member.client_urls,
         "peer_urls": member.peer_urls,
     }
-    if isinstance(status, str):
-        return described | {"problem": status}
+    if status is None:
+        return described | {"problem": found.problem}
     return described | {
         "status": {
             "is_leader": status.is_leader,
