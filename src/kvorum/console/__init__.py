@@ -10,6 +10,8 @@ The browser calls this process, and this process calls the cluster with ``kvorum
     logins.py      one client for each user that has logged in
     keys.py        branches of the tree, values, history, writes
     changes.py     the stream of changes that keeps a page up to date
+    scan.py        reads a large range in slices
+    revisions.py   the oldest and the current revision
     members.py     the members and their status
     static/        the pages: ES modules that the browser runs as they are; app.js is the first
 """

@@ -51,3 +51,11 @@ BUSY_SECONDS: Final = 2.0
 QUIET_SECONDS: Final = 5.0
 """Time without changes after which a read confirms that the cluster serves. A watch alone would wait for a
 member without a limit, and the page would still say that it is live."""
+
+# --- scans --------------------------------------------------------------------------------------------------
+SLICE_KEYS: Final = 1000
+"""Keys in one slice with values. A request cannot limit bytes, and large values may follow small ones."""
+SLICE_BYTES: Final = 4 * 1024 * 1024
+"""The size of a slice if its values are as large as those of the slice before."""
+CHEAP_COUNT_KEYS: Final = 2000
+"""Remaining keys up to which a read extends to the end of the range. A member counts them in about 1 ms."""
