@@ -163,6 +163,8 @@ GRPC: Final = {
     "/grpc.health.v1.Health/Watch": OPEN,
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": OPEN,
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": OPEN,
+    "/kvorumpb.Inspect/RevisionAt": V3_USER,
+    "/kvorumpb.Inspect/Samples": V3_USER,
     "/v3electionpb.Election/Campaign": V3_KEYS,
     "/v3electionpb.Election/Leader": V3_KEYS,
     "/v3electionpb.Election/Observe": V3_KEYS,

@@ -60,6 +60,7 @@ _LEASE: Final = "/etcdserverpb.Lease/"
 _MAINTENANCE: Final = "/etcdserverpb.Maintenance/"
 _AUTH: Final = "/etcdserverpb.Auth/"
 _ELECTION: Final = "/v3electionpb.Election/"
+INSPECT: Final = "/kvorumpb.Inspect/"
 
 RPC_RULES: Final[dict[str, str]] = {
     "/etcdserverpb.KV/Range": KEYS,
@@ -111,6 +112,8 @@ RPC_RULES: Final[dict[str, str]] = {
     _ELECTION + "Leader": INNER_KEYS,
     _ELECTION + "Observe": STREAM_KEYS,
     _ELECTION + "Resign": INNER_KEYS,
+    INSPECT + "Samples": USER,
+    INSPECT + "RevisionAt": USER,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/List": OPEN,
     "/grpc.health.v1.Health/Watch": OPEN,

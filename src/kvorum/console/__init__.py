@@ -13,5 +13,7 @@ The browser calls this process, and this process calls the cluster with ``kvorum
     scan.py        reads a large range in slices
     revisions.py   the oldest and the current revision
     members.py     the members and their status
+    inspect.py     calls of the service that only members of Kvorum have
+    revision_times.py  the revision at a time
     static/        the pages: ES modules that the browser runs as they are; app.js is the first
 """

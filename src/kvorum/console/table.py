@@ -11,6 +11,7 @@ from kvorum.console import (
     changes,
     keys,
     members,
+    revision_times,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -25,6 +26,7 @@ READS: Final[dict[str, CallHandler]] = {
     "readable": keys.readable,
     "changes": changes.follow,
     "members": members.list_members,
+    "revision_at": revision_times.revision_at,
 }
 
 WRITES: Final[dict[str, CallHandler]] = {

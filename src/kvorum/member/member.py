@@ -10,6 +10,7 @@ import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION, limits
@@ -20,8 +21,10 @@ from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
 from kvorum.api.v3.call_reports import CallReports
+from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
+from kvorum.api.v3.request_checks import CheckedMethods
 from kvorum.api.v3.tracing import Traces, open_traces
 from kvorum.config import MILLION, Config
 from kvorum.discovery import resolve_cluster
@@ -37,7 +40,7 @@ from kvorum.member.join_check import JoinCheck
 from kvorum.member.joining import find_cluster
 from kvorum.member.local_address import choose_local_address
 from kvorum.member.memory import lock_memory
-from kvorum.member.metrics import NodeHealth, bind_metrics
+from kvorum.member.metrics import NodeHealth, bind_metrics, take_sample
 from kvorum.member.ports import Ports
 from kvorum.member.security import Security
 from kvorum.member.tokens import Tokens
@@ -53,6 +56,7 @@ from kvorum.server.node import Node, NodeOptions
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.server.publish import Publisher
 from kvorum.server.ready import ReadyLoop
+from kvorum.server.recent import RecentPast
 from kvorum.server.snapshot_transfer import SnapshotSink
 from kvorum.server.snapshots import SnapshotOptions, Snapshots
 from kvorum.tls.identity import common_name
@@ -88,6 +92,7 @@ class Member:
         self._streams: LongLivedStreams | None = None
         self._auto_compaction: AutoCompaction | None = None
         self._reports: CallReports | None = None
+        self._recent: RecentPast | None = None
         self._traces: Traces | None = None
         self._tokens: Tokens | None = None
         self._passwords: Final = PasswordHasher(checked_cost(config.bcrypt_cost, log))
@@ -144,6 +149,8 @@ class Member:
         self._ports.serve_peers()
         await Publisher(self.config, self.node, self.node.cluster.id, self.failed, self.log).publish()
         join_check.finish()
+        if self._recent is not None:
+            self._recent.start()
         self.log.info("ready to serve client requests")
         self._ports.serve_clients()
 
@@ -274,6 +281,14 @@ class Member:
         if self.config.features.is_enabled("StopGRPCServiceOnDefrag"):
             self.node.background_jobs.defragmenter.on_change = set_status
 
+    def _install_inspect(self, grpc: GrpcServer, gate: Gate) -> None:
+        """Serve ``kvorumpb.Inspect``, for the console."""
+        assert self._parts is not None, "opened before"
+        node = self.node
+        sample = partial(take_sample, node, self._parts.disk_metrics, grpc.call_counters)
+        self._recent = RecentPast(node.timers, lambda: node.revision, sample)
+        InspectService(self._recent).register(CheckedMethods(grpc, node, node.cluster, gate))
+
     async def _defragment_if_asked(self) -> None:
         """Defragment the database if ``--bootstrap-defrag-threshold-megabytes`` can be freed."""
         threshold = self.config.bootstrap_defrag_threshold_megabytes << 20
@@ -339,6 +354,7 @@ class Member:
             check_member_change=None if v2 is None else v2.membership.check_call,
         )
         self._install_health(grpc)
+        self._install_inspect(grpc, gate)
         ReflectionService(grpc).install()
         reports = self._report_calls(grpc)
         health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
@@ -445,6 +461,8 @@ class Member:
             self._streams.stop()
         if self._reports is not None:
             self._reports.stop()
+        if self._recent is not None:
+            self._recent.stop()
         if self._tokens is not None:
             self._tokens.stop()
         self._passwords.close()

@@ -1,4 +1,4 @@
-"""Connects the member's counters to ``/metrics``, and its state to the health endpoints."""
+"""Connects the member's counters to ``/metrics`` and the charts, and its state to the health endpoints."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -9,7 +9,8 @@ from kvorum.api.http.health import HealthHandlers
 from kvorum.flag_gates import GATES, FeatureGates
 from kvorum.logging import hex_id
 from kvorum.member.bootstrap import DiskMetrics, MemberParts
-from kvorum.metrics import Labels, Metrics, MetricValue, bind_calls, bind_process, histogram
+from kvorum.metrics import Histogram, Labels, Metrics, MetricValue, bind_calls, bind_process, histogram
+from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 from kvorum.rpc.call_counters import RpcCounters
 from kvorum.server.node import Node
 from kvorum.v2.store.stats import EXPIRE_COUNT
@@ -201,6 +202,33 @@ def _bind_v2(metrics: Metrics, node: Node) -> None:
     metrics.bind("etcd_debugging_store_watch_requests_total", lambda: store.hub.requests_total)
     metrics.bind("etcd_debugging_store_watchers", lambda: store.hub.count)
     metrics.bind("etcd_debugging_store_writes_total", store.stats.writes)
+
+
+def take_sample(node: Node, disk: DiskMetrics, calls: RpcCounters) -> Sample:
+    """Return the metrics that the console draws."""
+    durations = node.times.requests.by_labels.items()
+
+    def started(*methods: str) -> int:
+        return sum(calls.methods[f"/etcdserverpb.KV/{method}"].started for method in methods)
+
+    def latency(*types: str) -> DurationCounts:
+        return _added([counted for (_, kind), counted in durations if kind in types])
+
+    return Sample(
+        reads=started("Range", "RangeStream"),
+        writes=started("Put", "DeleteRange", "Txn"),
+        read_latency=latency("Range"),
+        write_latency=latency("Put", "DeleteRange", "Txn", "ReadonlyTxn"),
+        fsync=_added([disk.fsync_seconds]),
+        size=node.store.backend.size,
+        size_in_use=node.store.backend.size_in_use,
+        watchers=node.watch_hub.watchers,
+    )
+
+
+def _added(histograms: Sequence[Histogram]) -> DurationCounts:
+    buckets = zip(*(one.counts for one in histograms), strict=True)
+    return DurationCounts(counts=list(map(sum, buckets)), total_seconds=sum(one.total for one in histograms))
 
 
 def _with_labels(counts: Mapping[Any, int]) -> Mapping[Labels, MetricValue]:

@@ -1,4 +1,4 @@
-"""Parses the requests of gRPC's own services, health and reflection. Any client may send them."""
+"""Parses the requests of health, reflection and Inspect. They need no permissions, and have few fields."""
 
 from typing import Final, TypeVar
 

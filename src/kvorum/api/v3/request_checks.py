@@ -12,7 +12,7 @@ import asyncio
 from functools import partial
 from typing import Final, final
 
-from kvorum.api.gate import INNER_KEYS, RPC_RULES, STREAM_KEYS, Gate, TokenNotAppliedError
+from kvorum.api.gate import INNER_KEYS, INSPECT, RPC_RULES, STREAM_KEYS, Gate, TokenNotAppliedError
 from kvorum.api.v3.blocking_calls import without_code
 from kvorum.api.v3.long_lived_streams import HasLeader, requires_leader
 from kvorum.api.v3.service import parse
@@ -63,7 +63,7 @@ class CheckedMethods:
         member, cluster, users, rule = self._member, self._cluster, self._gate.users, RPC_RULES[path]
 
         async def checked(call: StreamCall) -> None:
-            if cluster.is_learner and path != SNAPSHOT:
+            if cluster.is_learner and path != SNAPSHOT and not path.startswith(INSPECT):
                 raise ERR_NOT_SUPPORTED_FOR_LEARNER
             if not member.leader and requires_leader(call):
                 raise ERR_NO_LEADER
@@ -141,4 +141,6 @@ def is_answered_by_learners(path: str, body: bytes) -> bool:
     Raises:
         EtcdError: the body cannot be parsed.
     """
-    return path == STATUS or (path == RANGE and parse(RangeRequest, body).serializable)
+    if path == RANGE:
+        return parse(RangeRequest, body).serializable
+    return path == STATUS or path.startswith(INSPECT)

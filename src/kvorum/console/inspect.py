@@ -1,0 +1,60 @@
+"""Calls of ``kvorumpb.Inspect``, the service that only members of Kvorum have (``proto/inspect.proto``)."""
+
+from collections.abc import AsyncGenerator
+from typing import Final, TypeVar
+
+from google.protobuf.message import Message
+
+from kvorum.client import AsyncClient, EtcdError
+from kvorum.client.session import decode
+from kvorum.console import limits
+from kvorum.console.calls import ConsoleError
+from kvorum.errors import UNIMPLEMENTED
+
+R = TypeVar("R", bound=Message)
+
+_SERVICE: Final = "kvorumpb.Inspect/"
+
+
+async def ask(
+    client: AsyncClient, endpoint: str | None, method: str, request: Message, response: type[R]
+) -> R:
+    """Return the answer of the member at an endpoint, or of any member.
+
+    Raises:
+        ConsoleError: The member lacks the method.
+        EtcdError: The call has failed in another way.
+    """
+    try:
+        return await client._session.call(
+            _SERVICE + method, request, response, client._timeout, repeatable=True, endpoint=endpoint
+        )
+    except EtcdError as error:
+        _check_implemented(error)
+        raise
+
+
+async def stream(
+    client: AsyncClient, endpoint: str, method: str, request: Message, response: type[R]
+) -> AsyncGenerator[R, None]:
+    """Yield the messages of the member at an endpoint. Use it with ``aclosing``. Raises as ``ask``."""
+    session = client._session
+    for is_last_attempt in (False, True):
+        call = await session.stream(_SERVICE + method, limits.STATUS_SECONDS, endpoint=endpoint)
+        try:
+            call.write(request.SerializeToString())
+            call.finish()
+            while (message := await call.read()) is not None:
+                yield decode(response, message)
+            return
+        except EtcdError as error:
+            _check_implemented(error)
+            if not session.is_stale_token(error) or is_last_attempt:
+                raise
+        finally:
+            call.cancel()
+
+
+def _check_implemented(error: EtcdError) -> None:
+    if error.code == UNIMPLEMENTED:
+        raise ConsoleError("needs_kvorum", "the member is not Kvorum, or runs with --console=false") from None

@@ -1,0 +1,19 @@
+"""The revision at a time. Each member of Kvorum records its own revisions since its start."""
+
+from datetime import UTC, datetime
+
+from kvorum.console import inspect
+from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.clusters import PageCall
+from kvorum.golang import MAX_INT64
+from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
+
+
+async def revision_at(call: PageCall) -> Answer:
+    """Return the newest recorded ``revision`` at or before ``time``, and its time. Both are ms since 1970."""
+    request = RevisionAtRequest(time_ms=call.number("time", -MAX_INT64, MAX_INT64))
+    found = await inspect.ask(call.client, None, "RevisionAt", request, RevisionAtResponse)
+    if not found.revision:
+        first = datetime.fromtimestamp(found.time_ms // 1000 + 1, UTC)
+        raise ConsoleError("invalid", f"the record of times begins at {first:%Y-%m-%d %H:%M:%S} UTC")
+    return {"revision": found.revision, "time": found.time_ms}
