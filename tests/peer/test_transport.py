@@ -140,6 +140,21 @@ def test_without_streams_messages_go_by_post(run: Run) -> None:
     run(talk())
 
 
+def test_a_message_is_posted_right_after_all_posts_have_ended(run: Run) -> None:
+    """It must not stay in the queue. With streams, the next post may follow only after the peer's restart."""
+
+    async def talk() -> None:
+        async with FakeMember(A) as a:
+            a.transport.add_remote(B, [f"http://127.0.0.1:{free_port()}"])
+            count = limits.PEER_PIPELINE_CONNECTIONS
+            a.transport.send([vote(B, A)] * count)
+            await a.until(lambda: len(a.unsent) == count)
+            a.transport.send([vote(B, A)])
+            await a.until(lambda: len(a.unsent) == count + 1)
+
+    run(talk())
+
+
 def test_too_many_posts_are_dropped(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a:

@@ -45,7 +45,8 @@ class Pipeline:
         if self._stopped or len(self._queue) >= limits.PEER_PIPELINE_QUEUE:
             return False
         self._queue.append(message)
-        if len(self._tasks) < limits.PEER_PIPELINE_CONNECTIONS:
+        # A task that has ended stays in ``_tasks`` until the next turn of the loop.
+        if sum(not task.done() for task in self._tasks) < limits.PEER_PIPELINE_CONNECTIONS:
             task = self._link.tasks.spawn(self._work())
             self._tasks[task] = None
             task.add_done_callback(self._tasks.pop)
