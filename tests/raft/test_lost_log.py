@@ -99,6 +99,18 @@ def test_a_member_that_has_lost_its_term_too_survives_a_pre_vote() -> None:
     assert not member.sent
 
 
+def test_a_lost_log_is_reported_after_a_late_append() -> None:
+    """The append is from the time before the lost entries, so the log seems to be complete."""
+    cluster = Cluster(3)
+    cluster.campaign(1)
+    cluster.propose(1, b"acknowledged")
+    errors, term = lose_log(cluster, 2, kept=4), cluster[1].raft.term
+    cluster[2].raft.step(Message(MSG_APP, to=2, from_=1, term=term, index=4, log_term=term, commit=4))
+    cluster.tick(4)
+    assert len(errors) == 1
+    assert "truncated, or lost" in errors[0]
+
+
 def test_a_new_leader_repairs_a_lost_log() -> None:
     cluster = Cluster(3)
     cluster.campaign(1)

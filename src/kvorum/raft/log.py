@@ -63,6 +63,7 @@ class RaftLog:
         "applying",
         "committed",
         "is_complete",
+        "is_loss_reported",
         "lost_end",
         "offset",
         "offset_term",
@@ -108,6 +109,7 @@ class RaftLog:
         self._snapshot_given = False
         self.is_complete = False
         """Whether the log has contained all entries committed by some moment since the start."""
+        self.is_loss_reported = False
         self.lost_end = NOTHING_LOST
         """Index of the last entry known to be lost, after the term of the leader that relies on it
         (``validity.py``)."""

@@ -67,7 +67,8 @@ def is_plausible(message: Message, term: int, log: RaftLog, report: Callable[[st
 
     With a heartbeat, a leader only commits entries that this member has acknowledged. If the log lacks them,
     either the message is wrong, or the member lost a part of its log before it started. (etcd panics in both
-    cases.) If the log has been complete since the start, only the message can be wrong.
+    cases.) If the log has been complete since the start, the message counts as wrong. It is still reported,
+    because a very late append can make a log seem complete.
 
     A member that has lost entries votes only for candidates that have them, and can't lead. This ends with an
     append or a snapshot that completes the log. The current leader does not send the lost entries again, but
@@ -77,16 +78,16 @@ def is_plausible(message: Message, term: int, log: RaftLog, report: Callable[[st
         return False
     if message.type != MSG_HEARTBEAT or message.commit <= log.last_index or message.term < term:
         return True
-    if log.is_complete:
-        return False
-    if log.lost_end == NOTHING_LOST:
+    if not log.is_loss_reported:
+        log.is_loss_reported = True
         report(
             f"entry {message.commit} is committed, but the log ends at {log.last_index}; was the log "
-            "corrupted, truncated, or lost? This member can't lead until a new leader has sent it the "
-            "missing entries: move the leadership to another member, or remove this member and add it again "
-            "with an empty data directory"
+            "corrupted, truncated, or lost? Then this member can't lead until a new leader has sent it "
+            "the missing entries: move the leadership to another member, or remove this member and add it "
+            "again with an empty data directory"
         )
-    log.lost_end = max(log.lost_end, (message.term, message.commit))
+    if not log.is_complete:
+        log.lost_end = max(log.lost_end, (message.term, message.commit))
     return False
 
 
