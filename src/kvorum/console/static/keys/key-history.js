@@ -1,7 +1,7 @@
 // The versions of a key since its creation. A chosen version is compared with the current value.
 
 import { call, failure } from "../lib/api.js";
-import { revealHidden, toHex, toText, withoutSplitEnd } from "../lib/bytes.js";
+import { previewOf } from "../values/preview.js";
 import { diffView } from "../values/diff-view.js";
 import { button, Component, errorBox, fill, h, redraw } from "../lib/dom.js";
 import { throttled } from "../lib/schedule.js";
@@ -130,7 +130,7 @@ export class KeyHistory extends Component {
     const cells = [
       h("span", {}, texts.versionNumber(version.version)),
       h("span", { class: "hint" }, texts.revisionNumber(version.mod_revision)),
-      h("span", { class: "name" }, preview(version)),
+      h("span", { class: "name" }, previewOf(version.preview, version.size)),
       h("span", { class: "count" }, isCurrent ? texts.current : texts.bytes(version.size)),
     ];
     const attributes = { class: "version", name: version.mod_revision, "aria-expanded": String(isChosen) };
@@ -142,8 +142,3 @@ export class KeyHistory extends Component {
 }
 
 customElements.define("key-history", KeyHistory);
-
-function preview({ preview: bytes, size }) {
-  const text = toText(bytes.length < size ? withoutSplitEnd(bytes) : bytes) ?? toHex(bytes);
-  return revealHidden(text).replace(/\s+/g, " ");
-}

@@ -6,8 +6,12 @@ export const texts = {
   ...common,
 
   form: "Form of the value",
-  forms: { json: "JSON", text: "Text", hex: "Hex" },
+  forms: { kubernetes: "Kubernetes", json: "JSON", yaml: "YAML", text: "Text", hex: "Hex" },
   emptyValue: "The value is empty.",
+  copyBase64: "Copy as Base64",
+  encrypted: "Encrypted by Kubernetes",
+  whyEncrypted: ({ provider, name }) =>
+    `Kubernetes has encrypted this value (${provider}, ${name}). Read it with kubectl.`,
   showAll: "Show the whole value",
   difference: "Difference",
   sameValue: "The values are equal.",
@@ -15,5 +19,6 @@ export const texts = {
   moreLines: (count) => `and ${counted(count, "more line")}`,
   omitted: (count) => `[${counted(count, "character")}]`,
   comparedAsJson: "Shown as indented JSON. Spaces and line breaks outside strings are not compared.",
+  comparedAsObjects: "Shown as decoded Kubernetes objects. Fields that are not set are left out.",
   diffIsCut: "The rest of the difference is too long to show.",
 };

@@ -4,6 +4,7 @@ import { revealHidden, toHex, toText } from "../lib/bytes.js";
 import { commonEnds, diffLines } from "./diff.js";
 import { h } from "../lib/dom.js";
 import { indentJson, isJson } from "./json.js";
+import { encryption, kubernetesYaml } from "./kubernetes.js";
 import { texts } from "../texts/values.js";
 
 /** Unchanged lines before and after each change. */
@@ -18,9 +19,9 @@ const [LINE_CHARACTERS, LEADING_CHARACTERS] = [500, 40];
 /** Return the changed lines between two values, with some lines around them. Null is a missing key. */
 export function diffView(before, after) {
   if (before === after) return h("p", { class: "hint" }, texts.sameValue);
-  const { lines, isIndented } = comparable(before, after);
+  const { lines, remark } = comparable(before, after);
   const parts = partsOf(diffLines(...lines));
-  const rows = isIndented ? [note(texts.comparedAsJson)] : [];
+  const rows = remark ? [note(remark)] : [];
   for (const [at, { equal, removed, added }] of parts.entries()) {
     if (rows.length > ROWS) {
       rows.push(note(texts.diffIsCut));
@@ -33,14 +34,21 @@ export function diffView(before, after) {
   return h("div", { class: "diff", tabindex: 0, role: "group", "aria-label": texts.difference }, rows);
 }
 
-/** Return the `lines` of two values in the most readable form in which they differ. */
+/** Return the `lines` of two values in the most readable form in which they differ, and a `remark` on it. */
 function comparable(...values) {
   const split = (forms) => forms.map((form, at) => (values[at] === null ? [] : form.split("\n")));
+  const objects = values.map((value) => (value === null ? "" : kubernetesYaml(value)?.slice(0, -1)));
+  if (!objects.includes(undefined) && objects[0] !== objects[1])
+    return { lines: split(objects), remark: texts.comparedAsObjects };
   const plain = values.map((value) => toText(value ?? ""));
-  if (plain.includes(null)) return { lines: split(values.map((value) => toHex(value ?? ""))) };
+  if (plain.includes(null)) {
+    const remark = values.some((value) => encryption(value ?? "")) && texts.encrypted;
+    return { lines: split(values.map((value) => toHex(value ?? ""))), remark };
+  }
   const indented = plain.map((text) => (isJson(text) ? indentJson(text) : text));
   if (indented[0] === indented[1]) return { lines: split(plain) };
-  return { lines: split(indented), isIndented: indented.some((text, at) => text !== plain[at]) };
+  const isIndented = indented.some((text, at) => text !== plain[at]);
+  return { lines: split(indented), remark: isIndented && texts.comparedAsJson };
 }
 
 /** Group marked lines into parts: some `equal` lines, and then a change with `removed` and `added` lines. */

@@ -2,16 +2,16 @@
 
 import { hexDump, revealHidden, toArray, toText } from "../lib/bytes.js";
 import { button, copyButton, fill, h, redraw, saveFile, toggle } from "../lib/dom.js";
+import { coloured, plain } from "./colours.js";
 import { indentJson, isJson } from "./json.js";
+import { encryption, kubernetesYaml } from "./kubernetes.js";
+import { looksLikeYaml } from "./yaml.js";
 import { texts } from "../texts/values.js";
 
 /** Characters of a value that are shown at first. A browser takes seconds to lay out a megabyte. */
 const SHOWN_CHARACTERS = 100_000;
-/** The time to lay out some lines grows with the square of their length. 100,000 accents take 24 s. */
-const LONG_LINE = /(?<![^\n])([^\n]{2000,})/;
-const BOX = /[^]{1,2000}/gu;
 
-/** A value as JSON, text or hexadecimal bytes. Copy and Download always give the stored bytes. */
+/** A value in each form that it has. Copy and Download always give the stored bytes. */
 export class ValueView extends HTMLElement {
   #fileName;
   #value = null;
@@ -34,9 +34,10 @@ export class ValueView extends HTMLElement {
   #draw() {
     const value = this.#value;
     const text = toText(value);
-    const forms = text === null ? ["hex"] : isJson(text) ? ["json", "text", "hex"] : ["text", "hex"];
+    const writers = formsOf(value, text);
+    const forms = Object.keys(writers);
     const form = forms.includes(this.#chosen) ? this.#chosen : forms[0];
-    const whole = { json: () => indentJson(text), text: () => text, hex: () => hexDump(value) }[form]();
+    const whole = writers[form]();
     const isCut = !this.#isWhole && whole.length > SHOWN_CHARACTERS;
     const choose = (chosen) => {
       this.#chosen = chosen;
@@ -50,7 +51,7 @@ export class ValueView extends HTMLElement {
       this.#bar,
       toggle(texts.form, texts.forms, forms, form, choose),
       h("span", { class: "gap" }),
-      text !== null && copyButton(texts.copy, text),
+      text === null ? copyButton(texts.copyBase64, btoa(value)) : copyButton(texts.copy, text),
       button(texts.download, () => saveFile(toArray(value), this.#fileName), {
         class: "quiet",
         name: "download",
@@ -58,16 +59,24 @@ export class ValueView extends HTMLElement {
     );
     this.#content.dataset.form = form;
     const shown = revealHidden(isCut ? whole.slice(0, SHOWN_CHARACTERS) : whole);
-    fill(this.#content, value ? boxed(shown) : h("em", {}, texts.emptyValue));
-    fill(this, this.#bar, this.#content, isCut && button(texts.showAll, showAll));
+    const nodes = form === "text" || form === "hex" ? plain(shown) : coloured(shown);
+    fill(this.#content, value ? nodes : h("em", {}, texts.emptyValue));
+    const cipher = encryption(value);
+    const note = cipher && h("p", { class: "notice" }, texts.whyEncrypted(cipher));
+    fill(this, note, this.#bar, this.#content, isCut && button(texts.showAll, showAll));
   }
 }
 
 customElements.define("value-view", ValueView);
 
-/** Return the nodes for a text. Long lines become boxes, which a selection copies without line breaks. */
-function boxed(text) {
-  const parts = text.split(LONG_LINE); // those with odd positions have matched
-  const boxes = (line) => line.match(BOX).map((part) => h("span", { class: "box" }, part));
-  return parts.flatMap((part, at) => (at % 2 ? boxes(part) : part));
+/** Return a function for the text of each form that a value has. The most readable form is the first. */
+function formsOf(value, text) {
+  const object = kubernetesYaml(value);
+  return {
+    ...(object && { kubernetes: () => object }),
+    ...(text && isJson(text) && { json: () => indentJson(text) }),
+    ...(text && looksLikeYaml(text) && { yaml: () => text }),
+    ...(text !== null && { text: () => text }),
+    hex: () => hexDump(value),
+  };
 }
