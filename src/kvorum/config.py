@@ -155,6 +155,9 @@ class Config:
     """The flag's value; see `compaction_retention`."""
     enable_v2: bool
     enable_grpc_gateway: bool
+    console: bool
+    """If the flag is not given, only listeners on loopback serve the console."""
+    console_read_only: bool
     max_txn_ops: int
     max_request_bytes: int
     max_concurrent_streams: int

@@ -61,6 +61,8 @@ def _member() -> list[Flag]:
         Flag("socket-reuse-port", BOOL, "false", "Listen with SO_REUSEPORT.", group),
         Flag("socket-reuse-address", BOOL, "false", "Listen with SO_REUSEADDR.", group),
         Flag("enable-grpc-gateway", BOOL, "true", "Serve gRPC calls as JSON over HTTP.", group),
+        Flag("console", BOOL, "true", "Serve the console (Kvorum only).", group, shown_default="on loopback"),
+        Flag("console-read-only", BOOL, "false", "Refuse changes through the console (Kvorum only).", group),
         Flag("raft-read-timeout", DURATION, "5s", "Longest silence of another member's connection.", group),
         Flag("raft-write-timeout", DURATION, "5s", "Longest write to another member's connection.", group),
         Flag("feature-gates", GATES, "", "Features to switch, as name=true,name=false.", group),

@@ -41,6 +41,8 @@ V3_USER: Final = "-++ +++ -++"
 HTTP: Final = {
     "clients": {
         "* /": OPEN,
+        "* /console": OPEN,
+        "* /console/": OPEN,  # the console is a client of the other routes
         "* /metrics": OPEN,
         "* /v2/auth/enable": V2_ROOT,
         "* /v2/auth/roles": V2_ROOT,

@@ -5,10 +5,10 @@ from urllib.parse import quote
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Locator, Page, expect
 
-from tests.support.console import Console
+from tests.support.console import ServedConsole
 
 
-def visit(page: Page, console: Console, key: str | bytes = "") -> None:
+def visit(page: Page, console: ServedConsole, key: str | bytes = "") -> None:
     """Open the printed address, and then a key. Returns when the page is live."""
     page.goto(console.address)
     expect(page.get_by_role("status")).to_have_text("Live")

@@ -12,7 +12,7 @@ from tests.browser.steps import check_layout, editor, log_in, press, row, rows, 
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.cluster import forming
-from tests.support.console import Console
+from tests.support.console import Console, console_of
 from tests.support.process import Member
 
 
@@ -68,7 +68,7 @@ def test_the_page_recovers_after_a_restart_of_the_member(page: Page, kvorum: Mem
         expect(page.get_by_role("status")).to_have_text("Live")
         console.stop(signal.SIGTERM)
         row(page, "back").click()
-        expect(page.get_by_role("alert")).to_contain_text("Check that kvorum console is still running")
+        expect(page.get_by_role("alert")).to_contain_text("The console does not answer")
 
 
 def test_the_members_show_a_new_leader(page: Page, tmp_path: Path) -> None:
@@ -141,3 +141,28 @@ def test_the_next_user_does_not_see_an_edit_of_the_former_one(page: Page, kvorum
         log_in(page, "ada", "lovelace")
         expect(page.locator("key-view")).to_contain_text("permission denied")
         expect(editor(page)).to_have_count(0)
+
+
+def test_the_address_of_a_member_leads_to_its_console(page: Page, kvorum: Member) -> None:
+    page.goto(kvorum.url)
+    expect(page).to_have_url(console_of(kvorum).address)
+    expect(page.get_by_role("status")).to_have_text("Live")
+    with Client(kvorum.restart().endpoint) as client:
+        client.put("colour", "green")
+    expect(rows(page)).to_have_text(["colour"])
+
+
+def test_the_theme_stays_when_the_cluster_changes(
+    page: Page, member: Member, client: Client, etcd: Member, tmp_path: Path
+) -> None:
+    client.put("colour", "green")
+    path = tmp_path / "clusters.toml"
+    path.write_text(f'[empty]\nendpoints = "{etcd.endpoint}"\n["<b>a & b"]\nendpoints = "{member.endpoint}"')
+    with Console(f"--clusters={path}") as console:
+        visit(page, console)
+        expect(page.get_by_text("No keys", exact=True)).to_be_visible()
+        page.get_by_label("Theme").select_option("Dark")
+        page.get_by_label("Cluster").select_option("<b>a & b")
+        expect(rows(page)).to_have_text(["colour"])
+        expect(page.locator("html")).to_have_css("color-scheme", "dark")
+        check_layout(page)

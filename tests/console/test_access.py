@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 
 from kvorum.client import Client, from_key, prefix
-from kvorum.console import limits
+from kvorum.console import limits, table
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
@@ -19,19 +19,7 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
-CALLS: Final = (
-    "about",
-    "login",
-    "logout",
-    "readable",
-    "members",
-    "changes",
-    "list",
-    "get",
-    "history",
-    "put",
-    "delete",
-)
+CALLS: Final = ("clusters", "about", "login", "logout", *table.READS, *table.WRITES, *table.FILES)
 PUT: Final = json.dumps({"key": "a", "value": "b", "mod_revision": 0}).encode()
 
 

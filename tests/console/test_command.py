@@ -5,13 +5,14 @@ import signal
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from kvorum.console.command import FLAGS
 from tests.docs.pages import matches, page, page_commands
 from tests.support import process
-from tests.support.console import Console
+from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 
 
@@ -73,6 +74,39 @@ def test_ctrl_c_ends_it_quietly_beside_an_open_page(kvorum: Member) -> None:
 def test_a_wrong_flag_gets_one_line(flag: str, code: int, text: str) -> None:
     found, stdout, stderr = run(flag)
     assert (found, stdout, stderr.count("\n")) == (code, "", 1)
+    assert text in stderr
+
+
+def test_several_clusters_have_separate_keys_and_logins(kvorum: Member, etcd: Member, tmp_path: Path) -> None:
+    (path := tmp_path / "clusters.toml").write_text(
+        f'[test]\nendpoints="{kvorum.endpoint}"\n[live]\nendpoints=["{etcd.endpoint}"]\nread-only = true\n'
+    )
+    with Console(f"--clusters={path}", env={"ETCDCTL_CACERT": "missing.pem"}) as console:
+        assert console.call("clusters") == {"clusters": ["test", "live"]}
+        console.call("put", key="a", value="b", mod_revision=0)
+        assert console.call("get?cluster=live", key="a") == {"kv": None}
+        with pytest.raises(RefusedCallError, match="403 read_only"):
+            console.call("put?cluster=live", key="a", value="b", mod_revision=0)
+        with pytest.raises(RefusedCallError, match="401 login"):
+            console.call("get?cluster=live", key="a", login=console.log_in("any", "user"))
+        with pytest.raises(RefusedCallError, match="no cluster with this name"):
+            console.call("get?cluster=other", key="a")
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        ("", "it has no cluster"),
+        ("[a", "Expected ']'"),
+        ('endpoints = "a:1"', "must be a table"),
+        ('[a]\nendpoints = "a:1"\nreadonly = true', "unknown flag readonly"),
+        ('[a]\nendpoints = "a:1"\nread-only = "yes"', "invalid value for read-only"),
+    ],
+)
+def test_a_wrong_file_of_clusters_gets_one_line(content: str, text: str, tmp_path: Path) -> None:
+    (path := tmp_path / "clusters.toml").write_text(content)
+    code, _, stderr = run(f"--clusters={path}")
+    assert (code, stderr.count("\n")) == (1, 1)
     assert text in stderr
 
 

@@ -1,4 +1,4 @@
-"""A running ``kvorum console``, and the calls that its pages make."""
+"""A running console, and the calls that its pages make."""
 
 import http.client
 import json
@@ -19,46 +19,17 @@ class RefusedCallError(AssertionError):
     """The console has answered with an error. The text is ``<status> <kind>: <message>``."""
 
 
-@final
-class Console:
-    """The process of a console on a free port. As a context manager, it ends and must have logged no fault.
+class ServedConsole:
+    """A console at an address.
 
     Keys and values in answers are strings with one character for each byte. Calls also take ``bytes``.
     """
 
-    def __init__(
-        self,
-        *flags: str,
-        env: Mapping[str, str] | None = None,
-        command: Sequence[str] = process.kvorum().command,
-    ) -> None:
-        self.process: Final = subprocess.Popen(
-            [*command, "console", "--listen-addr=:0", *flags],
-            env=process.clean_environment(env or {}),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        assert self.process.stdout is not None
-        self.address: Final[str] = self.process.stdout.readline().strip()
-        """What the command has printed."""
-        assert self.address, self.process.communicate()[1]
-        parts = urlsplit(self.address)
+    def __init__(self, address: str) -> None:
+        self.address: Final = address
+        parts = urlsplit(address)
         self.authority: Final = parts.netloc
         self.headers: Final = {"Authorization": f"Bearer {parts.fragment.removeprefix('access=')}"}
-
-    def __enter__(self) -> "Console":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self.process.returncode is None:
-            assert self.stop(signal.SIGTERM).count("\n") == 1
-
-    def stop(self, number: signal.Signals) -> str:
-        """End the process with a signal, and return its stderr."""
-        self.process.send_signal(number)
-        return self.process.communicate(timeout=_ANSWER_SECONDS)[1]
 
     @contextmanager
     def request(
@@ -89,3 +60,44 @@ class Console:
     def log_in(self, user: str, password: str) -> str:
         """Return the ID of a new login."""
         return str(self.call("login", user=user, password=password)["login"])
+
+
+def console_of(member: process.Member) -> ServedConsole:
+    """Return the console that a member serves."""
+    return ServedConsole(f"{member.url}/console/")
+
+
+@final
+class Console(ServedConsole):
+    """``kvorum console`` on a free port. As a context manager, it ends and must have logged no fault."""
+
+    def __init__(
+        self,
+        *flags: str,
+        env: Mapping[str, str] | None = None,
+        command: Sequence[str] = process.kvorum().command,
+    ) -> None:
+        self.process: Final = subprocess.Popen(
+            [*command, "console", "--listen-addr=:0", *flags],
+            env=process.clean_environment(env or {}),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+        assert self.process.stdout is not None
+        address = self.process.stdout.readline().strip()
+        assert address, self.process.communicate()[1]
+        super().__init__(address)
+
+    def __enter__(self) -> "Console":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.process.returncode is None:
+            assert self.stop(signal.SIGTERM).count("\n") == 1
+
+    def stop(self, number: signal.Signals) -> str:
+        """End the process with a signal, and return its stderr."""
+        self.process.send_signal(number)
+        return self.process.communicate(timeout=_ANSWER_SECONDS)[1]

@@ -81,7 +81,8 @@ PACKAGES: Final = {
     "member": _package(
         "assembles a member: files, ports, the state machine, and the services",
         "raft", "wal", "snapshot", "peer", "apply", "mvcc", "lease", "auth", "cluster", "server", "api",
-        "gateway", "rpc", "config", "metrics", "tls", "discovery", "migrate", "v2", "v2/store",
+        "gateway", "rpc", "config", "metrics", "tls", "discovery", "migrate", "v2", "v2/store", "console",
+        "client",
     ),
     "proxy": _package(
         "in front of a cluster: a server to clients, a client to members; shares only the gate before HTTP"

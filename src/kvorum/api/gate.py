@@ -53,7 +53,7 @@ PEERS: Final = "peers"
 """Other members: any client that may connect to the peer port (``--peer-client-cert-auth``)."""
 
 GRPC: Final = "grpc"
-"""The JSON gateway: the rule of the gRPC method applies, because the gateway calls that method."""
+"""The JSON gateway and the console: the rules of the gRPC methods that they call apply."""
 
 _CLUSTER: Final = "/etcdserverpb.Cluster/"
 _LEASE: Final = "/etcdserverpb.Lease/"
@@ -139,6 +139,8 @@ ROUTE_RULES: Final[dict[str, str]] = {
     "/new": OPEN,
     "/": OPEN,  # /new and / are the discovery service, if it is enabled. A client needs only a token.
     "/v3/": GRPC,
+    "/console": OPEN,
+    "/console/": GRPC,
     "/openapi.json": OPEN,
     "/version": OPEN,
     "/metrics": OPEN,

@@ -1,6 +1,7 @@
-"""``kvorum console``: web pages that show the keys and members of any etcd or Kvorum cluster.
+"""The console: web pages that show the data and the members of any etcd or Kvorum cluster.
 
-The browser calls this process, and this process calls the cluster with ``kvorum.client``.
+The browser calls the console's process, and that process calls the cluster with ``kvorum.client``. It is
+either the command ``kvorum console``, or a member has started it (``member/console.py``).
 
     command.py     the flags, and the start
     server.py      the routes, and the checks before them
@@ -17,3 +18,10 @@ The browser calls this process, and this process calls the cluster with ``kvorum
     revision_times.py  the revision at a time
     static/        the pages: ES modules that the browser runs as they are; app.js is the first
 """
+
+from typing import Final
+
+ROOT: Final = "/console/"
+LOGIN_HEADER: Final = "Console-Login"
+HOST_HEADER: Final = "X-Forwarded-Host"
+"""The browser's ``Host`` in a request that a member has relayed."""

@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import secrets
 import sys
+import tomllib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -12,11 +14,10 @@ from typing import Final, final
 from kvorum.client import from_environment
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
-from kvorum.console import limits
+from kvorum.console import ROOT, limits
 from kvorum.console.clusters import ShownCluster
-from kvorum.console.server import ROOT, ConsoleServer
+from kvorum.console.server import ConsoleServer
 from kvorum.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
-from kvorum.logging import Logger
 from kvorum.redaction import without_credentials
 from kvorum.rpc.http1 import HttpServer
 from kvorum.urls import join_host_port, split_host_port
@@ -33,6 +34,7 @@ _CLUSTER_FLAGS: Final = (
 """Flags of etcdctl. Each replaces its ``ETCDCTL_*`` variable."""
 _OWN_FLAGS: Final = (
     Flag("listen-addr", STRING, "127.0.0.1:2390", "Address for browsers. Port 0 chooses a free port."),
+    Flag("clusters", STRING, "", "TOML file with a table of flags for each of several clusters."),
     Flag("read-only", BOOL, "false", "Refuse all changes."),
 )
 FLAGS: Final = {flag.name: flag for flag in (*_CLUSTER_FLAGS, *_OWN_FLAGS)}
@@ -59,13 +61,9 @@ def run(arguments: Sequence[str]) -> int:
         return 0
     if line.rest:
         raise FlagError("kvorum console takes only flags; see kvorum console --help")
-    own = {flag.name: line.values.get(flag.name, flag.default_value) for flag in _OWN_FLAGS}
     try:
-        host, port = _parse_listen_address(str(own["listen-addr"]))
-        cluster = _cluster(line.values)
-        name = ", ".join(map(str, parse_endpoints(cluster["endpoints"])))
-        shown = ShownCluster(name, cluster, read_only=bool(own["read-only"]))
-        server = ConsoleServer([shown], Logger([_Stderr()]))
+        host, port = _parse_listen_address(str(line.values.get("listen-addr", FLAGS["listen-addr"].default)))
+        server = ConsoleServer(_shown_clusters(line.values), secrets.token_urlsafe(16))
         with suppress(KeyboardInterrupt):
             asyncio.run(_serve(server, host, port))
     except (ValueError, OSError) as error:
@@ -82,9 +80,48 @@ def _parse_listen_address(address: str) -> tuple[str, int]:
     return "127.0.0.1" if host in ("", "localhost") else host, int(port)
 
 
-def _cluster(given: Mapping[str, Value]) -> Arguments:
+def _shown_clusters(given: Mapping[str, Value]) -> list[ShownCluster]:
+    """Return the cluster of the flags and variables, or the clusters of the file."""
+    read_only = bool(given.get("read-only"))
+    if not (path := str(given.get("clusters", ""))):
+        arguments = _client_arguments(given, os.environ)
+        name = ", ".join(map(str, parse_endpoints(arguments["endpoints"])))
+        return [ShownCluster(name, arguments, read_only=read_only)]
+    for flag in _CLUSTER_FLAGS:
+        if flag.name in given:
+            raise ValueError(f"with --clusters, {flag.name} belongs into the file")
+    try:
+        with open(path, "rb") as file:
+            tables = tomllib.loads(file.read().decode("utf-8-sig"))
+        if not tables:
+            raise ValueError("it has no cluster")
+        return [_cluster_of_table(name, table, read_only) for name, table in tables.items()]
+    except ValueError as error:
+        raise ValueError(f"{path}: {error}") from None
+
+
+def _cluster_of_table(name: str, table: object, read_only: bool) -> ShownCluster:
+    """Return a cluster of the file. The variables do not apply: their certificate is for one cluster."""
+    if not name or not isinstance(table, dict) or not table.get("endpoints"):
+        raise ValueError(f"[{name}] must be a table with a name and with endpoints")
+    given: dict[str, Value] = {}
+    for key, value in table.items():
+        if key != "read-only" and FLAGS.get(key) not in _CLUSTER_FLAGS:
+            raise ValueError(f"[{name}] has the unknown flag {key}")
+        try:
+            given[key] = FLAGS[key].parse(
+                ",".join(map(str, value)) if isinstance(value, list) else str(value)
+            )
+        except ValueError:
+            raise ValueError(f"[{name}] has an invalid value for {key}") from None
+    return ShownCluster(
+        name, _client_arguments(given, {}), read_only=read_only or bool(given.get("read-only"))
+    )
+
+
+def _client_arguments(given: Mapping[str, Value], environment: Mapping[str, str]) -> Arguments:
     """Return the arguments of a client for the given flags and the ``ETCDCTL_*`` variables."""
-    variables = dict(os.environ)
+    variables = dict(environment)
     for flag in _CLUSTER_FLAGS:
         if flag.name in given:
             variables[f"ETCDCTL_{flag.name.upper().replace('-', '_')}"] = str(given[flag.name])
@@ -94,15 +131,6 @@ def _cluster(given: Mapping[str, Value]) -> Arguments:
         for address in parse_endpoints(cluster.get("endpoints", _ENDPOINTS.default))
     )
     return cluster
-
-
-@final
-class _Stderr:
-    """The log, which has only faults of the console itself. ``FdOutput`` does not work on Windows."""
-
-    def write(self, level: int, line: bytes) -> None:
-        with suppress(OSError):
-            os.write(2, line)
 
 
 @final
@@ -139,7 +167,7 @@ async def _serve(server: ConsoleServer, host: str, port: int) -> None:
         await server.close()
 
 
-def _print_address(host: str, port: int, access_key: str) -> None:
+def _print_address(host: str, port: int, access_key: str | None) -> None:
     address = ip_address(host)
     if not address.is_loopback:
         sys.stderr.write("kvorum console: warning: other machines can connect, and nothing is encrypted\n")

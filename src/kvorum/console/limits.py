@@ -12,6 +12,20 @@ LOGINS: Final = 32
 LOGIN_SECONDS: Final = 12 * 3600.0
 """How long a login lasts: a working day. The console keeps the password in memory for this time."""
 
+# --- the console of a member --------------------------------------------------------------------------------
+RELAYED_REQUESTS: Final = 64
+"""Open requests, for about twenty visible pages. Each takes a further descriptor of the member."""
+RELAYED_PIECE_BYTES: Final = 256 * 1024
+"""The part of a request that the member copies at a time."""
+IDLE_SECONDS: Final = 30 * 60.0
+"""Time without a request after which the process ends, and its logins with it."""
+RESTART_SECONDS: Final = 1.0
+"""The least time between two starts of the process, so that a fault cannot keep a processor busy."""
+PROCESS_BYTES: Final = 1024 * 1024 * 1024
+"""The memory of the process. Beyond it, calls fail."""
+FAULT_BYTES: Final = 16 * 1024
+"""Error output of the process in one line of the member's log. A traceback fits."""
+
 # --- members ------------------------------------------------------------------------------------------------
 ANSWER_BYTES: Final = 64 * 1024 * 1024
 """The largest answer of a member. LONG_KEYS_PER_READ keys of 1.5 MiB fit."""

@@ -3,11 +3,14 @@
 The files of the pages are public. Each call needs the access key, which the command prints in its address.
 So other users of the machine cannot use the console's certificate or its route to the cluster. Pages send the
 key and the login in headers. Cookies would also go to every other port of the same host.
+
+The console of a member has no access key. Its callers reach the API on the same port anyway.
 """
 
+import os
 import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from importlib.resources import files
 from importlib.resources.abc import Traversable
@@ -15,16 +18,14 @@ from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
 from kvorum.client import EtcdError
-from kvorum.console import limits, table
+from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, limits, table
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.logging import Logger
 from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
 
-ROOT: Final = "/console/"
 _CALLS: Final = f"{ROOT}api/"
-_LOGIN_HEADER: Final = "Console-Login"
 _TYPES: Final = {
     ".css": "text/css; charset=utf-8",
     ".html": "text/html; charset=utf-8",
@@ -50,11 +51,12 @@ _Handler: TypeAlias = Callable[[HttpRequest], Awaitable[Answer | HttpResponse]]
 class ConsoleServer:
     """Serves the pages and their calls. ``http`` has the protocol for a listening socket."""
 
-    def __init__(self, clusters: Sequence[ShownCluster], log: Logger) -> None:
+    def __init__(self, clusters: Sequence[ShownCluster], access_key: str | None) -> None:
         self._clusters: Final = {cluster.name: cluster for cluster in clusters}
-        self.access_key: Final = secrets.token_urlsafe(16)
-        self.http: Final = HttpServer(log, gate=self._check)
+        self.access_key: Final = access_key
+        self.http: Final = HttpServer(Logger([_Stderr()]), gate=self._check)
         self._add_files()
+        self._add_call("clusters", self._names)
         self._add_call("about", self._about)
         self._add_call("login", self._log_in)
         self._add_call("logout", self._log_out)
@@ -84,7 +86,7 @@ class ConsoleServer:
         async def answer(request: HttpRequest) -> HttpResponse:
             try:
                 if writes and self._cluster(request).read_only:
-                    raise ConsoleError("read_only", "the console runs with --read-only")
+                    raise ConsoleError("read_only", "the console is read-only")
                 result = await handler(request)
             except ConsoleError as error:
                 return _refusal(error)
@@ -101,10 +103,13 @@ class ConsoleServer:
         if not request.path.startswith(_CALLS):
             return None
         origin = request.header("Origin")
-        if origin is not None and origin.partition("://")[2] != request.header("Host"):
+        host = request.header(HOST_HEADER if self.access_key is None else "Host")
+        if origin is not None and origin.partition("://")[2] != host:
             return _refusal(ConsoleError("origin", "the call comes from a page of another origin"))
         given = (request.header("Authorization") or "").encode()
-        if not secrets.compare_digest(given, f"Bearer {self.access_key}".encode()):
+        if self.access_key is not None and not secrets.compare_digest(
+            given, f"Bearer {self.access_key}".encode()
+        ):
             return _refusal(ConsoleError("access", "the access key is missing or wrong"))
         return None
 
@@ -117,16 +122,19 @@ class ConsoleServer:
 
     def _call(self, request: HttpRequest) -> PageCall:
         cluster = self._cluster(request)
-        user = cluster.logins.find(request.header(_LOGIN_HEADER))
+        user = cluster.logins.find(request.header(LOGIN_HEADER))
         body, request.body = request.body, b""  # a stream would keep it for hours
         return PageCall(decode(body), cluster, user)
+
+    async def _names(self, request: HttpRequest) -> Answer:
+        return {"clusters": list(self._clusters)}
 
     async def _about(self, request: HttpRequest) -> Answer:
         cluster = self._cluster(request)
         return {
             "cluster": cluster.name,
             "read_only": cluster.read_only,
-            "user": cluster.logins.find(request.header(_LOGIN_HEADER)).name,
+            "user": cluster.logins.find(request.header(LOGIN_HEADER)).name,
         }
 
     async def _log_in(self, request: HttpRequest) -> Answer:
@@ -138,7 +146,7 @@ class ConsoleServer:
         return {"login": login_id}
 
     async def _log_out(self, request: HttpRequest) -> Answer:
-        await self._cluster(request).logins.end(request.header(_LOGIN_HEADER) or "")
+        await self._cluster(request).logins.end(request.header(LOGIN_HEADER) or "")
         return {}
 
     async def _answer(
@@ -163,6 +171,15 @@ class ConsoleServer:
                     request.abort()  # so that the browser does not save a part
 
         return HttpResponse(200, content(), (("Content-Type", "application/octet-stream"),))
+
+
+@final
+class _Stderr:
+    """The log, which has only faults of the console itself. ``FdOutput`` does not work on Windows."""
+
+    def write(self, level: int, line: bytes) -> None:
+        with suppress(OSError):
+            os.write(2, line)
 
 
 def _static_files(folder: Traversable, path: str) -> Iterator[tuple[str, HttpResponse]]:

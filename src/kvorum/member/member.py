@@ -35,6 +35,7 @@ from kvorum.logging import Logger, hex_id
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
+from kvorum.member.console import MemberConsole
 from kvorum.member.files import MemberFiles
 from kvorum.member.join_check import JoinCheck
 from kvorum.member.joining import find_cluster
@@ -95,6 +96,7 @@ class Member:
         self._recent: RecentPast | None = None
         self._traces: Traces | None = None
         self._tokens: Tokens | None = None
+        self._console: MemberConsole | None = None
         self._passwords: Final = PasswordHasher(checked_cost(config.bcrypt_cost, log))
         self._local_host = ""
         self._is_open = False
@@ -153,6 +155,13 @@ class Member:
             self._recent.start()
         self.log.info("ready to serve client requests")
         self._ports.serve_clients()
+        if self.console_address:
+            self.log.info("serving the console", address=self.console_address)
+
+    @property
+    def console_address(self) -> str:
+        """The address of the console for a browser, or "" if no port serves it."""
+        return "" if self._console is None else self._console.address
 
     async def _bootstrap(self, security: Security) -> tuple[Bootstrap, JoinedCluster | None]:
         """Return the bootstrap to run, and the running cluster that this member joins, if any."""
@@ -281,6 +290,12 @@ class Member:
         if self.config.features.is_enabled("StopGRPCServiceOnDefrag"):
             self.node.background_jobs.defragmenter.on_change = set_status
 
+    def _install_console(self, grpc: GrpcServer, gate: Gate) -> None:
+        if self.config.console:
+            self._install_inspect(grpc, gate)
+            self._console = MemberConsole(self.config, self._ports, self._security.client_info, self.log)
+            self._console.install()
+
     def _install_inspect(self, grpc: GrpcServer, gate: Gate) -> None:
         """Serve ``kvorumpb.Inspect``, for the console."""
         assert self._parts is not None, "opened before"
@@ -354,7 +369,7 @@ class Member:
             check_member_change=None if v2 is None else v2.membership.check_call,
         )
         self._install_health(grpc)
-        self._install_inspect(grpc, gate)
+        self._install_console(grpc, gate)
         ReflectionService(grpc).install()
         reports = self._report_calls(grpc)
         health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
@@ -467,6 +482,8 @@ class Member:
             self._tokens.stop()
         self._passwords.close()
         await self._ports.shutdown_clients(grace_seconds)
+        if self._console is not None:
+            await self._console.stop()
         if self._traces is not None:
             await asyncio.to_thread(self._traces.close)
         if self._is_open:

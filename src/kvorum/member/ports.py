@@ -52,11 +52,12 @@ class Ports:
         )
         self.grpc: Final = GrpcServer(options, allows_origin=browsers.allows)
         """For clients."""
-        self.http: Final = HttpServer(log, gate=gate, unsent=self.grpc.unsent)
+        self.access: Final = AccessController(config.cors, config.host_whitelist, browsers)
+        self.http: Final = HttpServer(log, gate=self.access, unsent=self.grpc.unsent)
         """For clients."""
         # Like etcd, answer gRPC on the peer port, too. Its clients must not use up the other members' share.
         self._peer_grpc: Final = GrpcServer(options, alike=self.grpc, allows_origin=browsers.allows)
-        self._bound: Final = ConnectionLimit()
+        self.connection_limit: Final = ConnectionLimit()
         self._clients: Listener | None = None
         self._peers: Listener | None = None
         self._http_clients: Listener | None = None
@@ -64,8 +65,10 @@ class Ports:
         self._security: Security
         self.client_urls: list[Url] = []
         """The URLs for clients as bound, with the ports that the kernel chose."""
+        self.http_urls: list[Url] = []
+        """Those of them that serve the routes of ``http``."""
         self.peer_urls: list[Url] = []
-        """The same for other members."""
+        """The URLs for other members, as bound."""
         self._metrics_urls: list[Url] = []
 
     def bind(self, security: Security) -> None:
@@ -88,9 +91,10 @@ class Ports:
         self.peer_urls = self._peers.bind(config.listen_peer_urls)
         clients = [str(url) for url in config.listen_client_urls]
         log.info("configuring client listeners", {"listen-client-urls": clients})
-        self.client_urls = self._clients.bind(config.listen_client_urls)
+        self.client_urls = self.http_urls = self._clients.bind(config.listen_client_urls)
         if self._http_clients is not None:
-            self.client_urls += self._http_clients.bind(config.listen_client_http_urls)
+            self.http_urls = self._http_clients.bind(config.listen_client_http_urls)
+            self.client_urls += self.http_urls
         self._metrics_urls = self._scrapers.bind(config.listen_metrics_urls)
 
     def serve_peers(self) -> None:
@@ -119,6 +123,13 @@ class Ports:
             self._http_clients.start()
         self._scrapers.start()
 
+    def serve_privately(self, url: Url) -> Listener:
+        """Answer clients at a further Unix socket, without TLS. Raises ListenError."""
+        listener = Listener(self._log, http1=self.http, http2=self.grpc)
+        listener.bind([url])
+        listener.start()
+        return listener
+
     async def shutdown_clients(self, grace_seconds: float) -> None:
         """Accept no more clients, and wait for running calls, at most for the grace period.
 
@@ -140,7 +151,7 @@ class Ports:
             http1=http,
             http2=grpc,
             tls=tls,
-            bound=self._bound,
+            bound=self.connection_limit,
             for_peers=for_peers,
             reuse_port=self._config.socket_reuse_port,
         )

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -99,6 +100,9 @@ async def _run(
         notify_ready()
         if ready is not None:
             ready(member.config)
+        elif member.console_address and os.isatty(2):  # a person would not find it among the lines of the log
+            with suppress(OSError):
+                os.write(2, f"\nOpen the console in a browser: {member.console_address}\n\n".encode())
     await asyncio.wait((received_signal, member.failed, member.removed), return_when=asyncio.FIRST_COMPLETED)
     if member.failed.done():
         _exit_now(log, member.failed.result())

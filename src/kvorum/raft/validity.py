@@ -9,7 +9,7 @@ from typing import Final
 
 from kvorum.limits import MAX_PLAUSIBLE_INDEX, MAX_PLAUSIBLE_TERM, RAFT_MAX_TERM_STEP
 from kvorum.raft.codec import CodecError, conf_change_of
-from kvorum.raft.log import NOTHING_LOST, RaftLog
+from kvorum.raft.log import RaftLog
 from kvorum.raft.types import (
     EMPTY_SNAPSHOT,
     ENTRY_CONF_CHANGE,

@@ -7,6 +7,7 @@ delay every snapshot.
 
 import os
 import threading
+from collections.abc import Callable
 from typing import Final
 
 DATABASE_REPLACED: Final = 3
@@ -14,13 +15,14 @@ DATABASE_REPLACED: Final = 3
 _NICENESS: Final = 10
 
 
-def end_with_member() -> None:
-    """Lower this process's priority, and exit when the member ends."""
+def end_with_member(clean_up: Callable[[], None] = lambda: None) -> None:
+    """Lower this process's priority. When the member ends, call ``clean_up`` and exit."""
     os.nice(_NICENESS)
-    threading.Thread(target=_exit_at_end_of_input, daemon=True).start()
+    threading.Thread(target=_exit_at_end_of_input, args=(clean_up,), daemon=True).start()
 
 
-def _exit_at_end_of_input() -> None:
+def _exit_at_end_of_input(clean_up: Callable[[], None]) -> None:
     while os.read(0, 64):
         pass
+    clean_up()
     os._exit(1)

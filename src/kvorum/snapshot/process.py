@@ -1,11 +1,11 @@
-"""Runs long conversions in separate processes beside the member (``child.py``)."""
+"""Runs long conversions, and the console, in separate processes beside the member (``child.py``)."""
 
 import asyncio
 import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
@@ -25,7 +25,9 @@ class ProcessResult(NamedTuple):
     """The last line of standard error."""
 
 
-class _Process(NamedTuple):
+class ChildProcess(NamedTuple):
+    """A process that has started."""
+
     stdout: asyncio.StreamReader
     stderr: asyncio.StreamReader
     wait: Callable[[], Awaitable[int]]
@@ -37,6 +39,17 @@ async def run(module: str, arguments: Sequence[str], pass_fds: Sequence[int] = (
     Raises:
         OSError: the process cannot be started.
     """
+    async with start(module, arguments, pass_fds) as process:
+        (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
+        code = await process.wait()
+    lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
+    return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
+
+
+def start(
+    module: str, arguments: Sequence[str], pass_fds: Sequence[int]
+) -> AbstractAsyncContextManager[ChildProcess]:
+    """Run a module of this package, at most until the end of the block. Raises OSError."""
     command = (sys.executable, "-P", "-m", module, *arguments)
     options: dict[str, Any] = {
         "stdin": subprocess.PIPE,
@@ -47,22 +60,18 @@ async def run(module: str, arguments: Sequence[str], pass_fds: Sequence[int] = (
         "env": _environment(),
     }
     is_of_asyncio = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
-    async with (_start_by_loop if is_of_asyncio else _start_without_fork)(command, options) as process:
-        (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
-        code = await process.wait()
-    lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
-    return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
+    return (_start_by_loop if is_of_asyncio else _start_without_fork)(command, options)
 
 
 @asynccontextmanager
-async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[_Process]:
+async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[ChildProcess]:
     """Start a process, and kill it if it still runs at the end of the block."""
     process = await asyncio.create_subprocess_exec(*command, **options)
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
     try:
-        yield _Process(process.stdout, process.stderr, process.wait)
+        yield ChildProcess(process.stdout, process.stderr, process.wait)
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):
@@ -72,7 +81,7 @@ async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> Asy
 
 
 @asynccontextmanager
-async def _start_without_fork(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[_Process]:
+async def _start_without_fork(command: Sequence[str], options: dict[str, Any]) -> AsyncIterator[ChildProcess]:
     """Do the same for uvloop, whose own ``fork`` blocks the member for 40 ms for each gigabyte of memory."""
     process = subprocess.Popen(command, **options)  # noqa: ASYNC220 - it uses vfork
     assert process.stdin is not None
@@ -84,7 +93,7 @@ async def _start_without_fork(command: Sequence[str], options: dict[str, Any]) -
 
     try:
         with process.stdin, _reading(process.stdout) as output, _reading(process.stderr) as errors:
-            yield _Process(output, errors, wait)
+            yield ChildProcess(output, errors, wait)
     finally:
         if process.returncode is None:
             process.kill()

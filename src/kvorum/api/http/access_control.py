@@ -18,7 +18,7 @@ No client, proxy or probe of etcd sends these headers, so its ``Host`` may be an
 balancer, ``host.docker.internal``, or a name that a gRPC library derives from its target.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from ipaddress import ip_address
 from typing import Any, Final, Protocol, final
 
@@ -98,13 +98,13 @@ class BrowserGuard:
         if origin in self._origins:
             return True
         _, _, page = origin.partition("://")
-        if _is_loopback(host_of(page)):
+        if is_loopback(host_of(page)):
             return True
         return page.lower() == authority.lower() and self._allows_host(host_of(authority))
 
     def _allows_host(self, host: str) -> bool:
         """Return whether the host is a name of this member, not a foreign name that resolves to it."""
-        return self._any_host or host in self._hosts or _is_loopback(host) or is_ip_address(host)
+        return self._any_host or host in self._hosts or is_loopback(host) or is_ip_address(host)
 
 
 @final
@@ -127,6 +127,8 @@ class AccessController:
         self._any_origin: Final = not self._origins or ANY in self._origins
         self._any_host: Final = not self._hosts or ANY in self._hosts
         self._any_origin_head: Final = _cors_head(ANY)
+        self.home_page: Callable[[HttpRequest], HttpResponse | None] = lambda _: None
+        """May answer a browser that opens ``/``. Other clients get what the routes answer."""
 
     def __call__(self, request: HttpRequest) -> HttpResponse | None:
         """Return an error response if the request is refused, otherwise None. OPTIONS is answered here."""
@@ -146,6 +148,10 @@ class AccessController:
                 request.extra_head = _cors_head(origin)
         if any(name in _MARKS for name, _ in request.headers):
             request.extra_head += _NOT_FOR_OTHER_PAGES
+            if (request.method, request.path) == ("GET", "/") and "text/html" in (
+                request.header("accept") or ""
+            ):
+                return self.home_page(request)
         if request.method == "OPTIONS":
             return HttpResponse(200, b"", ())
         return None
@@ -173,12 +179,13 @@ def _is_local(connection: TransportInfo, authority: str) -> bool:
     The name matters if a container's port, or one forwarded by ``kubectl``, is published on loopback.
     """
     own = connection.extra_info("sockname")
-    if isinstance(own, tuple) and _is_loopback(str(own[0])):
+    if isinstance(own, tuple) and is_loopback(str(own[0])):
         return True
-    return _is_loopback(host_of(authority))
+    return is_loopback(host_of(authority))
 
 
-def _is_loopback(host: str) -> bool:
+def is_loopback(host: str) -> bool:
+    """Return whether a name or an IP address always means this machine."""
     host = host.lower().rstrip(".")
     if host == "localhost" or host.endswith(".localhost"):
         return True

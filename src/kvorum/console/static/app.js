@@ -10,6 +10,7 @@ import { texts } from "./texts/common.js";
 const main = document.querySelector("main");
 /** The classes of the pages that are loaded, by name. */
 const pages = new Map();
+let clusters = [];
 /** The answer to the call `about`, or null while the pages cannot be shown. */
 let about = null;
 /** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
@@ -18,6 +19,7 @@ let lastUser = "";
 async function start() {
   try {
     await takeAccessKey();
+    ({ clusters } = await call("clusters"));
     about = await call("about");
     if (lastUser && about.user !== lastUser) discardEdits();
     lastUser = about.user;
@@ -33,7 +35,7 @@ async function start() {
 async function showRoute() {
   const name = pageOf(currentRoute());
   document.title = texts.title(texts.pages[name], about.cluster);
-  drawSidebar(about);
+  drawSidebar(clusters, about);
   if (!pages.has(name)) {
     fill(main);
     if (!(await load(name)) || !about || name !== pageOf(currentRoute())) return;
@@ -63,7 +65,7 @@ async function load(name) {
 function showInstead(content) {
   about = null;
   document.querySelector("dialog")?.close();
-  drawSidebar(null);
+  drawSidebar(clusters, null);
   fill(main, h("div", { class: "alone" }, content));
 }
 

@@ -1,6 +1,6 @@
 // The sidebar: the cluster, the links to the pages, the theme and the user.
 
-import { failure, logOut } from "./lib/api.js";
+import { CLUSTER, failure, logOut } from "./lib/api.js";
 import { button, h, redraw, select } from "./lib/dom.js";
 import { currentRoute, link } from "./lib/router.js";
 import { texts } from "./texts/common.js";
@@ -19,8 +19,8 @@ export function pageOf(route) {
   return Object.values(GROUPS).flat().includes(route.page) ? route.page : "keys";
 }
 
-/** Draw the sidebar for the answer to the call `about`. With null, it has no links. */
-export function drawSidebar(about) {
+/** Draw the sidebar for the names of the clusters. Without the answer to the call `about`, it has no links. */
+export function drawSidebar(clusters, about) {
   const leave = () =>
     logOut()
       .catch(failure)
@@ -28,10 +28,8 @@ export function drawSidebar(about) {
   redraw(
     header,
     h("h1", {}, h("img", { src: "icon.svg", alt: "" }), texts.product),
-    about && [
-      h("span", { class: "cluster" }, about.cluster),
-      h("nav", {}, Object.keys(GROUPS).flatMap(group)),
-    ],
+    clusters.length > 1 ? clusterChoice(clusters) : h("span", { class: "cluster" }, clusters),
+    about && h("nav", {}, Object.keys(GROUPS).flatMap(group)),
     h(
       "div",
       { class: "settings" },
@@ -48,6 +46,23 @@ function group(name) {
   const tab = (page) =>
     link({ page }, { name: page, "aria-current": page === current && "page" }, texts.pages[page]);
   return [h("span", { class: "group" }, texts.groups[name]), ...GROUPS[name].map(tab)];
+}
+
+/** Return the list of clusters. A choice loads the page again, so that no edit reaches another cluster. */
+function clusterChoice(clusters) {
+  const current = CLUSTER || clusters[0];
+  const onchange = ({ target }) => {
+    const query = target.value === clusters[0] ? "" : `?cluster=${encodeURIComponent(target.value)}`;
+    target.value = current; // the user may stay on this page, or come back to it
+    location.assign(`./${query}#/${pageOf(currentRoute())}`);
+  };
+  const labels = Object.fromEntries([...clusters, current].map((name) => [name, name]));
+  return select(labels, current, {
+    class: "cluster",
+    name: "cluster",
+    "aria-label": texts.cluster,
+    onchange,
+  });
 }
 
 function themeChoice() {

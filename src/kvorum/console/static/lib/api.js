@@ -2,7 +2,7 @@
 
 const ACCESS_KEY = "kvorum-access-key";
 /** The name of the chosen cluster, or empty for the first one. Another choice loads the page again. */
-const CLUSTER = encodeURIComponent(new URLSearchParams(location.search).get("cluster") ?? "");
+export const CLUSTER = new URLSearchParams(location.search).get("cluster") ?? "";
 const LOGIN = `kvorum-login${CLUSTER}`;
 
 /** A failed call. `kind` is a key of `texts.errors`. */
@@ -97,7 +97,7 @@ export function failure(error) {
 async function post(name, fields, signal) {
   const headers = { Authorization: `Bearer ${localStorage.getItem(ACCESS_KEY)}` };
   if (sessionStorage.getItem(LOGIN)) headers["Console-Login"] = sessionStorage.getItem(LOGIN);
-  const response = await fetch(`api/${name}${CLUSTER && "?cluster="}${CLUSTER}`, {
+  const response = await fetch(`api/${name}${CLUSTER && "?cluster="}${encodeURIComponent(CLUSTER)}`, {
     method: "POST",
     headers,
     body: JSON.stringify(fields),

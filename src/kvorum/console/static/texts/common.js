@@ -75,7 +75,7 @@ export const texts = {
     invalid: "The console cannot use this request.",
     login: "The login has failed. Check the user and the password.",
     needs_kvorum: "Only a member of Kvorum can show this. etcd does not offer the data.",
-    offline: "The console does not answer. Check that kvorum console is still running.",
+    offline: "The console does not answer. Check that the member, or kvorum console, is still running.",
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
     read_only: "This console cannot change anything.",
     refused: "The cluster has refused the call.",
