@@ -4,6 +4,7 @@ Each write compares the key's revision, so it never replaces a value that the pa
 """
 
 import time
+from os.path import commonprefix
 
 from kvorum.client import (
     AsyncClient,
@@ -30,30 +31,30 @@ async def list_branch(call: PageCall) -> Answer:
     """Return the first rows of the branch ``prefix``, from the key ``start`` on.
 
     A row is a key, or a branch with the ``count`` of its keys at a ``revision``. ``next`` is the ``start`` of
-    the next listing. The rows include at least all changes up to the listing's ``revision``.
+    the next listing. The rows include at least all changes up to the listing's ``revision``. A call with a
+    ``revision`` lists the branch as it was then.
     """
     branch, separator = call.data("prefix"), call.data("separator")
-    keys = prefix(branch)
+    keys, as_of = prefix(branch), call.revision("revision", 0)
     start = max(keys.start, call.data("start", b""))
     deadline = time.monotonic() + limits.PAGE_SECONDS
     rows: list[Answer] = []
     size = revision = 0
     while True:
-        is_small = bool(rows) and rows[-1].get("count", 1) < limits.SMALL_BRANCH_KEYS
-        limit = limits.MANY_KEYS_PER_READ if is_small else limits.ROWS
-        page = await _read_keys(call.client, KeyRange(start, keys.end), limit)
+        end, limit = _next_read(rows, start, keys.end)
+        page = await _read_keys(call.client, KeyRange(start, end), limit, as_of)
         revision = revision or page.revision
         found = _rows(page, len(branch), separator)
         for row in found:
             if row is found[-1] and "count" in row and page.more:  # the branch may continue after the page
-                counted = await _read_keys(call.client, prefix(row["key"]), 1)
+                counted = await _read_keys(call.client, prefix(row["key"]), 1, as_of)
                 row |= {"count": counted.total, "revision": counted.revision}
             rows.append(row)
             size += len(row["key"])
             if len(rows) == limits.ROWS or size >= limits.PAGE_BYTES:
                 break
         is_complete = not found or (rows[-1] is found[-1] and not page.more)
-        after = None if is_complete else _after(rows[-1])
+        after = _after(rows[-1]) if not is_complete else None if end == keys.end else end
         if (
             after is None
             or len(rows) == limits.ROWS
@@ -64,13 +65,27 @@ async def list_branch(call: PageCall) -> Answer:
         start = after
 
 
-async def _read_keys(client: AsyncClient, keys: KeyRange, limit: int) -> KeyValues:
+def _next_read(rows: list[Answer], start: bytes, end: bytes) -> tuple[bytes, int]:
+    """Return the end and the limit of the read that follows some rows.
+
+    etcd counts the whole range for each read, and each large branch needs a read. So the range after such
+    a branch has only the keys that begin like the last two rows.
+    """
+    if not rows:
+        return end, limits.ROWS
+    if rows[-1].get("count", 1) < limits.SMALL_BRANCH_KEYS:
+        return end, limits.MANY_KEYS_PER_READ
+    shared: bytes = commonprefix([row["key"] for row in rows[-2:]])  # noqa: RUF071 (keys, not paths)
+    return prefix(shared).end if start.startswith(shared) else end, limits.KEYS_AFTER_LARGE_BRANCH
+
+
+async def _read_keys(client: AsyncClient, keys: KeyRange, limit: int, revision: int) -> KeyValues:
     try:
-        return await client.range(keys, limit=limit, keys_only=True)
+        return await client.range(keys, limit=limit, revision=revision, keys_only=True)
     except EtcdError as error:
         if error.code != RESOURCE_EXHAUSTED or limit <= limits.LONG_KEYS_PER_READ:
             raise
-    return await client.range(keys, limit=limits.LONG_KEYS_PER_READ, keys_only=True)
+    return await client.range(keys, limit=limits.LONG_KEYS_PER_READ, revision=revision, keys_only=True)
 
 
 def _rows(page: KeyValues, depth: int, separator: bytes) -> list[Answer]:
@@ -92,6 +107,21 @@ def _after(row: Answer) -> bytes | None:
     """Return the first key after a row, or None if no key can follow."""
     key: bytes = row["key"]
     return prefix_end(key) if "count" in row else key + b"\0"
+
+
+async def revision_span(call: PageCall) -> Answer:
+    """Return the ``oldest`` and the ``newest`` revision at which ``key`` can be read."""
+    key = call.key()
+    newest = (await call.client.range(key, keys_only=True)).revision
+    oldest, known, tried = 1, newest, 1
+    while oldest < known:
+        try:
+            await call.client.count(key, revision=tried)
+            known = tried
+        except CompactedError:
+            oldest = tried + 1
+        tried = (oldest + known) // 2
+    return {"oldest": oldest, "newest": newest}
 
 
 async def readable(call: PageCall) -> Answer:

@@ -40,6 +40,8 @@ MANY_KEYS_PER_READ: Final = 5000
 branch would take far longer."""
 SMALL_BRANCH_KEYS: Final = 1000
 """The size of such a branch. It is cheaper to count a larger one than to read its keys."""
+KEYS_AFTER_LARGE_BRANCH: Final = 8
+"""Keys in a read that follows a larger branch. The next row is probably such a branch, too."""
 LONG_KEYS_PER_READ: Final = 8
 """Keys in a read if the answer with more keys is too large."""
 PAGE_BYTES: Final = 1024 * 1024

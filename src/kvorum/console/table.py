@@ -21,6 +21,7 @@ FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
 
 READS: Final[dict[str, CallHandler]] = {
     "list": keys.list_branch,
+    "revision_span": keys.revision_span,
     "get": keys.get,
     "history": keys.history,
     "readable": keys.readable,

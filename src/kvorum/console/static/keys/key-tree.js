@@ -22,8 +22,10 @@ export class KeyTree extends Component {
   /** The key that the page shows. */
   selected = "";
 
-  constructor(prefix, separator, about) {
+  constructor({ prefix, separator, revision }, about) {
     super();
+    /** The revision that the tree shows, or 0 for now. */
+    this.revision = Number(revision);
     this.separator = separator;
     this.#about = about;
     this.#root = new Branch(this, prefix, 0);
@@ -82,7 +84,7 @@ export class KeyTree extends Component {
 
   #emptyState() {
     const advice = this.#root.prefix ? texts.noKeysBelowPrefix : texts.noKeysYet;
-    return emptyState(texts.noKeys, h("p", {}, advice));
+    return emptyState(texts.noKeys, h("p", {}, this.revision ? texts.noKeysThen : advice));
   }
 
   /** Return links to the keys that the user may read. */
@@ -193,7 +195,7 @@ class Branch {
     while (start !== null && rows.length < this.#wanted) {
       const page = await call(
         "list",
-        { prefix: this.prefix, separator: this.#tree.separator, start },
+        { prefix: this.prefix, separator: this.#tree.separator, revision: this.#tree.revision, start },
         signal,
       );
       rows.push(...page.rows);

@@ -28,7 +28,7 @@ export class KeyView extends Component {
     super();
     this.#key = key;
     this.#isReadOnly = about.read_only;
-    this.#value = new ValueView(showShortKey(key.slice(key.lastIndexOf("/") + 1)) || texts.value);
+    this.#value = valueViewOf(key);
     this.#history = new KeyHistory(key, about.read_only ? null : (version) => this.#restore(version));
     this.addEventListener("editorclose", () => this.#load());
   }
@@ -115,7 +115,11 @@ export class KeyView extends Component {
 
 customElements.define("key-view", KeyView);
 
-function facts(kv) {
+export function valueViewOf(key) {
+  return new ValueView(showShortKey(key.slice(key.lastIndexOf("/") + 1)) || texts.value);
+}
+
+export function facts(kv) {
   const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
   return h(
     "dl",

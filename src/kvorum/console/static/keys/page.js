@@ -1,10 +1,11 @@
 // The page of keys: the tree beside one key. One stream of changes keeps both up to date (changes.py).
 
 import { parseKey, showKey } from "../lib/bytes.js";
-import { Component, emptyState, field, fill, h } from "../lib/dom.js";
+import { button, Component, emptyState, field, fill, h } from "../lib/dom.js";
 import { newKeyEditor } from "./key-editor.js";
 import { KeyTree } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
+import { chooseRevision, PastBanner, PastKey } from "./past.js";
 import { link, navigate } from "../lib/router.js";
 import { LiveStatus, follow } from "../lib/live.js";
 import { texts } from "../texts/keys.js";
@@ -19,6 +20,8 @@ export default class KeysPage extends Component {
   #treePane = h("div", { class: "scrolls" });
   #detail = h("section", { class: "detail-pane scrolls" });
   #newKey = h("span");
+  #banner = new PastBanner();
+  #tools = h("div", { class: "bar tools" });
   #status = new LiveStatus();
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
@@ -34,8 +37,13 @@ export default class KeysPage extends Component {
       field(texts.separator, this.#separator),
       this.#newKey,
     ];
-    const side = [h("div", { class: "filters" }, filters), this.#treePane, this.#status];
-    fill(this, h("section", { class: "tree-pane", "aria-label": texts.pages.keys }, side), this.#detail);
+    const side = [h("div", { class: "filters" }, filters), this.#tools, this.#treePane, this.#status];
+    fill(
+      this,
+      this.#banner,
+      h("section", { class: "tree-pane", "aria-label": texts.pages.keys }, side),
+      this.#detail,
+    );
   }
 
   show(wanted) {
@@ -43,9 +51,12 @@ export default class KeysPage extends Component {
     // The stream covers the prefix, so the key must be below it.
     if (wanted.key && !wanted.key.startsWith(wanted.prefix))
       return navigate({ prefix: "" }, { replace: true });
-    const route = (this.#route = wanted);
-    if (route.prefix !== former.prefix || route.separator !== former.separator) this.#showTree(route);
-    if (route.key !== former.key || route.page !== former.page) {
+    const revision = /^[1-9]\d{0,15}$/.test(wanted.revision) ? wanted.revision : "";
+    const route = (this.#route = { ...wanted, revision });
+    const differs = (...parts) => parts.some((part) => route[part] !== former[part]);
+    this.#banner.show(route);
+    if (differs("prefix", "separator", "revision")) this.#showTree(route);
+    if (differs("key", "page", "revision")) {
       fill(
         this.#detail,
         link({ page: "keys", key: "" }, { class: "back" }, texts.back),
@@ -56,8 +67,9 @@ export default class KeysPage extends Component {
     this.classList.toggle("has-detail", route.page === "new" || route.key !== "");
   }
 
-  #detailOf({ page, key, prefix }) {
-    if (page === "new" && !this.#about.read_only) return newKeyEditor(prefix);
+  #detailOf({ page, key, prefix, revision }) {
+    if (key && revision) return new PastKey(key, Number(revision), this.#about);
+    if (page === "new" && !revision && !this.#about.read_only) return newKeyEditor(prefix);
     if (key) return new KeyView(key, this.#about);
     return emptyState(texts.noKeyChosen, h("p", {}, texts.chooseKey));
   }
@@ -83,15 +95,20 @@ export default class KeysPage extends Component {
     return input;
   }
 
-  #showTree({ prefix, separator }) {
+  #showTree(route) {
+    const { prefix, separator, revision } = route;
+    const canWrite = !this.#about.read_only && !revision;
     if (parseKey(this.#prefix.value) !== prefix) this.#prefix.value = showKey(prefix);
     if (parseKey(this.#separator.value) !== separator) this.#separator.value = showKey(separator);
-    fill(
-      this.#newKey,
-      !this.#about.read_only && link({ page: "new", key: "" }, { class: "button" }, texts.newKey),
-    );
-    this.#tree = new KeyTree(prefix, separator, this.#about);
+    fill(this.#newKey, canWrite && link({ page: "new", key: "" }, { class: "button" }, texts.newKey));
+    this.#tree = new KeyTree(route, this.#about);
     fill(this.#treePane, this.#tree);
+    fill(
+      this.#tools,
+      button(texts.showPast, () => chooseRevision(this.#route), { class: "quiet" }),
+    );
+    this.#status.hidden = Boolean(revision);
+    if (revision) return;
     follow(
       "changes",
       () => ({ prefix }),

@@ -12,6 +12,8 @@ export const texts = {
   noKeys: "No keys",
   noKeysYet: "Keys appear here as soon as a client writes them.",
   noKeysBelowPrefix: "No key begins with this prefix.",
+  noKeysThen: "There were no such keys at this revision.",
+  showPast: "As of…",
   mayRead: (user) => `${user} may read:`,
   keyRange: (start, end) => (end ? `from ${start} to before ${end}` : `from ${start} on`),
   otherUser: "Log in as another user",
