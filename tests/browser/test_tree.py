@@ -5,7 +5,7 @@ import shutil
 from playwright.sync_api import Page, expect
 
 from kvorum.client import Client, Delete, Put, prefix
-from tests.browser.steps import press, row, rows, value, visit
+from tests.browser.steps import row, rows, value, visit
 from tests.support.console import Console
 from tests.support.process import Member
 
@@ -42,16 +42,24 @@ def test_a_key_with_very_many_separators_opens_only_some(
     expect(rows(page).last).to_have_attribute("aria-expanded", "false")
 
 
-def test_a_wide_branch_shows_more_on_request(page: Page, console: Console, client: Client) -> None:
-    put_numbers(client, "", 450)
+def test_a_wide_branch_has_only_the_rows_near_the_visible_ones(
+    page: Page, console: Console, client: Client
+) -> None:
+    put_numbers(client, "", 1050)
     visit(page, console)
     expect(rows(page)).to_have_count(201)
-    press(page, "Show more")
-    expect(rows(page)).to_have_count(401)
-    client.delete("0000")
-    expect(rows(page).nth(399)).to_have_text("0400")
-    press(page, "Show more")
-    expect(rows(page).last).to_have_text("0449")
+    for last in range(199, 1000, 200):
+        row(page, f"{last:04}").scroll_into_view_if_needed()
+        expect(row(page, f"{last + 1:04}")).to_be_attached()
+        expect(row(page, f"{last:04}")).to_be_in_viewport()
+    expect(rows(page)).to_have_count(451)
+    client.delete("1049")
+    expect(rows(page).last).to_have_text("1048")
+    for first in (600, 400, 200):
+        row(page, f"{first:04}").scroll_into_view_if_needed()
+        expect(row(page, f"{first - 1:04}")).to_be_attached()
+        expect(row(page, f"{first:04}")).to_be_in_viewport()
+    expect(rows(page)).to_have_text([*(f"{number:04}" for number in range(600)), "Show more"])
 
 
 def test_the_tree_is_right_after_too_many_changes(page: Page, console: Console, client: Client) -> None:

@@ -56,6 +56,14 @@ def test_the_tree_equals_a_model(seed: int, console: Console, client: Client) ->
             assert rows == model(keys, prefix, separator), (prefix, separator)
 
 
+def test_no_row_is_lost_between_large_branches(console: Console, client: Client) -> None:
+    large = (b"aa/", b"ab/", b"b/", b"\xffa/", b"\xffb/")
+    keys = [b"%b%d" % (branch, number) for branch in large for number in range(limits.SMALL_BRANCH_KEYS)]
+    keys += [b"b0", b"c/d", b"\xff\xff"]
+    put_all(client, keys)
+    assert [row for part in listings(console, b"", b"/") for row in part] == model(keys, b"", b"/")
+
+
 def test_a_wide_branch_comes_in_parts(console: Console, client: Client) -> None:
     put_all(client, (b"wide/%04d" % number for number in range(2 * limits.ROWS + 1)))
     parts = listings(console, b"wide/", b"/")

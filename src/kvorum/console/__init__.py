@@ -10,6 +10,9 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     calls.py       the JSON of calls, answers and errors
     logins.py      one client for each user that has logged in
     keys.py        branches of the tree, values, history, writes
+    selection.py   selected keys and branches, and their export
+    bulk_plan.py   previews of changes to many keys
+    bulk_write.py  the transactions of these changes
     changes.py     the stream of changes that keeps a page up to date
     scan.py        reads a large range in slices
     revisions.py   the oldest and the current revision

@@ -23,6 +23,7 @@ from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.logins import readable_ranges
+from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.key_range import prefix_end
 
@@ -112,16 +113,10 @@ def _after(row: Answer) -> bytes | None:
 async def revision_span(call: PageCall) -> Answer:
     """Return the ``oldest`` and the ``newest`` revision at which ``key`` can be read."""
     key = call.key()
-    newest = (await call.client.range(key, keys_only=True)).revision
-    oldest, known, tried = 1, newest, 1
-    while oldest < known:
-        try:
-            await call.client.count(key, revision=tried)
-            known = tried
-        except CompactedError:
-            oldest = tried + 1
-        tried = (oldest + known) // 2
-    return {"oldest": oldest, "newest": newest}
+    return {
+        "oldest": await oldest_revision(call.client, key),
+        "newest": await current_revision(call.client, key),
+    }
 
 
 async def readable(call: PageCall) -> Answer:

@@ -75,3 +75,23 @@ SLICE_BYTES: Final = 4 * 1024 * 1024
 """The size of a slice if its values are as large as those of the slice before."""
 CHEAP_COUNT_KEYS: Final = 2000
 """Remaining keys up to which a read extends to the end of the range. A member counts them in about 1 ms."""
+
+# --- changes to many keys -----------------------------------------------------------------------------------
+SELECTED_ROWS: Final = 10_000
+"""Keys and branches in one selection. Each takes at least one read."""
+IMPORTED_KEYS: Final = 4096
+"""Keys of a file in one call of its preview. ``static/bulk/import.js`` has the same number."""
+NEW_PREFIX_BYTES: Final = 4096
+"""The new prefix of copied keys. A preview keeps it once for each key of a slice."""
+SAMPLE_KEYS: Final = 5
+"""Keys that a preview names for each of its groups."""
+READ_PER_WANTED_KEY: Final = 8
+"""Keys that a preview reads at most to look up one. Above that, a read of its own is cheaper."""
+BATCH_OPERATIONS: Final = 1024
+"""Operations in one transaction, if ``--max-txn-ops`` allows as many. Other writes wait for it."""
+BATCH_BYTES: Final = 1536 * 1024
+"""The request of such a transaction: the default of ``--max-request-bytes``. A larger key is sent alone."""
+BATCH_KEYS: Final = 10_000
+"""Keys that one transaction deletes. A million would stop all other writes for seconds."""
+BATCH_STORED_BYTES: Final = 32 * 1024 * 1024
+"""The size of these keys and their values. etcd loads them all to compare their revisions."""

@@ -8,10 +8,13 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final, TypeAlias
 
 from kvorum.console import (
+    bulk_plan,
+    bulk_write,
     changes,
     keys,
     members,
     revision_times,
+    selection,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -22,6 +25,10 @@ FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
 READS: Final[dict[str, CallHandler]] = {
     "list": keys.list_branch,
     "revision_span": keys.revision_span,
+    "request_limits": bulk_plan.request_limits,
+    "plan_delete": bulk_plan.plan_delete,
+    "plan_copy": bulk_plan.plan_copy,
+    "plan_import": bulk_plan.plan_import,
     "get": keys.get,
     "history": keys.history,
     "readable": keys.readable,
@@ -33,9 +40,13 @@ READS: Final[dict[str, CallHandler]] = {
 WRITES: Final[dict[str, CallHandler]] = {
     "put": keys.put,
     "delete": keys.delete,
+    "delete_batch": bulk_write.delete_batch,
+    "copy_batch": bulk_write.copy_batch,
+    "import_batch": bulk_write.import_batch,
 }
 """A read-only console refuses these."""
 
 FILES: Final[dict[str, FileHandler]] = {
     # The browser discards a file if its generator fails.
+    "export": selection.export,
 }

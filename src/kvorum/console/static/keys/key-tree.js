@@ -1,24 +1,26 @@
 // The tree of keys. Each open branch lists its own rows, so the size of the store does not matter.
 
+import { Selection } from "../bulk/selection.js";
 import { call, failure, refusals } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
+import { Branch } from "./branch.js";
 
-/** Rows that a branch shows at first, and that "Show more" adds. */
-const ROWS = 200;
-/** Changes that wait for the end of a listing. With more, the branch is listed again. */
-const WAITING_CHANGES = 5000;
-/** Branches open by themselves only to this depth. One key can have a million separators. */
-const SELF_OPENING_DEPTH = 16;
+/** The distance from the visible rows at which a branch lists more. */
+const AHEAD = "800px 0px";
 
 export class KeyTree extends Component {
   #root;
   #about;
   #problem = h("div");
   #hasWatched = false;
+  /** Presses the buttons at the ends of wide branches when they come near. */
+  #ends;
+  /** The row at which a range of selected rows begins. */
+  #anchor = null;
   /** The key that the page shows. */
   selected = "";
 
@@ -29,12 +31,20 @@ export class KeyTree extends Component {
     this.separator = separator;
     this.#about = about;
     this.#root = new Branch(this, prefix, 0);
+    this.selection = new Selection({ prefix, separator, revision }, !about.read_only && !revision, () => {
+      this.classList.toggle("selects", this.selection.isActive);
+      for (const row of this.#root.rows()) this.drawBox(row);
+    });
     this.addEventListener("keydown", (event) => this.#move(event));
+    this.addEventListener("keydown", (event) => this.#selectByKey(event));
   }
 
   start() {
     fill(this, this.#problem, this.#root.list);
     this.refresh = throttled(() => this.#refresh(), this.signal);
+    const press = (ends) => ends.forEach(({ target, isIntersecting }) => isIntersecting && target.click());
+    this.#ends = new IntersectionObserver(press, { root: this.parentElement, rootMargin: AHEAD });
+    this.signal.addEventListener("abort", () => this.#ends.disconnect());
     this.load(this.#root);
   }
 
@@ -47,16 +57,23 @@ export class KeyTree extends Component {
 
   /** Show changes from the stream. */
   apply(changes) {
-    for (const branch of this.#root.openBranches()) branch.apply(changes);
+    for (const branch of this.#root.openBranches()) {
+      branch.isStale ||= branch.isBehind;
+      branch.apply(changes);
+    }
     this.refresh();
   }
 
   /**
    * List the branches again that may lack changes before a watch that has begun at a revision. After the
    * first watch, these are all branches: the cluster may have been restored, with lower revisions.
+   * While the store is busy, each branch first rests.
    */
-  refreshBefore(revision) {
-    for (const branch of this.#root.openBranches()) {
+  refreshBefore(revision, isBusy) {
+    const branches = [...this.#root.openBranches()];
+    for (const branch of branches) {
+      branch.isBehind = isBusy && !branch.hasRested(branches.length);
+      if (branch.isBehind) continue;
       branch.staleBefore = revision;
       branch.isStale ||= this.#hasWatched;
     }
@@ -69,9 +86,11 @@ export class KeyTree extends Component {
   }
 
   /** List a branch, and show the error if that fails. */
-  async load(branch) {
+  async load(branch, appends = false) {
     try {
-      await branch.load(this.signal);
+      await branch.load(this.signal, appends);
+      this.#ends.disconnect();
+      for (const end of this.querySelectorAll(".more")) this.#ends.observe(end);
       fill(this.#problem, this.#root.isEmpty && this.#emptyState());
       if (branch.needsLoad) this.refresh();
     } catch (error) {
@@ -80,6 +99,67 @@ export class KeyTree extends Component {
         error.kind === "denied" ? await this.#permissions() : button(texts.retry, () => this.load(branch));
       fill(this.#problem, errorBox(error, more));
     }
+  }
+
+  /** Change rows without moving the visible ones. Not all browsers do that by themselves. */
+  keepPosition(change) {
+    const pane = this.parentElement;
+    if (!pane || (!pane.scrollTop && !this.querySelector("li:first-child > .more"))) return change();
+    const top = (element) => element.getBoundingClientRect().top;
+    const edge = top(pane);
+    const visible = [...this.querySelectorAll(".row:not(.more)")].find((row) => top(row) >= edge);
+    const before = visible && top(visible);
+    const focused = this.querySelector(".more:focus")?.parentElement;
+    const neighbour = (focused?.previousSibling ?? focused?.nextSibling)?.querySelector(".row");
+    neighbour?.focus({ preventScroll: true }); // the button moves past the new rows
+    change();
+    if (visible?.isConnected) pane.scrollTop += top(visible) - before;
+  }
+
+  /** Show whether a row is selected. */
+  drawBox(row) {
+    if (!this.selection.isActive) {
+      row.box?.remove();
+      row.box = null;
+      return;
+    }
+    if (!row.box) {
+      const onclick = ({ shiftKey }) => this.#selectRow(row, shiftKey);
+      row.box = h("input", { type: "checkbox", tabindex: -1, "aria-label": showShortKey(row.key), onclick });
+      row.item.prepend(row.box);
+    }
+    row.box.checked = this.selection.has(row);
+    row.box.disabled = this.selection.isInherited(row);
+    row.box.indeterminate = !row.box.checked && this.selection.hasPartOf(row);
+  }
+
+  /** Select a row, or end its selection. `isRange` does the same for all rows since the previous one. */
+  #selectRow(row, isRange) {
+    const rows = [...this.#root.rows()];
+    const ends = [row, isRange && rows.includes(this.#anchor) ? this.#anchor : row].map((end) =>
+      rows.indexOf(end),
+    );
+    this.selection.set(
+      withoutCutBranches(rows.slice(Math.min(...ends), Math.max(...ends) + 1)),
+      !this.selection.has(row),
+    );
+    this.#anchor = row;
+    row.element.focus();
+  }
+
+  /** Select with Space, Ctrl-A, or Shift and an arrow key, which has already moved the focus. */
+  #selectByKey(event) {
+    const rowOf = (target) => [...this.#root.rows()].find(({ element }) => element === target);
+    const row = rowOf(event.target);
+    const isAll = event.key === "a" && (event.ctrlKey || event.metaKey);
+    const isStep = event.shiftKey && ["ArrowUp", "ArrowDown"].includes(event.key);
+    if (event.key === "Escape") return this.selection.activate(false);
+    if (!row || !(isAll || isStep || event.key === " ")) return;
+    event.preventDefault();
+    if (!this.selection.isActive) this.selection.activate(true);
+    if (isAll) this.selection.selectAll(true);
+    else if (isStep) this.selection.set([row, rowOf(document.activeElement) ?? row], true);
+    else this.#selectRow(row, event.shiftKey);
   }
 
   #emptyState() {
@@ -117,182 +197,14 @@ export class KeyTree extends Component {
     if (event.key === "ArrowUp") rows[rows.indexOf(row) - 1]?.focus();
     else if (event.key === "ArrowDown") rows[rows.indexOf(row) + 1]?.focus();
     else if (isOpen === String(event.key === "ArrowLeft")) row.click();
-    else if (event.key === "ArrowLeft") row.closest("ul").closest("li")?.firstChild.focus();
+    else if (event.key === "ArrowLeft") row.closest("ul").closest("li")?.querySelector(".row").focus();
   }
 }
 
 customElements.define("key-tree", KeyTree);
 
-/** The rows below a prefix. */
-class Branch {
-  #tree;
-  #depth;
-  /** By key: `item` and `element`. A branch also has `counter`, `count`, `revision`, and `branch` if open. */
-  #rows = new Map();
-  #wanted = ROWS;
-  /** The revision of the last listing, or -1 before the first one. */
-  #revision = -1;
-  /** The first key after the rows, or null if there are no more. */
-  #next = null;
-  #loading = null;
-  /** The keys that were created or deleted while a listing runs. */
-  #waiting = [];
-  #more = h(
-    "li",
-    {},
-    button(texts.showMore, () => this.#showMore(), { class: "row more" }),
-  );
-  list = h("ul", {}, h("li", { class: "loading" }, texts.loading));
-  /** Whether the branch needs another listing. */
-  isStale = false;
-  /** A listing before this revision may lack changes that the stream has not reported. */
-  staleBefore = 0;
-
-  constructor(tree, prefix, depth) {
-    this.#tree = tree;
-    this.prefix = prefix;
-    this.#depth = depth;
-  }
-
-  get needsLoad() {
-    return !this.#loading && (this.isStale || this.#revision < this.staleBefore);
-  }
-
-  get isEmpty() {
-    return this.#revision >= 0 && this.#rows.size === 0;
-  }
-
-  /** Yield this branch and the open ones below it. */
-  *openBranches() {
-    yield this;
-    for (const { branch } of [...this.#rows.values()]) if (branch) yield* branch.openBranches();
-  }
-
-  /** List the rows. This ends an earlier listing. Throws as `call` does. */
-  async load(signal) {
-    this.#loading?.abort();
-    const loading = (this.#loading = new AbortController());
-    const stop = AbortSignal.any([signal, loading.signal]);
-    [this.isStale, this.staleBefore, this.#waiting] = [false, 0, []];
-    try {
-      await this.#list(stop);
-      this.#waiting.splice(0).forEach((change) => this.#count(change));
-    } catch (error) {
-      if (!stop.aborted) {
-        this.isStale = true;
-        this.list.querySelector(":scope > .loading")?.remove();
-      }
-      throw error;
-    } finally {
-      if (this.#loading === loading) this.#loading = null;
-    }
-  }
-
-  async #list(signal) {
-    const isFirst = this.#revision < 0;
-    const rows = [];
-    let [start, revision] = ["", 0];
-    while (start !== null && rows.length < this.#wanted) {
-      const page = await call(
-        "list",
-        { prefix: this.prefix, separator: this.#tree.separator, revision: this.#tree.revision, start },
-        signal,
-      );
-      rows.push(...page.rows);
-      [start, revision] = [page.next, revision || page.revision];
-      if (rows.length > this.#rows.size) this.#draw(rows, start);
-    }
-    this.#revision = revision;
-    this.#draw(rows, start);
-    if (isFirst) this.showSelection(rows.length === 1);
-  }
-
-  #showMore() {
-    this.#wanted = this.#rows.size + ROWS;
-    this.#tree.load(this);
-  }
-
-  #draw(found, next) {
-    const rowOf = ({ key, count, revision }) => {
-      const row = this.#rows.get(key) ?? this.#newRow(key, count);
-      if (row.counter) row.counter.textContent = texts.number(count);
-      return [key, Object.assign(row, { count, revision })];
-    };
-    [this.#rows, this.#next] = [new Map(found.map(rowOf)), next];
-    const items = [...this.#rows.values()].map(({ item }) => item);
-    fill(this.list, items, next !== null && this.#more);
-  }
-
-  #newRow(key, count) {
-    const label = h("span", { class: "name" }, showShortKey(this.#nameOf(key)));
-    const row = {};
-    if (count === undefined) {
-      const isCurrent = key === this.#tree.selected;
-      row.element = link({ page: "keys", key }, { class: "row", "aria-current": String(isCurrent) }, label);
-    } else {
-      row.counter = h("span", { class: "count" });
-      row.element = button([label, row.counter], () => this.#toggle(key), {
-        class: "row",
-        "aria-expanded": "false",
-      });
-    }
-    row.item = h("li", {}, row.element);
-    return row;
-  }
-
-  /** Return the part of a key after this branch's last separator, or the whole key if nothing follows. */
-  #nameOf(key) {
-    const { separator } = this.#tree;
-    const at = separator ? this.prefix.lastIndexOf(separator) : -1;
-    return at < 0 ? key : key.slice(at + separator.length) || key;
-  }
-
-  #toggle(key) {
-    const row = this.#rows.get(key);
-    if (row.branch) for (const branch of row.branch.openBranches()) branch.#loading?.abort();
-    row.branch = row.branch ? null : new Branch(this.#tree, key, this.#depth + 1);
-    row.element.setAttribute("aria-expanded", String(row.branch !== null));
-    fill(row.item, row.element, row.branch?.list);
-    if (row.branch) this.#tree.load(row.branch);
-  }
-
-  /** Mark the selected key, and open the branch that has it. `opensAll` opens each branch. */
-  showSelection(opensAll = false) {
-    const { selected } = this.#tree;
-    for (const [key, row] of this.#rows) {
-      const opens = (opensAll || selected.startsWith(key)) && this.#depth < SELF_OPENING_DEPTH;
-      if (!row.counter) row.element.setAttribute("aria-current", String(key === selected));
-      else if (opens && !row.branch) this.#toggle(key);
-    }
-  }
-
-  /** Highlight the rows of changed keys for a moment, and count new and deleted keys. */
-  apply(changes) {
-    const own = changes.filter(({ key }) => key.startsWith(this.prefix));
-    for (const row of new Set(own.map(({ key }) => this.#rows.get(this.#rowKey(key))))) {
-      if (row && !row.branch) row.element.animate([{ backgroundColor: "var(--flash)" }, {}], 1200);
-    }
-    for (const change of own.filter(({ kind }) => kind !== "changed")) {
-      if (!this.#loading) this.#count(change);
-      else if (this.#waiting.length < WAITING_CHANGES) this.#waiting.push(change);
-      else this.isStale = true;
-    }
-  }
-
-  /** Add a new or deleted key to the count of its row. If it adds or removes a row, a listing is needed. */
-  #count({ key, kind, revision }) {
-    const row = this.#rows.get(this.#rowKey(key));
-    if (revision <= (row?.revision ?? this.#revision) || (this.#next !== null && key >= this.#next)) return;
-    if (row?.counter) {
-      row.count += kind === "created" ? 1 : -1;
-      row.counter.textContent = texts.number(row.count);
-    }
-    this.isStale ||= !row?.count;
-  }
-
-  #rowKey(key) {
-    const { separator } = this.#tree;
-    const at = separator ? key.indexOf(separator, this.prefix.length) : -1;
-    return at < 0 ? key : key.slice(0, at + separator.length);
-  }
+/** Leave out the branches in which a range of rows ends. They also have keys after the range. */
+function withoutCutBranches(rows) {
+  const last = rows.at(-1);
+  return rows.filter((row) => row === last || !row.item.contains(last.item));
 }

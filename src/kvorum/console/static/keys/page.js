@@ -1,5 +1,6 @@
 // The page of keys: the tree beside one key. One stream of changes keeps both up to date (changes.py).
 
+import { importKeys } from "../bulk/import.js";
 import { parseKey, showKey } from "../lib/bytes.js";
 import { button, Component, emptyState, field, fill, h } from "../lib/dom.js";
 import { newKeyEditor } from "./key-editor.js";
@@ -22,6 +23,7 @@ export default class KeysPage extends Component {
   #newKey = h("span");
   #banner = new PastBanner();
   #tools = h("div", { class: "bar tools" });
+  #selection = h("div");
   #status = new LiveStatus();
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
@@ -37,7 +39,13 @@ export default class KeysPage extends Component {
       field(texts.separator, this.#separator),
       this.#newKey,
     ];
-    const side = [h("div", { class: "filters" }, filters), this.#tools, this.#treePane, this.#status];
+    const side = [
+      h("div", { class: "filters" }, filters),
+      this.#tools,
+      this.#treePane,
+      this.#selection,
+      this.#status,
+    ];
     fill(
       this,
       this.#banner,
@@ -103,8 +111,12 @@ export default class KeysPage extends Component {
     fill(this.#newKey, canWrite && link({ page: "new", key: "" }, { class: "button" }, texts.newKey));
     this.#tree = new KeyTree(route, this.#about);
     fill(this.#treePane, this.#tree);
+    fill(this.#selection, this.#tree.selection.bar);
     fill(
       this.#tools,
+      this.#tree.selection.toggle,
+      canWrite && button(texts.import, importKeys, { class: "quiet" }),
+      h("span", { class: "gap" }),
       button(texts.showPast, () => chooseRevision(this.#route), { class: "quiet" }),
     );
     this.#status.hidden = Boolean(revision);
@@ -123,7 +135,7 @@ export default class KeysPage extends Component {
     if (busy) return this.#status.show("busy");
     if (changes) this.#status.show("live");
     if (changes) this.#tree.apply(changes);
-    else this.#tree.refreshBefore(since);
+    else this.#tree.refreshBefore(since, this.#status.dataset.state === "busy");
     if (!changes || changes.some(({ key }) => key === this.#route.key)) view?.refresh();
   }
 }

@@ -62,7 +62,7 @@ export const texts = {
   states: {
     connecting: "Connecting…",
     live: "Live",
-    busy: "Many changes: updated every few seconds",
+    busy: "Many changes: updated less often",
     stopped: "Not live",
   },
 

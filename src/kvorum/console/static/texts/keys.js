@@ -13,6 +13,8 @@ export const texts = {
   noKeysYet: "Keys appear here as soon as a client writes them.",
   noKeysBelowPrefix: "No key begins with this prefix.",
   noKeysThen: "There were no such keys at this revision.",
+  showEarlier: "Show earlier rows",
+  import: "Import…",
   showPast: "As of…",
   mayRead: (user) => `${user} may read:`,
   keyRange: (start, end) => (end ? `from ${start} to before ${end}` : `from ${start} on`),

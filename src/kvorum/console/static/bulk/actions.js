@@ -1,0 +1,85 @@
+// What a user can do with selected keys. `selected` is a sorted list, as selection.py reads it.
+
+import { call, failure, fetchFile, stream } from "../lib/api.js";
+import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
+import { button, checkbox, codeInput, field, fill, h, saveFile } from "../lib/dom.js";
+import { texts } from "../texts/bulk.js";
+import { ChangeDialog, problemBox } from "./dialog.js";
+
+export function deleteKeys(selected, ondone) {
+  const read = (limits, signal) => stream("plan_delete", { ...limits, selected }, signal);
+  new ChangeDialog({ kind: "delete", read, write: (items) => call("delete_batch", { items }) }, ondone);
+}
+
+/** Copy or rename keys, as `kind` says. The user replaces the branch that has them all. */
+export function copyKeys(kind, selected, separator, ondone) {
+  const source = sharedBranch(selected, separator);
+  const [from, to] = selected.length === 1 && !selected[0].is_branch ? texts.names : texts.prefixes;
+  const target = codeInput({ value: showKey(source) });
+  const overwrites = h("input", { type: "checkbox" });
+  const inputs = [
+    h(
+      "div",
+      { class: "field" },
+      h("span", {}, from),
+      h("p", { class: "code" }, showShortKey(source) || h("em", {}, texts.noPrefix)),
+    ),
+    field(to, target),
+    checkbox(texts.overwrites, overwrites),
+  ];
+  let names;
+  const read = (limits, signal) => {
+    names = { source, target: parseKey(target.value), renames: kind === "rename" };
+    return stream("plan_copy", { ...limits, ...names, selected, overwrites: overwrites.checked }, signal);
+  };
+  new ChangeDialog({ kind, inputs, read, write: (items) => call("copy_batch", { ...names, items }) }, ondone);
+  target.select();
+}
+
+function sharedBranch(selected, separator) {
+  const [first, last] = [selected[0].key, selected.at(-1).key];
+  if (selected.length === 1) return first;
+  let length = 0;
+  while (length < first.length && first[length] === last[length]) length++;
+  const at = first.slice(0, length).lastIndexOf(separator);
+  return at < 0 ? "" : first.slice(0, at + separator.length);
+}
+
+/** Save the keys of a revision as a file. 0 is now. */
+export async function exportKeys(selected, revision) {
+  const closed = new AbortController();
+  const size = h("p", {}, texts.loading);
+  const content = h("div", { class: "stack" }, size, h("progress", { "aria-label": texts.exportTitle }));
+  const leave = button(texts.cancel, () => dialog.close());
+  const onclose = () => {
+    closed.abort();
+    dialog.remove();
+  };
+  const bar = h("div", { class: "bar" }, h("span", { class: "gap" }), leave);
+  const dialog = h(
+    "dialog",
+    { class: "bulk", "aria-label": texts.exportTitle, onclose },
+    h("h2", {}, texts.exportTitle),
+    content,
+    bar,
+  );
+  document.body.append(dialog);
+  dialog.showModal();
+  try {
+    const file = await fetchFile(
+      "export",
+      { selected, revision },
+      (bytes) => fill(size, texts.bytes(bytes)),
+      closed.signal,
+    );
+    const [, readAt] = /"revision":(\d+)/.exec(await file.slice(0, 200).text());
+    const [, count = 0] = /"count":(\d+)/.exec(await file.slice(-40).text()) ?? [];
+    saveFile(file, texts.fileName(readAt));
+    const result = h("p", { role: "alert" }, texts.exported(Number(count), readAt, file.size));
+    fill(content, result, h("p", { class: "hint" }, texts.aboutExport));
+  } catch (error) {
+    if (failure(error))
+      fill(content, problemBox(error.kind === "offline" ? { kind: "cut", message: error.message } : error));
+  }
+  leave.textContent = texts.close;
+}

@@ -1,0 +1,93 @@
+// The texts about many keys: selection, export, import, copy, rename and deletion.
+
+import { bytes, texts as common, counted, number } from "./common.js";
+
+const keys = (count) => counted(count, "key");
+const change = (verb, done) => ({
+  opens: `${verb}…`,
+  title: `${verb} keys`,
+  action: (count) => `${verb} ${keys(count)}`,
+  done,
+});
+
+export const texts = {
+  ...common,
+
+  // The selection
+  select: "Select",
+  howToSelect: "In the tree, Space selects a row, Shift a range, and Ctrl-A all keys.",
+  all: "All keys",
+  allBelowPrefix: "Whole prefix",
+  selected: (count, branches) =>
+    [branches && `${number(branches)} ${branches === 1 ? "branch" : "branches"}`, count && keys(count)]
+      .filter(Boolean)
+      .join(", ") || "None selected",
+  changes: {
+    copy: change("Copy", "Copied"),
+    rename: change("Rename", "Renamed"),
+    delete: change("Delete", "Deleted"),
+    import: change("Import", "Imported"),
+  },
+
+  // The preview
+  names: ["Old name", "New name"],
+  prefixes: ["Old prefix", "New prefix"],
+  noPrefix: "none",
+  overwrites: "Overwrite keys that exist",
+  preview: "Preview",
+  reading: "Reading the keys. Nothing is written yet.",
+  /** In the order of the preview. */
+  keyGroups: {
+    too_large: "Probably too large for --max-request-bytes",
+    overwritten: "To overwrite",
+    loses_lease: "Of these, detached from their present lease",
+    skipped: "Skipped, because they exist",
+    deleted: "To delete",
+    leased: "Of these, with a lease",
+    created: "To create",
+    keeps_lease: "To expire with the lease of the original",
+    unchanged: "Skipped, because they have this value",
+  },
+  amount: (count, size) => `${keys(count)}, ${bytes(size)}`,
+  andMore: (count) => `and ${number(count)} more`,
+  tooManyKeys: "the page cannot keep this many keys; select fewer",
+  nothingToDo: "There is nothing to write.",
+  oneTransaction: "This is one transaction. It does nothing if a key has changed since this preview.",
+  manyTransactions: (count) =>
+    `This takes ${number(count)} transactions, and clients see the states between them. It stops at a key that has changed since this preview. Finished transactions are not undone.`,
+
+  // The report
+  stop: "Stop",
+  resume: "Continue",
+  previewAgain: "Preview again",
+  progress: (verb, done, all) => `${verb} ${done === all ? "" : `${number(done)} of `}${keys(all)}`,
+  written: ({ batches, first, last }) =>
+    `${counted(batches, "transaction")}, ${first === last ? `revision ${first}` : `revisions ${first} to ${last}`}`,
+  othersWereGone: "The other keys no longer existed.",
+  parts: { done: "Done", unknown: "Unknown, either all or none", notDone: "Not done" },
+  part: (title, count) => `${title}: ${keys(count)}`,
+  advice: {
+    compacted: "A compaction has removed the revision that was being read. Try again with the current keys.",
+    conflict: "A key has changed since the preview, so its transaction has done nothing.",
+    cut: "The export has ended early, and no file was saved. A compaction can cause that. Try again.",
+    file: "The console cannot read this file. Use an export, or the output of etcdctl get -w json.",
+    invalid: "This change is not possible.",
+    login: "The login has ended. Close this, and log in again.",
+  },
+
+  // Files
+  export: "Export",
+  exportTitle: "Export keys",
+  fileName: (revision) => `keys-${revision}.json`,
+  exported: (count, revision, size) => `Exported ${keys(count)} as of revision ${revision}, ${bytes(size)}.`,
+  aboutExport: "The file has the format of etcdctl get -w json. Import reads it.",
+  file: "File from Export, or from etcdctl get -w json",
+  fileTooLarge: (most) => `the file is larger than ${bytes(most)}`,
+  noKvs: 'the file has no list "kvs"',
+  badEntry: (place) => `entry ${number(place)} needs a key and a value in Base64`,
+  twice: (key) => `the file has this key twice: ${key}`,
+  hadLeases: (count) =>
+    `${keys(count)} in the file had a lease. Imported keys have no lease, so they do not expire.`,
+  isPartial: "The file was made with --limit, so it lacks some keys of its range.",
+  noValues: "All values in the file are empty. It may have been made with --keys-only.",
+};
