@@ -291,7 +291,7 @@ class AsyncWatch:
             if message is not None:
                 response = decode(pb.WatchResponse, message)
                 if response.canceled:
-                    raise _refusal(response)
+                    raise watch_refusal(response)
                 self._answer = _Answer(response)
                 return await self._continue_answer(self._answer)
             if self._closed:
@@ -487,7 +487,7 @@ def _event(event: kv_pb2.Event) -> Event:
     return Event(key_value(event.kv), event.type == kv_pb2.Event.DELETE, previous)
 
 
-def _refusal(response: pb.WatchResponse) -> EtcdError:
+def watch_refusal(response: pb.WatchResponse) -> EtcdError:
     """Return the error of a watch that the member has cancelled, which is a text of Go's gRPC library."""
     if response.compact_revision:
         compacted = CompactedError(ERR_COMPACTED.code, ERR_COMPACTED.message)

@@ -14,6 +14,10 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     bulk_plan.py   previews of changes to many keys
     bulk_write.py  the transactions of these changes
     changes.py     the stream of changes that keeps a page up to date
+    events.py      the stream of the watch page
+    search.py      the search in keys and values
+    deleted.py     the deleted keys in the history
+    replay.py      reads the deletions between two revisions
     scan.py        reads a large range in slices
     revisions.py   the oldest and the current revision
     members.py     the members and their status

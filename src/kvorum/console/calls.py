@@ -34,6 +34,7 @@ _STATUSES: Final = {
     "read_only": 403,
     "conflict": 409,
     "compacted": 410,
+    "long_history": 413,
     "needs_kvorum": 501,
     "refused": 502,  # any other error of a member
     "unavailable": 503,

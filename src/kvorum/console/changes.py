@@ -45,7 +45,9 @@ async def _gather(watch: AsyncWatch) -> list[Answer] | None:
         size += sum(len(event.key) for event in events)
         if size > limits.PAGE_BYTES:
             return None
-        changes += ({"key": event.key, "kind": _kind(event), "revision": event.revision} for event in events)
+        changes += (
+            {"key": event.key, "kind": kind_of(event), "revision": event.revision} for event in events
+        )
         left = deadline - time.monotonic()
         events = await _batch(watch, left) if left > 0 else ()
     return None if events is None else changes
@@ -61,7 +63,8 @@ async def _batch(watch: AsyncWatch, wait_seconds: float) -> Sequence[Event] | No
         return None
 
 
-def _kind(event: Event) -> str:
+def kind_of(event: Event) -> str:
+    """Return the word of the pages for an event."""
     if event.deleted:
         return "deleted"
     return "created" if event.kv.version == 1 else "changed"

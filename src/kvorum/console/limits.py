@@ -95,3 +95,44 @@ BATCH_KEYS: Final = 10_000
 """Keys that one transaction deletes. A million would stop all other writes for seconds."""
 BATCH_STORED_BYTES: Final = 32 * 1024 * 1024
 """The size of these keys and their values. etcd loads them all to compare their revisions."""
+# --- search -------------------------------------------------------------------------------------------------
+SEARCH_TEXT_BYTES: Final = 256
+"""The text to search for. Each hit repeats it."""
+CONTEXT_BYTES: Final = 36
+"""The part of a value that is shown on each side of a match. Both sides fill about one line."""
+
+# --- deleted keys -------------------------------------------------------------------------------------------
+DELETED_ROWS: Final = 100
+"""Keys after which a list of deleted keys ends. Each takes two reads."""
+KEYS_PER_DELETION: Final = 50
+"""Keys that are listed of one revision. So a large deletion does not hide the older ones."""
+DELETED_SECONDS: Final = 3.0
+"""Time after which a list begins no further period. Older history costs more, so the user decides."""
+FIRST_PERIOD: Final = 1000
+"""Revisions in the newest period. etcd sends as many in one round."""
+LONGEST_PERIOD: Final = 100_000
+"""Revisions in any period. etcd takes up to 10 s for them."""
+PERIOD_SECONDS: Final = 30.0
+"""The longest time for one period. etcd reads all later history again and again, while writes wait."""
+DELETION_BYTES: Final = 96 * 1024 * 1024
+"""The largest answer with deletions: a million keys of 85 bytes. Fragments would take etcd many minutes."""
+HISTORY_READERS: Final = 2
+"""Periods that are read at the same time. Each may take four times DELETION_BYTES of memory."""
+PROBE_SECONDS: Final = 0.05
+"""The pause between two requests for progress. etcd drops such a request while a watch is behind."""
+
+# --- the watch page -----------------------------------------------------------------------------------------
+EVENTS_PER_SECOND: Final = 200
+"""The rate up to which the page gets all events. That is 2 % of 10,000 writes a second."""
+EVENT_BURST: Final = 500
+"""Events that may come at once. The page keeps twice as many."""
+EVENT_SAMPLE: Final = 50
+"""The same for a watch that follows a pause of BUSY_SECONDS."""
+EVENT_OVERDRAFT: Final = 200
+"""Further events that complete a revision. A transaction has at most 128 operations by default."""
+BYTES_PER_EVENT: Final = 16 * 1024
+"""Bytes of a key and value that count as one more event. So a page takes about 3 MiB a second at most."""
+EVENT_BYTES: Final = 4 * 1024 * 1024
+"""The largest answer of a member. It may have 200,000 events, which take 50 MB as objects."""
+CATCH_UP_REVISIONS: Final = 10_000
+"""Revisions that a stream reads after a pause or a failure. More would delay the member's writes."""

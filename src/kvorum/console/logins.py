@@ -85,7 +85,7 @@ class Logins:
         await self.end(login_id)
 
 
-async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
+async def permitted_ranges(user: UserClient) -> list[KeyRange]:
     """Return the ranges that the user's roles may read. Members refuse a read that goes beyond them."""
     ranges: dict[KeyRange, None] = {}
     for role in await user.client.users.roles(user.name) if user.name else ():
@@ -93,7 +93,12 @@ async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
             for permission in await user.client.roles.permissions(role):
                 if permission.access != "write":
                     ranges[KeyRange(permission.start, permission.end)] = None
+    return sorted(ranges)
+
+
+async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
+    """Return the first of the permitted ranges, for a page."""
     return [
         {"start": keys.start, "end": keys.end, "is_prefix": keys == prefix(keys.start)}
-        for keys in sorted(ranges)[: limits.ROWS]
+        for keys in (await permitted_ranges(user))[: limits.ROWS]
     ]

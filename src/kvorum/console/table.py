@@ -11,10 +11,13 @@ from kvorum.console import (
     bulk_plan,
     bulk_write,
     changes,
+    deleted,
+    events,
     keys,
     members,
     revision_times,
     selection,
+    search,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -33,6 +36,9 @@ READS: Final[dict[str, CallHandler]] = {
     "history": keys.history,
     "readable": keys.readable,
     "changes": changes.follow,
+    "search": search.search,
+    "deleted": deleted.list_deleted,
+    "events": events.follow,
     "members": members.list_members,
     "revision_at": revision_times.revision_at,
 }

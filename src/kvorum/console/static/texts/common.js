@@ -53,6 +53,10 @@ export const texts = {
   value: "Value",
   prefix: "Prefix",
   allKeys: "all keys",
+  permittedPrefixes: "The user may read these prefixes:",
+  progress: "Progress",
+  stop: "Stop",
+  continue: "Continue",
   revision: "Revision",
   showMore: "Show more",
   copy: "Copy",
@@ -64,6 +68,7 @@ export const texts = {
     live: "Live",
     busy: "Many changes: updated less often",
     stopped: "Not live",
+    paused: "Paused",
   },
 
   /** The advice for each kind of error (calls.py). */
@@ -74,6 +79,7 @@ export const texts = {
     denied: "The user has no permission for this.",
     invalid: "The console cannot use this request.",
     login: "The login has failed. Check the user and the password.",
+    long_history: "The history of this prefix is too large to read. Try a longer prefix.",
     needs_kvorum: "Only a member of Kvorum can show this. etcd does not offer the data.",
     offline: "The console does not answer. Check that the member, or kvorum console, is still running.",
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",

@@ -1,0 +1,159 @@
+// The page of deleted keys (deleted.py).
+
+import { call, CallError, failure } from "../lib/api.js";
+import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
+import { confirmWrite } from "../lib/confirm.js";
+import {
+  button,
+  codeInput,
+  Component,
+  emptyState,
+  errorBox,
+  field,
+  fill,
+  h,
+  pageHeading,
+  table,
+  warning,
+} from "../lib/dom.js";
+import { queryForm, Results, revisionIn, revisionInput } from "../lib/query.js";
+import { link } from "../lib/router.js";
+import { texts } from "../texts/deleted.js";
+import { diffView } from "../values/diff-view.js";
+import { previewOf } from "../values/preview.js";
+
+export default class DeletedPage extends Component {
+  #about;
+  #prefix = codeInput({ placeholder: texts.allKeys });
+  #until = revisionInput(texts.now);
+  #results = h("div");
+
+  constructor(about) {
+    super();
+    this.#about = about;
+  }
+
+  start() {
+    const changes = () => ({ prefix: parseKey(this.#prefix.value), until: this.#until.value });
+    const form = queryForm(
+      texts.list,
+      changes,
+      field(texts.prefix, this.#prefix),
+      field(texts.until, this.#until),
+    );
+    this.classList.add("page");
+    fill(this, pageHeading(texts.pages.deleted, texts.about), form, this.#results);
+  }
+
+  show({ prefix, until }) {
+    this.#prefix.value = showKey(prefix);
+    this.#until.value = revisionIn(until) || "";
+    fill(this.#results, new DeletedKeys(prefix, revisionIn(until), this.#about.read_only));
+  }
+}
+
+class DeletedKeys extends Results {
+  #prefix;
+  #isReadOnly;
+  /** The revisions at which the list begins and continues, and the oldest one of the history. */
+  #until = null;
+  #next;
+  #oldest;
+  #count = 0;
+  /** The `key` and the last `cell` of each row. A key may have been deleted several times. */
+  #actions = [];
+  #isRestoring = false;
+  #rows = h("tbody");
+  #table = table(
+    texts.pages.deleted,
+    [
+      texts.deletedIn,
+      texts.key,
+      texts.lastValue,
+      h("th", {}, h("span", { class: "only-spoken" }, texts.action)),
+    ],
+    this.#rows,
+  );
+
+  constructor(prefix, until, isReadOnly) {
+    super();
+    [this.#prefix, this.#next, this.#isReadOnly] = [prefix, until, isReadOnly];
+  }
+
+  request() {
+    return ["deleted", { prefix: this.#prefix, until: this.#next }];
+  }
+
+  receive({ next, oldest, deletion }) {
+    [this.#until, this.#next, this.#oldest] = [this.#until ?? next, next, oldest];
+    if (!deletion) return;
+    const { revision, count, rows } = deletion;
+    this.#count += count;
+    if (count > rows.length) {
+      const before = link({ page: "keys", key: "", revision: String(revision - 1) }, {}, texts.storeBefore);
+      const note = h("td", { colspan: 3 }, texts.moreKeys(rows.length, count), before);
+      this.#rows.append(h("tr", { class: "note" }, h("td", {}, revision), note));
+    }
+    this.#rows.append(...rows.map((row) => this.#row(row, revision)));
+  }
+
+  view() {
+    if (this.#until === null) return {};
+    const isComplete = this.#next <= this.#oldest;
+    const nothing = isComplete && emptyState(texts.noDeletions, h("p", {}, texts.whyNoDeletions));
+    return {
+      summary: texts.summary(this.#count, this.#next + 1, this.#until, this.#oldest),
+      share: isComplete ? 1 : (this.#until - this.#next) / (this.#until - this.#oldest),
+      isComplete,
+      content: this.#count ? this.#table : nothing,
+    };
+  }
+
+  #row({ key, exists, preview, size }, revision) {
+    const hasValue = size !== undefined;
+    const value = h(
+      "td",
+      { class: "code hint" },
+      hasValue ? previewOf(preview, size) : h("em", {}, texts.neverStored),
+    );
+    const restore =
+      hasValue &&
+      !this.#isReadOnly &&
+      button(texts.restore, () => this.#restore(key, revision - 1, value, cell));
+    const cell = h("td", { class: "number" }, exists ? existsAgain(key) : restore);
+    const name = link({ page: "keys", key, revision: String(revision - 1) }, {}, showShortKey(key));
+    this.#actions.push({ key, cell });
+    return h("tr", {}, h("td", {}, revision), h("td", { class: "code" }, name), value, cell);
+  }
+
+  async #restore(key, revision, valueCell, actionCell) {
+    if (this.#isRestoring) return;
+    this.#isRestoring = true;
+    valueCell.querySelector(".notice")?.remove();
+    try {
+      if ((await confirmRestore(key, revision, this.signal)) === "cancelled") return;
+      for (const action of this.#actions) if (action.key === key) fill(action.cell, existsAgain(key));
+      actionCell.firstChild.focus();
+    } catch (error) {
+      if (failure(error)) valueCell.append(errorBox(error));
+    } finally {
+      this.#isRestoring = false;
+    }
+  }
+}
+
+customElements.define("deleted-page", DeletedPage);
+customElements.define("deleted-keys", DeletedKeys);
+
+function existsAgain(key) {
+  return link({ page: "keys", key }, { class: "badge good" }, texts.existsAgain);
+}
+
+/** Offer to create a key with its value as of a revision. Returns what `confirmWrite` returns. */
+async function confirmRestore(key, revision, signal) {
+  const { kv } = await call("get", { key, revision }, signal);
+  if (!kv) throw new CallError("compacted", texts.notInHistory);
+  const content = [kv.lease && warning(texts.losesLease), diffView(null, kv.value)];
+  const question = { title: texts.restoreKey, action: texts.restore, content };
+  return confirmWrite("put", { key, value: kv.value, mod_revision: 0 }, question);
+}

@@ -1,0 +1,136 @@
+// The search page. The route has the question, so a search can be bookmarked (search.py).
+
+import { parseKey, revealHidden, showKey, showShortKey, toText, withoutSplitEnd } from "../lib/bytes.js";
+import {
+  checkbox,
+  codeInput,
+  Component,
+  emptyState,
+  field,
+  fill,
+  h,
+  pageHeading,
+  select,
+  table,
+  warning,
+} from "../lib/dom.js";
+import { queryForm, Results } from "../lib/query.js";
+import { link } from "../lib/router.js";
+import { texts } from "../texts/search.js";
+
+export default class SearchPage extends Component {
+  #text = codeInput({ type: "search", required: true });
+  #prefix = codeInput({ placeholder: texts.allKeys });
+  #within = select(texts.places, "both");
+  #case = h("input", { type: "checkbox" });
+  #results = h("div");
+
+  start() {
+    const changes = () => ({
+      text: parseKey(this.#text.value),
+      prefix: parseKey(this.#prefix.value),
+      within: this.#within.value,
+      case: this.#case.checked ? "match" : "",
+    });
+    const form = queryForm(
+      texts.search,
+      changes,
+      field(texts.text, this.#text),
+      field(texts.prefix, this.#prefix),
+      field(texts.within, this.#within),
+      checkbox(texts.matchCase, this.#case),
+    );
+    this.classList.add("page");
+    fill(this, pageHeading(texts.pages.search, texts.about), form, this.#results);
+    this.#text.focus();
+  }
+
+  show({ text = "", prefix, within, case: matchCase }) {
+    this.#text.value = showKey(text);
+    this.#prefix.value = showKey(prefix);
+    this.#within.value = Object.hasOwn(texts.places, within) ? within : "both";
+    this.#case.checked = Boolean(matchCase);
+    const question = { text, prefix, within: this.#within.value, match_case: this.#case.checked };
+    fill(
+      this.#results,
+      text ? new SearchHits(question) : emptyState(texts.noText, h("p", {}, texts.howToType)),
+    );
+  }
+}
+
+class SearchHits extends Results {
+  #question;
+  #rows = h("tbody");
+  #table;
+  #notices = h("div", { class: "stack" });
+  /** The last message. Its `searched` includes the earlier streams. */
+  #last = null;
+  #searchedBefore = 0;
+
+  constructor(question) {
+    super();
+    this.#question = question;
+    this.#table = table(
+      texts.hits,
+      question.within === "keys" ? [texts.key] : [texts.key, texts.value],
+      this.#rows,
+    );
+  }
+
+  request() {
+    this.#searchedBefore = this.#last?.searched ?? 0;
+    return ["search", { ...this.#question, start: this.#last?.next, revision: this.#last?.revision }];
+  }
+
+  receive(message) {
+    const last = this.#last;
+    if (!last && message.restricted) this.#notices.append(warning(texts.restricted));
+    if (last && last.revision !== message.revision)
+      this.#notices.append(warning(texts.compactedMeanwhile(last.revision)));
+    this.#last = { ...message, searched: this.#searchedBefore + message.searched };
+    this.#rows.append(...message.hits.map((hit) => this.#row(hit)));
+  }
+
+  view() {
+    if (!this.#last) return {};
+    const { searched, left, next, revision } = this.#last;
+    const hits = this.#rows.children.length;
+    const nothing = next === null && emptyState(texts.noHits, h("p", {}, texts.whyNoHits));
+    return {
+      summary: texts.summary(hits, searched, left, revision),
+      share: searched / (searched + left),
+      isComplete: next === null,
+      content: [this.#notices, hits ? this.#table : nothing],
+    };
+  }
+
+  #row({ key, in_key, in_value }) {
+    const name = link({ page: "keys", key }, {}, in_key ? marked(in_key, showKeyPart) : showShortKey(key));
+    const value =
+      this.#question.within !== "keys" && h("td", { class: "hint" }, marked(in_value, showValuePart));
+    return h("tr", { class: "code" }, h("td", {}, name), value);
+  }
+}
+
+customElements.define("search-page", SearchPage);
+customElements.define("search-hits", SearchHits);
+
+/** Return the nodes of an excerpt. Characters that its ends have split are left out. */
+function marked({ parts: [before, match, after], cut }, show) {
+  return [
+    cut[0] ? `…${show(before.replace(/^[\x80-\xbf]{1,3}/, ""))}` : show(before, "", match),
+    match && h("mark", {}, show(match, before, after)),
+    cut[1] ? `${show(withoutSplitEnd(after))}…` : show(after, match, ""),
+  ];
+}
+
+/** Show a part of a key. A space is escaped only on a side without a neighbour, as in the whole key. */
+function showKeyPart(bytes, hasLeft = true, hasRight = true) {
+  const [left, right] = [hasLeft ? "." : "", hasRight ? "." : ""];
+  return showKey(left + bytes + right).slice(left.length, right ? -1 : undefined);
+}
+
+function showValuePart(bytes) {
+  const text = toText(bytes);
+  return text === null ? showKeyPart(bytes) : revealHidden(text);
+}

@@ -1,0 +1,29 @@
+// The texts of the page of deleted keys.
+
+import { counted, number } from "./common.js";
+import { texts as keys } from "./keys.js";
+
+export const texts = {
+  ...keys,
+
+  about: "A deleted key stays in the history until a compaction. The newest deletions come first.",
+  until: "Up to revision",
+  now: "now",
+  list: "List",
+  deletedIn: "Deleted in",
+  lastValue: "Last value",
+  action: "Action",
+  summary: (count, first, last, oldest) =>
+    (first <= last ? `${counted(count, "deletion")} in revisions ${first} to ${last}. ` : "") +
+    (oldest > 1 ? `The history is compacted up to revision ${oldest}.` : "The history was never compacted."),
+  existsAgain: "Exists again",
+  neverStored: "created by the same transaction",
+  moreKeys: (shown, count) =>
+    `This revision deleted ${counted(count, "key")}, of which the list has ${number(shown)}. ` +
+    "A longer prefix lists others. ",
+  storeBefore: "Open the store before it",
+  noDeletions: "No deleted keys",
+  whyNoDeletions: "This part of the history has no deletion of a key with this prefix.",
+  restoreKey: "Restore this key?",
+  notInHistory: "the history no longer has this value",
+};

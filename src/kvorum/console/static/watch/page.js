@@ -1,0 +1,83 @@
+// The watch page (events.py). A pause ends the stream, and the next one continues after the last revision.
+
+import { parseKey, showKey } from "../lib/bytes.js";
+import { button, codeInput, Component, field, fill, h, pageHeading } from "../lib/dom.js";
+import { follow, LiveStatus } from "../lib/live.js";
+import { prefixError, queryForm, revisionIn, revisionInput } from "../lib/query.js";
+import { texts } from "../texts/watch.js";
+import { EventList } from "./event-list.js";
+
+export default class WatchPage extends Component {
+  #prefix = codeInput({ placeholder: texts.allKeys });
+  #from = revisionInput(texts.now);
+  #status = new LiveStatus();
+  #pauseButton = button(texts.pause, () => (this.#running ? this.#pause() : this.#resume()));
+  #problem = h("div");
+  #list = new EventList(this.#status, this.#pauseButton);
+  /** The fields of the next stream. */
+  #fields;
+  #running = null;
+  /** Messages without `busy` that must come before the page is live again. Each sample begins with one. */
+  #doubts = 0;
+
+  start() {
+    const changes = () => ({ prefix: parseKey(this.#prefix.value), from: this.#from.value });
+    const form = queryForm(
+      texts.watch,
+      changes,
+      field(texts.prefix, this.#prefix),
+      field(texts.from, this.#from),
+    );
+    this.classList.add("page");
+    fill(this, pageHeading(texts.pages.watch, texts.about), form, this.#problem, this.#list);
+  }
+
+  show(route) {
+    const from = revisionIn(route.from);
+    this.#prefix.value = showKey(route.prefix);
+    this.#from.value = from || "";
+    // Revision 1 has no events.
+    this.#fields = { prefix: route.prefix, after: from && Math.max(from - 1, 1), replay: from > 0 };
+    this.#list.clear();
+    this.#resume();
+  }
+
+  #resume() {
+    this.#running?.abort();
+    [this.#running, this.#doubts] = [new AbortController(), 0];
+    this.#pauseButton.textContent = texts.pause;
+    fill(this.#problem);
+    const signal = AbortSignal.any([this.signal, this.#running.signal]);
+    const onerror = (error) => {
+      if (error.kind !== "denied") return;
+      this.#pause();
+      fill(this.#problem, prefixError(error, this.signal));
+    };
+    follow(
+      "events",
+      () => this.#fields,
+      (message) => this.#receive(message),
+      this.#status,
+      signal,
+      onerror,
+    );
+  }
+
+  #pause(reason) {
+    this.#running.abort();
+    this.#running = null;
+    this.#pauseButton.textContent = texts.resume;
+    this.#status.show("paused", reason);
+  }
+
+  #receive(message) {
+    this.#fields.after = message.after;
+    this.#list.add(message);
+    if (message.gap) return;
+    if (message.busy && this.#fields.replay) return this.#pause(texts.moreFollow);
+    this.#doubts = message.busy ? 2 : Math.max(this.#doubts - 1, 0);
+    this.#status.show(this.#doubts ? "busy" : "live");
+  }
+}
+
+customElements.define("watch-page", WatchPage);
