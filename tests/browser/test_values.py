@@ -300,3 +300,26 @@ def test_the_editor_avoids_only_slow_lines(
     visit(page, console, "file")
     press(page, "Edit")
     expect(page.get_by_role("button", name=form)).to_have_attribute("aria-pressed", "true")
+
+
+def test_versions_before_a_deletion_are_compared_and_restored(
+    page: Page, console: Console, client: Client
+) -> None:
+    first = client.put("lives", "red").revision
+    client.put("lives", "green")
+    client.delete("lives")
+    client.put("lives", "blue")
+    visit(page, console, "lives")
+    press(page, "Search before a deletion")
+    expect(page.locator("key-history li")).to_contain_text(["blue", "Deleted", "green", "red"])
+    page.get_by_role("button", name="Version 2").click()
+    expect(page.locator("del, ins")).to_have_text(["green", "blue"])
+    page.get_by_label("Compare with").select_option(label=f"version 1, revision {first}")
+    expect(page.locator("del, ins")).to_have_text(["red", "green"])
+    client.delete("lives")
+    page.reload()
+    page.get_by_role("button", name="Version 2").click()
+    expect(value(page)).to_have_text("green")
+    press(page, "Restore", "Restore")
+    expect(page.locator("key-history li")).to_contain_text(["green", "Deleted", "blue", "Deleted", "green"])
+    assert stored(client) == {b"lives": b"green"}

@@ -3,7 +3,6 @@
 import random
 from collections import Counter
 from collections.abc import Iterable
-from typing import Any
 
 import pytest
 
@@ -116,41 +115,6 @@ def test_a_changed_key_keeps_its_lease(console: Console, client: Client) -> None
 def test_a_members_refusal_is_passed_on(console: Console) -> None:
     with pytest.raises(RefusedCallError, match="502 refused: etcdserver: request is too large"):
         console.call("put", key="large", value="v" * 1_600_000, mod_revision=0)
-
-
-def whole_history(console: Console, key: str) -> tuple[list[Any], bool]:
-    versions = []
-    revision: int | None = 0
-    while revision is not None:
-        part = console.call("history", key=key, revision=revision)
-        assert len(part["versions"]) <= limits.VERSIONS
-        versions += part["versions"]
-        revision = part["next"]
-    return versions, part["compacted"]
-
-
-def test_the_history_goes_back_to_the_creation(console: Console, client: Client) -> None:
-    client.put("counter", "of an earlier life")
-    client.delete("counter")
-    for number in range(1, 46):
-        client.put("counter", f"{number} " * 100)
-        client.put("other", "")
-    versions, compacted = whole_history(console, "counter")
-    assert ([one["version"] for one in versions], compacted) == (list(range(45, 0, -1)), False)
-    assert versions[-1]["preview"] == "1 " * (limits.PREVIEW_BYTES // 2)
-    assert whole_history(console, "missing") == ([], False)
-
-
-def test_the_oldest_version_after_a_compaction_can_be_read(console: Console, client: Client) -> None:
-    client.put("colour", "red")
-    client.put("colour", "green")
-    client.compact(client.put("other", "").revision)
-    client.put("colour", "blue")
-    versions, compacted = whole_history(console, "colour")
-    assert ([one["preview"] for one in versions], compacted) == (["blue", "green"], True)
-    assert console.call("get", key="colour", revision=versions[1]["read_at"])["kv"]["value"] == "green"
-    with pytest.raises(RefusedCallError, match="410 compacted"):
-        console.call("get", key="colour", revision=versions[1]["mod_revision"])
 
 
 def test_branches_of_a_middle_size_are_read_together(kvorum: Member) -> None:

@@ -13,6 +13,10 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     selection.py   selected keys and branches, and their export
     bulk_plan.py   previews of changes to many keys
     bulk_write.py  the transactions of these changes
+    keys.py        branches of the tree, values, writes
+    history.py     the versions of a key
+    values.py      the editor's check of YAML, with yaml_text.py
+    transaction.py the builder's transactions; transaction_code.py writes them as etcdctl, Python and Go
     changes.py     the stream of changes that keeps a page up to date
     events.py      the stream of the watch page
     search.py      the search in keys and values

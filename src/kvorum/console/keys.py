@@ -1,4 +1,4 @@
-"""Calls about keys: the branches of the tree, values, history, and writes.
+"""Calls about keys: the branches of the tree, values, and writes.
 
 Each write compares the key's revision, so it never replaces a value that the page has not shown.
 """
@@ -140,31 +140,9 @@ def _described(kv: KeyValue) -> Answer:
     }
 
 
-async def history(call: PageCall) -> Answer:
-    """Return the versions of ``key`` from ``revision`` back to its creation, newest first.
-
-    ``read_at`` is a revision at which a version can be read. Its own revision may be compacted. ``next`` is
-    the ``revision`` for older versions. ``compacted`` says that a compaction has removed them. The answer
-    ends early with the version of the revision ``known``.
-    """
-    key, revision, known = call.key(), call.revision("revision"), call.revision("known", 0)
-    deadline = time.monotonic() + limits.PAGE_SECONDS
-    versions: list[Answer] = []
-    while True:
-        try:
-            found = await call.client.range(key, revision=revision)
-        except CompactedError:
-            return {"versions": versions, "next": None, "compacted": True}
-        kv, revision = found[0] if found else None, revision or found.revision
-        if kv is not None:
-            versions.append(
-                _described(kv) | {"read_at": revision, "preview": kv.value[: limits.PREVIEW_BYTES]}
-            )
-        if kv is None or kv.version == 1:
-            return {"versions": versions, "next": None, "compacted": False}
-        revision = kv.mod_revision - 1
-        if kv.mod_revision == known or len(versions) == limits.VERSIONS or time.monotonic() > deadline:
-            return {"versions": versions, "next": revision, "compacted": False}
+def previewed(kv: KeyValue) -> Answer:
+    """Return a key-value for a list, with only the beginning of its value."""
+    return _described(kv) | {"preview": kv.value[: limits.PREVIEW_BYTES]}
 
 
 async def put(call: PageCall) -> Answer:

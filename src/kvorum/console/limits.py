@@ -47,10 +47,14 @@ LONG_KEYS_PER_READ: Final = 8
 PAGE_BYTES: Final = 1024 * 1024
 """Bytes of keys after which a listing or a message about changes ends."""
 PAGE_SECONDS: Final = 0.5
-"""Time after which a listing or a part of a history ends, so that the browser shows it. One read of etcd
+"""Time after which a listing ends, so that the browser shows it. One read of etcd
 takes up to half a second with a million keys."""
+HISTORY_SECONDS: Final = 5.0
+"""The same for a part of a history. It reads single keys, so only a slow connection takes this long."""
 VERSIONS: Final = 20
 """Versions of a key in one part of its history. Each takes one read."""
+SEARCHED_KEY_BYTES: Final = 64 * 1024
+"""Bytes of keys in one read that searches for a deletion. It repeats the key for each revision."""
 PREVIEW_BYTES: Final = 120
 """The part of each value that the history shows."""
 
@@ -136,3 +140,18 @@ EVENT_BYTES: Final = 4 * 1024 * 1024
 """The largest answer of a member. It may have 200,000 events, which take 50 MB as objects."""
 CATCH_UP_REVISIONS: Final = 10_000
 """Revisions that a stream reads after a pause or a failure. More would delay the member's writes."""
+# --- the editor and the builder of transactions -------------------------------------------------------------
+YAML_CHARACTERS: Final = 256 * 1024
+"""The longest YAML that is checked. Other calls wait meanwhile."""
+YAML_EVENTS: Final = 20_000
+"""Its names, values and ends of collections. Indenting that many takes a fifth of a second."""
+YAML_DEPTH: Final = 40
+"""Its levels. The parser's time for each token grows with the depth."""
+YAML_DIRECTIVES: Final = 1000
+"""Characters in its ``%TAG`` lines. Each value may repeat them."""
+TRANSACTION_ROWS: Final = 128
+"""Comparisons, and steps in each branch. It is the default of ``--max-txn-ops``."""
+TRANSACTION_BYTES: Final = 2 * 1024 * 1024
+"""All keys and values of a transaction. Members accept 1.5 MiB by default."""
+TRANSACTION_KEYS: Final = 100
+"""The largest limit of a step that reads a prefix. The member sends each whole value."""

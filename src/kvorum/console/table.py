@@ -13,11 +13,15 @@ from kvorum.console import (
     changes,
     deleted,
     events,
+    history,
     keys,
     members,
     revision_times,
     selection,
     search,
+    transaction,
+    transaction_code,
+    values,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -33,7 +37,9 @@ READS: Final[dict[str, CallHandler]] = {
     "plan_copy": bulk_plan.plan_copy,
     "plan_import": bulk_plan.plan_import,
     "get": keys.get,
-    "history": keys.history,
+    "history": history.list_versions,
+    "check_yaml": values.check_yaml,
+    "transaction_code": transaction_code.write_code,
     "readable": keys.readable,
     "changes": changes.follow,
     "search": search.search,
@@ -45,6 +51,7 @@ READS: Final[dict[str, CallHandler]] = {
 
 WRITES: Final[dict[str, CallHandler]] = {
     "put": keys.put,
+    "transaction": transaction.run,
     "delete": keys.delete,
     "delete_batch": bulk_write.delete_batch,
     "copy_batch": bulk_write.copy_batch,

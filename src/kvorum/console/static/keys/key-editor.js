@@ -5,7 +5,8 @@ import { fromText, parseHex, parseKey, showKey, toHex, toText } from "../lib/byt
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
 import { button, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
-import { indentJson, isJson } from "../values/json.js";
+import { check, languageOf } from "../values/check.js";
+import { isJson } from "../values/json.js";
 import { navigate } from "../lib/router.js";
 import { texts } from "../texts/keys.js";
 
@@ -13,6 +14,9 @@ import { texts } from "../texts/keys.js";
 const SLOW_CHARACTER = /[\p{M}\p{Cf}\u0590-\u1dff\ufb1d-\ufefc\u{10000}-\u{1efff}]/u;
 /** A line of this length with such a character takes a text area 0.7 s. The time is quadratic. */
 const MAX_SLOW_LINE = 20_000;
+/** The pause in typing after which the text is checked. */
+const TYPING_MS = 300;
+const FORMS = ["text", "json", "yaml", "hex"];
 /** The open editors by key; "" is a new key. They stay open while the page shows other keys. */
 const editors = new Map();
 
@@ -44,11 +48,15 @@ class KeyEditor extends HTMLElement {
   /** The key-value that the edit replaces, or null for a key that does not exist. */
   #base;
   #form;
+  /** Whether the user has chosen the form. Until then, a text can turn out to be JSON or YAML. */
+  #isChosen = false;
+  #timer;
   /** The line end of the value. A text area changes each one to "\n". */
   #lineEnd = "\n";
   #keyInput = null;
   #area = h("textarea", { spellcheck: "false", autocapitalize: "off", "aria-label": texts.value, rows: 14 });
   #bar = h("div", { class: "bar" });
+  #verdict = h("p", { class: "bar verdict", "aria-live": "polite" });
   #problem = h("div");
 
   constructor(key, base, prefix = "") {
@@ -63,7 +71,11 @@ class KeyEditor extends HTMLElement {
         value: showKey(prefix),
       });
     const value = base?.value ?? "";
-    this.#setValue(value, editableText(value) ? "text" : "hex");
+    this.#setValue(value, editableText(value) ? languageOf(toText(value)) : "hex");
+    this.#area.addEventListener("input", () => {
+      clearTimeout(this.#timer);
+      this.#timer = setTimeout(() => this.#check(), TYPING_MS);
+    });
     this.#area.addEventListener("keydown", (event) => {
       if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) this.#review();
     });
@@ -81,6 +93,7 @@ class KeyEditor extends HTMLElement {
         { class: "bar" },
         button(texts.review, () => this.#review(), { class: "primary" }),
         button(texts.cancel, () => this.#close("")),
+        this.#verdict,
       ),
     );
     this.#keyInput?.focus();
@@ -105,29 +118,75 @@ class KeyEditor extends HTMLElement {
 
   #setValue(value, form) {
     if (value === null) return this.#warn(texts.invalidHex);
-    const editable = form === "text" ? editableText(value) : { text: toHex(value), lineEnd: "\n" };
+    const editable = form !== "hex" ? editableText(value) : { text: toHex(value), lineEnd: "\n" };
     if (!editable) return this.#warn(texts.notText);
     [this.#form, this.#area.value, this.#lineEnd] = [form, editable.text, editable.lineEnd];
     fill(this.#problem);
+    this.#drawBar();
+    this.#check();
+  }
+
+  get #hasSyntax() {
+    return this.#form === "json" || this.#form === "yaml";
+  }
+
+  #drawBar() {
+    const choose = (form) => {
+      this.#isChosen = true;
+      this.#setValue(this.#value, form);
+    };
     redraw(
       this.#bar,
-      toggle(texts.form, texts.forms, ["text", "hex"], form, (chosen) => this.#setValue(this.#value, chosen)),
+      toggle(texts.form, texts.forms, FORMS, this.#form, choose),
       h("span", { class: "gap" }),
-      form === "text" && button(texts.formatJson, () => this.#formatJson(), { class: "quiet" }),
+      this.#hasSyntax && button(texts.format, () => this.#check(true), { class: "quiet" }),
     );
   }
 
-  #formatJson() {
-    if (!isJson(this.#area.value)) return this.#warn(texts.notJson);
-    this.#area.value = indentJson(this.#area.value);
-    fill(this.#problem);
+  /** Show whether the text is valid, and indent it on request. Returns the words for a problem, if any. */
+  async #check(indent = false) {
+    clearTimeout(this.#timer);
+    const text = this.#area.value;
+    const form = this.#form === "text" && !this.#isChosen ? languageOf(text) : this.#form;
+    if (form !== this.#form) {
+      this.#form = form;
+      this.#drawBar();
+    }
+    const { verdict, problem, indented } = this.#hasSyntax ? await check(text, form, indent) : {};
+    if (text === this.#area.value && form === this.#form) {
+      if (indented) this.#area.value = indented;
+      this.#verdict.classList.toggle("bad", Boolean(problem));
+      fill(
+        this.#verdict,
+        verdict,
+        problem && button(texts.goToProblem, () => this.#goTo(problem), { class: "quiet" }),
+      );
+    }
+    return problem && verdict;
+  }
+
+  #goTo({ line, column }) {
+    const lines = this.#area.value.split("\n", line);
+    const last = [...lines.pop()].slice(0, column - 1).join("");
+    const at = [...lines, last].join("\n").length;
+    this.#area.setSelectionRange(at, at);
+    this.#area.focus();
   }
 
   #warn(text) {
     fill(this.#problem, warning(text));
   }
 
+  /** Check the text, and ask whether to save it. The text cannot change meanwhile. */
   async #review() {
+    if (this.#area.readOnly) return;
+    this.#area.readOnly = true;
+    const problem = await this.#check();
+    this.#area.readOnly = false;
+    if (this.isConnected) await this.#save(problem);
+  }
+
+  async #save(problem) {
     const [key, value, before] = [
       this.#key || parseKey(this.#keyInput.value),
       this.#value,
@@ -137,7 +196,11 @@ class KeyEditor extends HTMLElement {
     if (value === null) return this.#warn(texts.invalidHex);
     fill(this.#problem);
     const breaksJson = isJson(toText(before ?? "") ?? "") && !isJson(toText(value) ?? "");
-    const content = [breaksJson && warning(texts.noLongerJson), diffView(before, value)];
+    const content = [
+      breaksJson && warning(texts.noLongerJson),
+      problem && warning(problem),
+      diffView(before, value),
+    ];
     const fields = { key, value, mod_revision: this.#base?.mod_revision ?? 0 };
     const outcome = await confirmWrite("put", fields, {
       title: texts.saveTitle,

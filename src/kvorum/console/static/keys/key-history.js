@@ -1,11 +1,11 @@
-// The versions of a key since its creation. A chosen version is compared with the current value.
+// The versions and deletions of a key (history.py). A chosen version is compared with another one.
 
 import { call, failure } from "../lib/api.js";
-import { previewOf } from "../values/preview.js";
-import { diffView } from "../values/diff-view.js";
-import { button, Component, errorBox, fill, h, redraw } from "../lib/dom.js";
+import { button, Component, errorBox, fill, h } from "../lib/dom.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
+import { previewOf } from "../values/preview.js";
+import { VersionComparison } from "./version-comparison.js";
 
 /** With this many rows, the next change of the key begins the list again. */
 const MAX_KEPT_VERSIONS = 200;
@@ -13,14 +13,20 @@ const MAX_KEPT_VERSIONS = 200;
 export class KeyHistory extends Component {
   #key;
   #onRestore;
-  #current = null;
+  /** The key-value, null if the key does not exist, or undefined before the first `show`. */
+  #current;
   /** The versions, newest first, with `next` and `compacted` of the last answer. Null before the first. */
   #history = null;
-  /** The key-value of the chosen version. */
+  /** The VersionComparison of the chosen version, and the item of the list that has it. */
   #chosen = null;
-  #comparison = null;
+  #chosenItem = h("li");
+  /** The AbortController of a running read of older versions. */
+  #reading = null;
   #error = null;
   #update;
+  #list = h("ol");
+  #older = button("", () => this.#toggleReading());
+  #footer = h("div", { class: "bar" });
 
   /** `onRestore` gets the key-value of a version. It is null if the console is read-only. */
   constructor(key, onRestore) {
@@ -30,16 +36,17 @@ export class KeyHistory extends Component {
   }
 
   start() {
-    [this.#history, this.#current] = [null, null];
+    [this.#history, this.#current, this.#chosen] = [null, undefined, null];
     this.#update = throttled(() => this.#attempt(() => this.#readNewer()), this.signal);
   }
 
-  /** Show the history of a key-value. The rows stay while one of them is chosen, so that they do not move. */
+  /** Show the history of a key-value, or of null. The rows do not move while one of them is chosen. */
   show(kv) {
-    if (kv.mod_revision === this.#current?.mod_revision) return;
-    const isSameKey = kv.create_revision === this.#current?.create_revision;
+    if (this.#current !== undefined && kv?.mod_revision === this.#current?.mod_revision) return;
+    const isSameKey = kv?.create_revision === this.#current?.create_revision;
     this.#current = kv;
-    this.#choose(isSameKey && kv.value !== this.#chosen?.value ? this.#chosen : null);
+    if (!isSameKey || kv?.value === this.#chosen?.kv.value) this.#chosen = null;
+    this.#draw();
     if (!this.#chosen) this.#update();
   }
 
@@ -47,89 +54,107 @@ export class KeyHistory extends Component {
   async #readNewer() {
     const former = this.#history;
     const known = former?.versions.length < MAX_KEPT_VERSIONS ? former.versions[0]?.mod_revision : undefined;
-    if (known === this.#current.mod_revision) return;
+    if (known && known === this.#current?.mod_revision) return;
     const part = await call("history", { key: this.#key, revision: 0, known }, this.signal);
     const older = this.#history;
     const meets = older && known && part.versions.at(-1)?.mod_revision === known;
     this.#history = meets ? { ...older, versions: [...part.versions, ...older.versions.slice(1)] } : part;
-    if (!this.#history.versions.some((one) => one.mod_revision === this.#chosen?.mod_revision))
-      this.#choose(null);
+    if (!this.#history.versions.some((one) => this.#isChosen(one))) this.#chosen = null;
   }
 
-  async #readOlder() {
-    const { next } = this.#history;
-    const part = await call("history", { key: this.#key, revision: next }, this.signal);
-    const newer = this.#history;
-    if (newer?.next === next) this.#history = { ...part, versions: [...newer.versions, ...part.versions] };
+  async #toggleReading() {
+    if (this.#reading) return this.#reading.abort();
+    this.#reading = new AbortController();
+    const signal = AbortSignal.any([this.signal, this.#reading.signal]);
+    await this.#attempt(() => this.#readOlder(signal).finally(() => (this.#reading = null)));
   }
 
-  async #open({ mod_revision, read_at }) {
-    if (mod_revision === this.#chosen?.mod_revision) {
-      this.#choose(null);
-      this.#update();
-    } else {
-      const read = async () => (await call("get", { key: this.#key, revision: read_at }, this.signal)).kv;
-      await this.#attempt(async () => this.#choose(await read()));
+  /** Read until there are further versions. The search for a deletion may take many calls. */
+  async #readOlder(signal) {
+    while (this.#history?.next && !document.hidden) {
+      const { next } = this.#history;
+      this.#drawFooter();
+      const part = await call("history", { key: this.#key, revision: next }, signal);
+      const newer = this.#history;
+      if (newer?.next !== next) return;
+      this.#history = { ...part, versions: [...newer.versions, ...part.versions] };
+      if (part.versions.some((one) => !one.deleted)) return;
     }
   }
 
-  #choose(kv) {
-    this.#chosen = kv;
-    const canRestore = kv && this.#onRestore && kv.value !== this.#current.value;
-    const restore = canRestore && button(texts.restore, () => this.#onRestore(kv), { name: "restore" });
-    const heading =
-      kv && h("div", { class: "bar" }, h("span", { class: "hint gap" }, texts.since(kv.version)), restore);
-    this.#comparison =
-      kv && h("div", { class: "comparison" }, heading, diffView(kv.value, this.#current.value));
-    this.#draw();
+  #isChosen(version) {
+    return version.mod_revision === this.#chosen?.kv.mod_revision;
   }
 
+  async #open(version) {
+    const read = ({ read_at }) =>
+      this.#attempt(async () => (await call("get", { key: this.#key, revision: read_at }, this.signal)).kv);
+    const closes = this.#isChosen(version);
+    const kv = !closes && (await read(version));
+    this.#chosen = kv ? new VersionComparison(kv, read, this.#onRestore) : null;
+    this.#draw();
+    if (closes) this.#update();
+  }
+
+  /** Return the result of some calls, or show their error. */
   async #attempt(work) {
     try {
-      await work();
+      const result = await work();
       this.#error = null;
+      return result;
     } catch (error) {
       this.#error = failure(error);
-      if (this.#error?.kind === "compacted") return this.#readAgain();
+      if (this.#error?.kind === "compacted") this.#readAgain();
+    } finally {
+      this.#draw();
     }
-    this.#draw();
   }
 
   #readAgain() {
-    [this.#history, this.#error] = [null, null];
-    this.#choose(null);
+    [this.#history, this.#error, this.#chosen] = [null, null, null];
+    this.#draw();
     this.#update();
   }
 
   #draw() {
-    const problem =
-      this.#error &&
-      errorBox(
-        this.#error,
-        button(texts.retry, () => this.#readAgain()),
-      );
+    const retry = button(texts.retry, () => this.#readAgain());
+    const problem = this.#error && errorBox(this.#error, retry);
     if (!this.#history) return fill(this, problem);
-    const { versions, next, compacted } = this.#history;
-    redraw(
-      this,
-      h("h3", {}, texts.history),
-      h(
-        "ol",
-        {},
-        versions.map((version) => this.#row(version)),
-      ),
-      problem,
-      next && button(texts.olderVersions, () => this.#attempt(() => this.#readOlder()), { name: "older" }),
-      compacted && h("p", { class: "hint" }, texts.olderAreCompacted),
+    const { versions } = this.#history;
+    const focused = this.#list.querySelector(".version:focus")?.name;
+    this.#chosen?.show(this.#current, versions);
+    fill(
+      this.#list,
+      versions.map((version) => this.#item(version)),
     );
+    if (focused) this.#list.querySelector(`[name="${focused}"]`)?.focus();
+    this.#drawFooter();
+    fill(this, h("h3", {}, texts.history), this.#list, problem, this.#footer);
   }
 
-  #row(version) {
-    const isChosen = version.mod_revision === this.#chosen?.mod_revision;
-    const isCurrent = version.mod_revision >= this.#current.mod_revision;
+  #drawFooter() {
+    const { versions, next, compacted } = this.#history;
+    const isMissing = versions.length === 0 || versions.at(-1).version === 1;
+    const label = this.#reading ? texts.stopReading : isMissing ? texts.searchVersions : texts.olderVersions;
+    const end = !compacted
+      ? texts.historyIsComplete
+      : isMissing
+        ? texts.noneSinceCompaction
+        : texts.olderAreCompacted;
+    const hint = next ? this.#reading && texts.readingRevision(next) : end;
+    if (this.#older.textContent !== label) this.#older.textContent = label;
+    fill(this.#footer, next && this.#older, hint && h("p", { class: "hint" }, hint));
+  }
+
+  #item(version) {
+    const revision = h("span", { class: "hint" }, texts.revisionNumber(version.mod_revision));
+    if (version.deleted)
+      return h("li", {}, h("div", { class: "version deletion" }, h("span", {}, texts.deletion), revision));
+    const isChosen = this.#isChosen(version);
+    const isCurrent = version.mod_revision >= this.#current?.mod_revision;
     const cells = [
       h("span", {}, texts.versionNumber(version.version)),
-      h("span", { class: "hint" }, texts.revisionNumber(version.mod_revision)),
+      revision,
       h("span", { class: "name" }, previewOf(version.preview, version.size)),
       h("span", { class: "count" }, isCurrent ? texts.current : texts.bytes(version.size)),
     ];
@@ -137,7 +162,7 @@ export class KeyHistory extends Component {
     const row = isCurrent
       ? h("div", { class: "version" }, cells)
       : button(cells, () => this.#open(version), attributes);
-    return h("li", {}, row, isChosen && this.#comparison);
+    return isChosen ? fill(this.#chosenItem, row, this.#chosen) : h("li", {}, row);
   }
 }
 

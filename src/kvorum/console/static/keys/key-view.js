@@ -73,9 +73,9 @@ export class KeyView extends Component {
           button(texts.retry, () => this.#load()),
         ),
       kv && facts(kv),
-      editor ?? (kv ? [this.#value, this.#history] : kv === null && this.#missing()),
+      editor ?? (kv ? [this.#value, this.#history] : kv === null && [this.#missing(), this.#history]),
     );
-    if (kv && !editor) this.#history.show(kv);
+    if (kv !== undefined && !editor) this.#history.show(kv);
   }
 
   #missing() {

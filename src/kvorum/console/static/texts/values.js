@@ -21,4 +21,25 @@ export const texts = {
   comparedAsJson: "Shown as indented JSON. Spaces and line breaks outside strings are not compared.",
   comparedAsObjects: "Shown as decoded Kubernetes objects. Fields that are not set are left out.",
   diffIsCut: "The rest of the difference is too long to show.",
+
+  // Checks
+  invalidHex: "Write each byte as two hexadecimal digits.",
+  valid: (language) => `Valid ${language}`,
+  invalid: (language, { line, column, message }) =>
+    `Invalid ${language} in line ${line}, column ${column}: ${message}`,
+  expected: {
+    value: "expected a value",
+    name: "expected a name in double quotes",
+    colon: "expected a colon",
+    string: "expected a valid escape, or the end of the string",
+    "}": "expected a comma or }",
+    "]": "expected a comma or ]",
+    end: "expected the end of the text",
+  },
+  unchecked: {
+    large: "This YAML is too long or too deep to check.",
+    package: "To check YAML, the console needs more packages: pip install 'kvorum[full]'",
+  },
+  checkFailed: (reason) => `The text is not checked: ${reason}`,
+  notIndented: "Valid YAML. It is not formatted, because that might change its meaning.",
 };

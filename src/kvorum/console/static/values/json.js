@@ -1,8 +1,12 @@
-// Indents JSON. It copies each token, because JSON.parse rounds long numbers and drops repeated names.
+// Checks and indents JSON. It copies each token, because JSON.parse rounds long numbers and drops repeated names.
 
 /** Deeper values stay as they are. Their indentation would be much larger than the value. */
 const MAX_DEPTH = 40;
 const STRUCTURE = /["{}[\],:]|\s+/g;
+const SPACE = /[ \t\r\n]*/y;
+const IN_STRING = /[^"\\\0-\x1f]+|\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
+const SIMPLE_VALUE =
+  /true|false|null|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?|\[[ \t\r\n]*\]|\{[ \t\r\n]*\}/y;
 
 /** Return whether a text is a JSON object or array. */
 export function isJson(text) {
@@ -50,4 +54,40 @@ function endOfString(text, start) {
   let at = start + 1;
   while (text[at] !== '"') at += text[at] === "\\" ? 2 : 1;
   return at + 1;
+}
+
+/** Return the `line`, the `column` and what is `expected` at the first error, or null for valid JSON. */
+export function jsonProblem(text) {
+  const closers = [];
+  let at = 0;
+  const take = (pattern) => {
+    pattern.lastIndex = at;
+    const [found] = pattern.exec(text) ?? [""];
+    at += found.length;
+    return found;
+  };
+  const problem = (expected) => {
+    const lines = text.slice(0, at).split("\n");
+    return { line: lines.length, column: [...lines.at(-1)].length + 1, expected };
+  };
+  const afterValue = () => closers.at(-1) ?? "end";
+  const member = () => (closers.at(-1) === "}" ? "name" : "value");
+  for (let expected = "value"; ;) {
+    take(SPACE);
+    if (expected === "end") return at === text.length ? null : problem(expected);
+    if ((expected === "value" || expected === "name") && take(/"/y)) {
+      while (take(IN_STRING));
+      if (!take(/"/y)) return problem("string");
+      expected = expected === "name" ? "colon" : afterValue();
+    } else if (expected === "value" && take(SIMPLE_VALUE)) expected = afterValue();
+    else if (expected === "value" && take(/[[{]/y)) {
+      closers.push(text[at - 1] === "[" ? "]" : "}");
+      expected = member();
+    } else if (expected === "colon" && take(/:/y)) expected = "value";
+    else if (expected === closers.at(-1) && take(/,/y)) expected = member();
+    else if (expected === text[at] && take(/./y)) {
+      closers.pop();
+      expected = afterValue();
+    } else return problem(expected);
+  }
 }

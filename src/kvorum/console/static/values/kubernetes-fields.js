@@ -1,6 +1,6 @@
 // The protobuf fields of Kubernetes (k8s.io/api v0.38.0). scripts/kubernetes_fields.py writes this file.
 //
-// A message has fields of the form number:name:type. The default type is a string. [] is a list, and {} a map.
+// Each field of a message is number:name:type. The default type is a string. [] is a list, and {} a map.
 // A field with ! is shown even if it is empty. The fields of a field without a name belong to its parent.
 
 export const FIELDS = `

@@ -1,0 +1,65 @@
+"""The versions of a key, also from before its deletions.
+
+The previous version is read one revision before a change. If the key is missing there, each earlier revision
+is tried. A watch could find the deletions, too. But etcd would read its whole history at once, and old
+releases do not say when a watch has sent all events.
+"""
+
+import time
+
+from kvorum.client import AsyncClient, CompactedError, EtcdError, Get, KeyValues
+from kvorum.console import limits
+from kvorum.console.calls import Answer
+from kvorum.console.clusters import PageCall
+from kvorum.console.keys import previewed
+from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS
+
+
+async def list_versions(call: PageCall) -> Answer:
+    """Return some ``versions`` of ``key`` from ``revision`` back, newest first. 0 is now.
+
+    ``read_at`` is a revision at which a version can be read. Its own revision may be compacted. A deletion is
+    a version with ``deleted``. ``next`` is the ``revision`` for older versions. ``compacted`` says that a
+    compaction has removed that revision. The answer ends early with the version of the revision ``known``.
+    Without that, it ends at the key's creation, unless it has passed a deletion.
+    """
+    key, revision, known = call.key(), call.revision("revision"), call.revision("known", 0)
+    deadline = time.monotonic() + limits.HISTORY_SECONDS
+    versions: list[Answer] = []
+    searches = known > 0
+    try:
+        for _ in range(limits.VERSIONS):
+            found = await call.client.range(key, revision=revision)
+            revision = revision or found.revision
+            if found:
+                versions.append(previewed(found[0]) | {"read_at": revision})
+                revision = found[0].mod_revision - 1
+            else:
+                searches = True
+                revision, exists = await _search(call.client, key, revision)
+                if exists:
+                    versions.append({"deleted": True, "mod_revision": revision + 1})
+            is_complete = revision <= 1 or revision < known or (not searches and found[0].version == 1)
+            if is_complete or time.monotonic() > deadline:
+                break
+    except CompactedError:
+        return {"versions": versions, "next": None, "compacted": True}
+    return {"versions": versions, "next": revision if revision > 1 else None, "compacted": False}
+
+
+async def _search(client: AsyncClient, key: bytes, before: int) -> tuple[int, bool]:
+    """Try some revisions. Return the newest one that has the key and True, or the oldest one and False."""
+    count = max(min(limits.TRANSACTION_ROWS, limits.SEARCHED_KEY_BYTES // len(key)), 1)
+    while revisions := range(before - 1, 0, -1)[:count]:
+        try:
+            read = await client.txn(then=[Get(key, revision=one, count_only=True) for one in revisions])
+        except EtcdError as error:
+            if count == 1 or error.message not in (ERR_COMPACTED.message, ERR_TOO_MANY_OPS.message):
+                raise
+            count //= 2
+            continue
+        for revision, result in zip(revisions, read.results, strict=True):
+            if isinstance(result, KeyValues) and result.total:
+                return revision, True
+        return revisions[-1], False
+    return before, False

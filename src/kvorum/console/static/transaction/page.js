@@ -1,0 +1,125 @@
+// The builder of transactions. The console's process runs them and writes their code from the same fields.
+
+import { call, failure } from "../lib/api.js";
+import { confirmWrite } from "../lib/confirm.js";
+import { button, Component, copyButton, errorBox, fill, h, pageHeading, redraw, toggle } from "../lib/dom.js";
+import { sleep } from "../lib/schedule.js";
+import { texts } from "../texts/transaction.js";
+import { plain } from "../values/colours.js";
+import { TransactionBlock } from "./rows.js";
+import { question, resultView } from "./summary.js";
+
+/** The pause in typing after which the code is written again. */
+const TYPING_MS = 150;
+/** Characters of the code that are shown. A copy has all. */
+const SHOWN_CHARACTERS = 100_000;
+
+/** The `blocks` of the last `user`. They stay while other pages are open, and during a login. */
+let draft = null;
+
+export default class TransactionPage extends Component {
+  #isReadOnly;
+  #form = h("form", {
+    class: "stack",
+    oninput: () => this.#writeCode(),
+    onsubmit: (event) => event.preventDefault(),
+  });
+  #result = h("div");
+  #codePane = h("section", { class: "stack", "aria-label": texts.code });
+  #language = "etcdctl";
+  #edits = 0;
+
+  constructor(about) {
+    super();
+    this.#isReadOnly = about.read_only;
+    if (!draft || (draft.user && draft.user !== about.user)) {
+      draft = { blocks: Object.keys(texts.blocks).map((name) => new TransactionBlock(name)) };
+      for (const block of draft.blocks.slice(0, 2)) block.addRow();
+    }
+    draft.user = about.user;
+  }
+
+  start() {
+    const run = !this.#isReadOnly && button(texts.review, () => this.#review(), { class: "primary" });
+    this.className = "page";
+    fill(this.#form, draft.blocks);
+    fill(
+      this,
+      pageHeading(texts.pages.transaction, texts.purpose, run),
+      this.#form,
+      this.#result,
+      this.#codePane,
+    );
+    this.#writeCode();
+  }
+
+  get #fields() {
+    return Object.fromEntries(draft.blocks.map((block) => [block.name, block.fields]));
+  }
+
+  async #review() {
+    if (!this.#form.reportValidity()) return;
+    const fields = this.#fields;
+    const send = () => {
+      fill(this.#result); // a failed run must not leave an older result
+      return fields;
+    };
+    const onanswer = (answer) => fill(this.#result, resultView(fields, answer));
+    const dialog = {
+      ...question(fields),
+      title: texts.runTitle,
+      action: texts.run,
+      isRepeatable: false,
+      onanswer,
+    };
+    if ((await confirmWrite("transaction", send, dialog)) === "written") this.#result.firstChild.focus();
+  }
+
+  async #writeCode() {
+    const edit = ++this.#edits;
+    if (!this.#form.checkValidity()) return this.#drawCode(null);
+    this.#codePane.inert = true; // the code of the former rows must not be copied
+    await sleep(TYPING_MS, this.signal);
+    if (edit !== this.#edits) return;
+    const answer = await call("transaction_code", this.#fields, this.signal).catch(failure);
+    if (edit === this.#edits) this.#drawCode(answer);
+  }
+
+  /** Show the code in each language, a CallError, or null for incomplete rows. */
+  #drawCode(answer) {
+    const code = answer?.[this.#language] ?? null;
+    const choose = (language) => {
+      this.#language = language;
+      this.#drawCode(answer);
+    };
+    const bar = [
+      h("h3", {}, texts.code),
+      toggle(texts.language, texts.languages, Object.keys(texts.languages), this.#language, choose),
+      h("span", { class: "gap" }),
+      code && copyButton(texts.copy, code),
+    ];
+    const content =
+      answer instanceof Error
+        ? errorBox(
+            answer,
+            button(texts.retry, () => this.#writeCode()),
+          )
+        : codeView(answer, code);
+    this.#codePane.inert = false;
+    redraw(this.#codePane, h("div", { class: "bar" }, bar), content);
+  }
+}
+
+customElements.define("transaction-page", TransactionPage);
+
+function codeView(answer, code) {
+  const hint = (text) => h("p", { class: "hint" }, text);
+  if (!code) return hint(answer ? texts.noPrefixInEtcdctl : texts.incomplete);
+  const omitted =
+    code.length > SHOWN_CHARACTERS && h("em", {}, texts.omitted(code.length - SHOWN_CHARACTERS));
+  const attributes = { class: "value", tabindex: 0, role: "group", "aria-label": texts.code };
+  return [
+    code.startsWith("kvorumctl") && hint(texts.noLeaseInEtcdctl),
+    h("pre", attributes, plain(code.slice(0, SHOWN_CHARACTERS)), omitted),
+  ];
+}

@@ -1,0 +1,186 @@
+"""Writes a transaction of the builder as a command of etcdctl, as Python and as Go."""
+
+import re
+from typing import Final, NamedTuple
+
+from kvorum.console.calls import Answer
+from kvorum.console.clusters import PageCall
+from kvorum.console.transaction import Draft, DraftComparison, DraftStep
+
+
+class _Names(NamedTuple):
+    etcdctl: str
+    python: str
+    go: str
+
+
+_NAMES: Final = {
+    "value": _Names("value", "value", "Value"),
+    "version": _Names("version", "version", "Version"),
+    "create_revision": _Names("create", "create_revision", "CreateRevision"),
+    "mod_revision": _Names("mod", "mod_revision", "ModRevision"),
+    "lease": _Names("lease", "lease_of", "LeaseValue"),
+    "put": _Names("put", "Put", "OpPut"),
+    "get": _Names("get", "Get", "OpGet"),
+    "delete": _Names("del", "Delete", "OpDelete"),
+}
+_ESCAPES: Final = {byte: f"\\x{byte:02x}" for byte in (*range(32), *range(127, 256))} | {
+    ord("\n"): "\\n",
+    ord('"'): '\\"',
+    ord("\\"): "\\\\",
+}
+_PYTHON: Final = """\
+from kvorum.client import {names}
+
+with Client("localhost:2379") as etcd:
+    result = etcd.txn({arguments}
+    )
+    print(result.succeeded, result.results)
+"""
+_GO: Final = """\
+package main
+
+import (
+\t"context"
+\t"fmt"
+\t"log"
+\t"time"
+
+\tclientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func main() {{
+\tetcd, err := clientv3.NewFromURL("localhost:2379")
+\tif err != nil {{
+\t\tlog.Fatal(err)
+\t}}
+\tdefer etcd.Close()
+\tctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+\tdefer cancel()
+
+\tresult, err := etcd.Txn(ctx){calls}.Commit()
+\tif err != nil {{
+\t\tlog.Fatal(err)
+\t}}
+\tfmt.Println(result.Succeeded, result.Responses)
+}}
+"""
+
+
+async def write_code(call: PageCall) -> Answer:
+    """Return the code in each language. ``etcdctl`` is None if a prefix is compared, which it cannot do."""
+    draft = Draft(call)
+    return {"etcdctl": _etcdctl(draft), "python": _python(draft), "go": _go(draft)}
+
+
+def _quoted(data: bytes) -> str:
+    """Return a literal of ASCII that all three languages read as these bytes."""
+    return f'"{data.decode("latin-1").translate(_ESCAPES)}"'
+
+
+def _etcdctl(draft: Draft) -> str | None:
+    if any(one.is_prefix for one in draft.when):
+        return None
+    # etcdctl panics at the comparison of a lease, because it passes the ID on as a string.
+    program = "kvorumctl" if any(one.target == "lease" for one in draft.when) else "etcdctl"
+    lines = [f"{program} txn <<'END'", *map(_etcdctl_comparison, draft.when), ""]
+    lines += [*map(_etcdctl_step, draft.then), "", *map(_etcdctl_step, draft.otherwise), "", "END", ""]
+    return "\n".join(lines)
+
+
+def _etcdctl_comparison(one: DraftComparison) -> str:
+    operand = one.operand
+    if isinstance(operand, int):
+        operand = format(operand, "x" if one.target == "lease" else "d").encode()
+    return f"{_NAMES[one.target].etcdctl}({_quoted(one.key)}) {one.relation} {_quoted(operand)}"
+
+
+def _etcdctl_step(step: DraftStep) -> str:
+    words = _present(
+        (step.is_prefix, "--prefix"),
+        (step.limit, f"--limit={step.limit}"),
+        (step.lease, f"--lease={step.lease:x}"),
+        (step.keeps_lease, "--ignore-lease"),
+        (step.key.startswith(b"-") or step.value.startswith(b"-"), "--"),
+        (True, _quoted(step.key)),
+        (step.action == "put", _quoted(step.value)),
+    )
+    return " ".join([_NAMES[step.action].etcdctl, *words])
+
+
+def _python(draft: Draft) -> str:
+    blocks = {
+        "when": [*map(_python_comparison, draft.when)],
+        "then": [*map(_python_step, draft.then)],
+        "otherwise": [*map(_python_step, draft.otherwise)],
+    }
+    names = {"Client"}
+    arguments = ""
+    for name, lines in blocks.items():
+        names.update(called for line in lines for called in re.findall(r"(\w+)\(", line.partition('"')[0]))
+        items = "".join(f"\n            {line}," for line in lines)
+        arguments += f"\n        {name}=[{items}\n        ]," if lines else ""
+    return _PYTHON.format(names=", ".join(sorted(names)), arguments=arguments)
+
+
+def _python_text(data: bytes, *, is_prefix: bool = False) -> str:
+    literal = ("" if data.isascii() else "b") + _quoted(data)
+    return f"prefix({literal})" if is_prefix else literal
+
+
+def _python_comparison(one: DraftComparison) -> str:
+    subject = f"{_NAMES[one.target].python}({_python_text(one.key, is_prefix=one.is_prefix)})"
+    operand = _python_text(one.operand) if isinstance(one.operand, bytes) else _number(one)
+    return f"{subject} {'==' if one.relation == '=' else one.relation} {operand}"
+
+
+def _python_step(step: DraftStep) -> str:
+    arguments = _present(
+        (True, _python_text(step.key, is_prefix=step.is_prefix)),
+        (step.action == "put", _python_text(step.value)),
+        (step.limit, f"limit={step.limit}"),
+        (step.lease, f"lease={step.lease:#x}"),
+        (step.keeps_lease, "keep_lease=True"),
+    )
+    return f"{_NAMES[step.action].python}({', '.join(arguments)})"
+
+
+def _go(draft: Draft) -> str:
+    blocks = {
+        "If": map(_go_comparison, draft.when),
+        "Then": map(_go_step, draft.then),
+        "Else": map(_go_step, draft.otherwise),
+    }
+    calls = ""
+    for name, lines in blocks.items():
+        items = "".join(f"\n\t\t{line}," for line in lines)
+        calls += f".{name}({items}\n\t)" if items else ""
+    return _GO.format(calls=calls)
+
+
+def _go_comparison(one: DraftComparison) -> str:
+    subject = f"clientv3.{_NAMES[one.target].go}({_quoted(one.key or bytes(1))})"
+    if one.is_prefix:  # the member refuses an empty key, and the Go client does not replace it here
+        subject += ".WithPrefix()" if one.key else '.WithRange("\\x00")'
+    operand = _quoted(one.operand) if isinstance(one.operand, bytes) else _number(one)
+    return f'clientv3.Compare({subject}, "{one.relation}", {operand})'
+
+
+def _go_step(step: DraftStep) -> str:
+    arguments = _present(
+        (True, _quoted(step.key)),
+        (step.action == "put", _quoted(step.value)),
+        (step.is_prefix, "clientv3.WithPrefix()"),
+        (step.limit, f"clientv3.WithLimit({step.limit})"),
+        (step.lease, f"clientv3.WithLease({step.lease:#x})"),
+        (step.keeps_lease, "clientv3.WithIgnoreLease()"),
+    )
+    return f"clientv3.{_NAMES[step.action].go}({', '.join(arguments)})"
+
+
+def _number(one: DraftComparison) -> str:
+    return format(one.operand, "#x" if one.target == "lease" else "d")
+
+
+def _present(*parts: tuple[object, str]) -> list[str]:
+    return [text for condition, text in parts if condition]
