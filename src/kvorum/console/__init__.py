@@ -27,6 +27,11 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     members.py     the members and their status
     inspect.py     calls of the service that only members of Kvorum have
     revision_times.py  the revision at a time
+    charts.py      the stream of points for the charts
+    readings.py    rates and durations from samples or from /metrics
+    member_http.py HTTP/1.1 requests to members
+    v2_keys.py     keys and directories of the v2 API
+    v2_client.py   the requests and errors of that API
     static/        the pages: ES modules that the browser runs as they are; app.js is the first
 """
 

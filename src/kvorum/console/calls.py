@@ -36,6 +36,7 @@ _STATUSES: Final = {
     "compacted": 410,
     "long_history": 413,
     "needs_kvorum": 501,
+    "no_v2": 501,
     "refused": 502,  # any other error of a member
     "unavailable": 503,
     "uncertain": 503,  # a write may have happened

@@ -155,3 +155,22 @@ TRANSACTION_BYTES: Final = 2 * 1024 * 1024
 """All keys and values of a transaction. Members accept 1.5 MiB by default."""
 TRANSACTION_KEYS: Final = 100
 """The largest limit of a step that reads a prefix. The member sends each whole value."""
+# --- charts and v2 keys -------------------------------------------------------------------------------------
+CHART_SECONDS: Final = 5.0
+"""Time between two readings of each member. Members of Kvorum take their samples as often."""
+FIRST_CHART_SECONDS: Final = 1.0
+"""Time until the second reading. A rate needs two readings of ``/metrics``."""
+HTTP_BYTES: Final = 10 * 1024 * 1024
+"""The part of a member's HTTP response that is read. Each v2 value fits, or about 100,000 short entries."""
+V2_SECONDS: Final = 20.0
+"""Time for a request of the v2 API. A member makes the whole listing before it answers."""
+V2_REST_SECONDS: Final = 0.5
+"""The shortest pause between two reads of the open node."""
+V2_BYTES_PER_SECOND: Final = 250_000
+"""The pause is a second longer for this much of a listing, because the API has no parts of listings."""
+V2_KEY_BYTES: Final = 4096
+"""A key, or a user with the password. Both are in the head of a request."""
+V2_VALUE_BYTES: Final = 1536 * 1024
+"""A value that is written. etcd accepts v2 values that are so large that it cannot start again."""
+V2_TTL_SECONDS: Final = 2**31 - 1
+"""A TTL. Members count nanoseconds in 64 bits, so a far longer one would end in the past."""

@@ -14,6 +14,7 @@ from kvorum.console import (
     deleted,
     events,
     history,
+    charts,
     keys,
     members,
     revision_times,
@@ -22,6 +23,7 @@ from kvorum.console import (
     transaction,
     transaction_code,
     values,
+    v2_keys,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -47,6 +49,8 @@ READS: Final[dict[str, CallHandler]] = {
     "events": events.follow,
     "members": members.list_members,
     "revision_at": revision_times.revision_at,
+    "charts": charts.follow,
+    "v2_node": v2_keys.follow,
 }
 
 WRITES: Final[dict[str, CallHandler]] = {
@@ -56,6 +60,8 @@ WRITES: Final[dict[str, CallHandler]] = {
     "delete_batch": bulk_write.delete_batch,
     "copy_batch": bulk_write.copy_batch,
     "import_batch": bulk_write.import_batch,
+    "v2_put": v2_keys.put,
+    "v2_delete": v2_keys.delete,
 }
 """A read-only console refuses these."""
 

@@ -1,0 +1,133 @@
+"""A member's metrics at one moment, and the point of the charts that two such readings give."""
+
+import math
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from itertools import accumulate
+from typing import Final, NamedTuple, final
+
+from kvorum.console.calls import Answer
+from kvorum.proto.inspect_pb2 import DurationCounts, Sample
+
+_READS: Final = ("Range", "RangeStream")
+_WRITES: Final = ("Put", "DeleteRange", "Txn", "ReadonlyTxn")
+_LINE: Final = re.compile(r"^(\w+)(?:\{(.{0,300})\})? (\d{1,20}(?:\.\d+)?(?:e[+-]\d\d)?)$", re.MULTILINE)
+_METHOD: Final = re.compile(r'\b(?:grpc_method|type)="(\w+)"')
+_BOUND: Final = re.compile(r'\ble="(\d{1,9}(?:\.\d+)?(?:e-\d\d)?|\+Inf)"')
+
+
+@final
+class Timings(NamedTuple):
+    """A histogram. ``within`` has the number of durations up to each bound, and up to infinity."""
+
+    within: dict[float, float]
+    total_seconds: float
+
+
+@final
+class Reading(NamedTuple):
+    """The metrics by the names of their charts. ``run`` changes when the member restarts."""
+
+    run: float
+    seconds: float
+    counts: dict[str, float]
+    timings: dict[str, Timings]
+    levels: dict[str, float]
+
+
+def from_sample(sample: Sample, run: int) -> Reading:
+    """Return the reading for a sample that a member of Kvorum has recorded."""
+    return Reading(
+        run,
+        sample.uptime_ms / 1000,
+        {"reads": sample.reads, "writes": sample.writes},
+        {name: _timings(getattr(sample, name)) for name in ("read_latency", "write_latency", "fsync")},
+        {"size": sample.size, "size_in_use": sample.size_in_use, "watchers": sample.watchers},
+    )
+
+
+def _timings(durations: DurationCounts) -> Timings:
+    within: dict[float, float] = {math.inf: sum(durations.counts)}
+    within.update((0.001 * 2**at, count) for at, count in enumerate(accumulate(durations.counts[:-1])))
+    return Timings(within, durations.total_seconds)
+
+
+def from_metrics(text: str, seconds: float) -> Reading:
+    """Return the reading for the text of ``/metrics``."""
+    metrics = _MetricLines(text)
+    started, latency = "grpc_server_started_total", "etcd_server_request_duration_seconds"
+    if not metrics.total(f"{latency}_count"):
+        latency = "grpc_server_handling_seconds"  # older releases have only this, with --metrics=extensive
+    timings = {"fsync": metrics.timings("etcd_disk_wal_fsync_duration_seconds")}
+    if metrics.total(f"{latency}_count"):
+        timings["read_latency"] = metrics.timings(latency, ("Range",))
+        timings["write_latency"] = metrics.timings(latency, _WRITES)
+    return Reading(
+        metrics.total("process_start_time_seconds"),
+        seconds,
+        {"reads": metrics.total(started, _READS), "writes": metrics.total(started, _WRITES)},
+        timings,
+        {
+            "size": metrics.total("etcd_mvcc_db_total_size_in_bytes"),
+            "size_in_use": metrics.total("etcd_mvcc_db_total_size_in_use_in_bytes"),
+            "watchers": metrics.total("etcd_debugging_mvcc_watcher_total"),
+        },
+    )
+
+
+@final
+class _MetricLines:
+    """The text format of Prometheus. ``methods`` selects the lines of some requests."""
+
+    def __init__(self, text: str) -> None:
+        self._lines: Final[defaultdict[str, list[tuple[str, float]]]] = defaultdict(list)
+        for name, labels, value in _LINE.findall(text):
+            self._lines[name].append((labels, float(value)))
+
+    def total(self, name: str, methods: Collection[str] = ()) -> float:
+        return sum(value for _, value in self._select(name, methods))
+
+    def timings(self, name: str, methods: Collection[str] = ()) -> Timings:
+        within = defaultdict(float, {math.inf: 0.0})
+        for labels, value in self._select(f"{name}_bucket", methods):
+            if bound := _BOUND.search(labels):
+                within[float(bound[1])] += value
+        return Timings(dict(within), self.total(f"{name}_sum", methods))
+
+    def _select(self, name: str, methods: Collection[str]) -> Iterator[tuple[str, float]]:
+        for labels, value in self._lines[name]:
+            if not methods or ((method := _METHOD.search(labels)) and method[1] in methods):
+                yield labels, value
+
+
+def point(before: Reading | None, after: Reading) -> Answer:
+    """Return the levels, and the rates and durations since ``before``. After a restart, only the levels."""
+    if (
+        before is None
+        or before.run != after.run
+        or before.seconds >= after.seconds
+        or any(count < before.counts[name] for name, count in after.counts.items())
+    ):
+        return {**after.levels, "is_first": True}
+    found: Answer = dict(after.levels)
+    for name, count in after.counts.items():
+        found[name] = round((count - before.counts[name]) / (after.seconds - before.seconds), 2)
+    for name, timings in after.timings.items():
+        former = before.timings.get(name, Timings({}, 0.0))
+        within = {bound: count - former.within.get(bound, 0) for bound, count in timings.within.items()}
+        if within[math.inf] > 0:
+            mean = (timings.total_seconds - former.total_seconds) / within[math.inf]
+            found[name] = {"mean": round(mean, 6), "p99": round(_percentile(within, 0.99), 6)}
+    return found
+
+
+def _percentile(within: dict[float, float], share: float) -> float:
+    """Estimate a percentile as Prometheus does: linearly within its bucket, and at most the last bound."""
+    rank = share * within[math.inf]
+    lower = below = 0.0
+    for bound, count in sorted(within.items())[:-1]:
+        if count >= rank:
+            return lower + (bound - lower) * (rank - below) / (count - below)
+        lower, below = bound, count
+    return lower

@@ -1,0 +1,39 @@
+"""Requests of the v2 API that prepare and check the tests of the console."""
+
+import json
+from contextlib import closing
+from http.client import HTTPConnection
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from tests.support.process import Member
+
+
+def _send(member: Member, method: str, path: str, body: str, kind: str) -> Any:
+    with closing(HTTPConnection(member.endpoint, timeout=60)) as connection:
+        connection.request(method, quote(path), body, {"Content-Type": f"application/{kind}"})
+        response = connection.getresponse()
+        assert response.status in (200, 201) or (method, response.status) == ("GET", 404), response.read()
+        return json.loads(response.read() or "{}")
+
+
+def v2_set(member: Member, key: str, **fields: object) -> None:
+    """Write a key."""
+    _send(member, "PUT", f"/v2/keys{key}", urlencode(fields), "x-www-form-urlencoded")
+
+
+def v2_get(member: Member, key: str) -> Any:
+    """Return the node of a key, or None."""
+    return _send(member, "GET", f"/v2/keys{key}", "", "json").get("node")
+
+
+def enable_v2_users(member: Member) -> None:
+    """Let "ada" use /app/, and guests nothing. Each password is "sécret"."""
+    for path, body in {
+        "roles/guest": {"role": "guest"},
+        "roles/app": {"role": "app", "permissions": {"kv": {"read": ["/app/*"], "write": ["/app/*"]}}},
+        "users/root": {"user": "root", "password": "sécret"},
+        "users/ada": {"user": "ada", "password": "sécret", "roles": ["app"]},
+        "enable": {},
+    }.items():
+        _send(member, "PUT", f"/v2/auth/{path}", json.dumps(body), "json")
