@@ -232,7 +232,7 @@ class KeyEditor extends HTMLElement {
 customElements.define("key-editor", KeyEditor);
 
 /** Return the `text` and `lineEnd` of a value, or null if a text area cannot show it or keep its bytes. */
-function editableText(value) {
+export function editableText(value) {
   const text = toText(value);
   if (text === null || isSlowToLayOut(text)) return null;
   if (!text.includes("\r")) return { text, lineEnd: "\n" };

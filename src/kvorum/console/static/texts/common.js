@@ -82,6 +82,7 @@ export const texts = {
     long_history: "The history of this prefix is too large to read. Try a longer prefix.",
     needs_kvorum: "Only a member of Kvorum can show this. etcd does not offer the data.",
     offline: "The console does not answer. Check that the member, or kvorum console, is still running.",
+    no_v2: "Start the members with --enable-v2. Kvorum, etcd 3.4 and etcd 3.5 have this API.",
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
     read_only: "This console cannot change anything.",
     refused: "The cluster has refused the call.",
