@@ -18,12 +18,12 @@ from kvorum.console import (
     keys,
     members,
     revision_times,
-    selection,
     search,
     transaction,
     transaction_code,
     values,
     v2_keys,
+    selection,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall

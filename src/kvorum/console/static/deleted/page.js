@@ -92,7 +92,9 @@ class DeletedKeys extends Results {
     if (count > rows.length) {
       const before = link({ page: "keys", key: "", revision: String(revision - 1) }, {}, texts.storeBefore);
       const note = h("td", { colspan: 3 }, texts.moreKeys(rows.length, count), before);
-      this.#rows.append(h("tr", { class: "note" }, h("td", {}, revision), note));
+      this.#rows.append(
+        h("tr", { class: "note" }, h("td", { "data-label": texts.revision }, revision), note),
+      );
     }
     this.#rows.append(...rows.map((row) => this.#row(row, revision)));
   }
@@ -123,7 +125,14 @@ class DeletedKeys extends Results {
     const cell = h("td", { class: "number" }, exists ? existsAgain(key) : restore);
     const name = link({ page: "keys", key, revision: String(revision - 1) }, {}, showShortKey(key));
     this.#actions.push({ key, cell });
-    return h("tr", {}, h("td", {}, revision), h("td", { class: "code" }, name), value, cell);
+    return h(
+      "tr",
+      {},
+      h("td", { "data-label": texts.revision }, revision),
+      h("td", { class: "code" }, name),
+      value,
+      cell,
+    );
   }
 
   async #restore(key, revision, valueCell, actionCell) {
