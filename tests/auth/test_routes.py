@@ -167,6 +167,7 @@ GRPC: Final = {
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": OPEN,
     "/kvorumpb.Inspect/RevisionAt": V3_USER,
     "/kvorumpb.Inspect/Samples": V3_USER,
+    "/kvorumpb.Inspect/TraceRaft": V3_USER,
     "/v3electionpb.Election/Campaign": V3_KEYS,
     "/v3electionpb.Election/Leader": V3_KEYS,
     "/v3electionpb.Election/Observe": V3_KEYS,

@@ -114,6 +114,7 @@ RPC_RULES: Final[dict[str, str]] = {
     _ELECTION + "Resign": INNER_KEYS,
     INSPECT + "Samples": USER,
     INSPECT + "RevisionAt": USER,
+    INSPECT + "TraceRaft": USER,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/List": OPEN,
     "/grpc.health.v1.Health/Watch": OPEN,

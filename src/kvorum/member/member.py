@@ -56,6 +56,7 @@ from kvorum.server.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.node import Node, NodeOptions
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.server.publish import Publisher
+from kvorum.server.raft_trace import RaftTracer
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.recent import RecentPast
 from kvorum.server.snapshot_transfer import SnapshotSink
@@ -302,7 +303,10 @@ class Member:
         node = self.node
         sample = partial(take_sample, node, self._parts.disk_metrics, grpc.call_counters)
         self._recent = RecentPast(node.timers, lambda: node.revision, sample)
-        InspectService(self._recent).register(CheckedMethods(grpc, node, node.cluster, gate))
+        assert self._streams is not None, "installed before"
+        tracer = RaftTracer(self._parts.raft, self._ready, node.timers, self.log)
+        service = InspectService(self._recent, tracer, self._streams)
+        service.register(CheckedMethods(grpc, node, node.cluster, gate))
 
     async def _defragment_if_asked(self) -> None:
         """Defragment the database if ``--bootstrap-defrag-threshold-megabytes`` can be freed."""

@@ -67,3 +67,90 @@ class RevisionAtResponse(_message.Message):
     revision: int
     time_ms: int
     def __init__(self, revision: _Optional[int] = ..., time_ms: _Optional[int] = ...) -> None: ...
+
+class TraceRaftRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class TraceRaftResponse(_message.Message):
+    __slots__ = ("events", "seconds", "skipped", "lost")
+    EVENTS_FIELD_NUMBER: _ClassVar[int]
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    LOST_FIELD_NUMBER: _ClassVar[int]
+    events: _containers.RepeatedCompositeFieldContainer[RaftEvent]
+    seconds: float
+    skipped: int
+    lost: int
+    def __init__(self, events: _Optional[_Iterable[_Union[RaftEvent, _Mapping]]] = ..., seconds: _Optional[float] = ..., skipped: _Optional[int] = ..., lost: _Optional[int] = ...) -> None: ...
+
+class RaftEvent(_message.Message):
+    __slots__ = ("seconds", "state", "sent")
+    SECONDS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SENT_FIELD_NUMBER: _ClassVar[int]
+    seconds: float
+    state: RaftState
+    sent: _containers.RepeatedCompositeFieldContainer[RaftMessage]
+    def __init__(self, seconds: _Optional[float] = ..., state: _Optional[_Union[RaftState, _Mapping]] = ..., sent: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ...) -> None: ...
+
+class RaftState(_message.Message):
+    __slots__ = ("role", "term", "vote", "leader", "granted", "refused", "first", "last", "stored", "committed", "applied", "terms", "changes", "voters", "outgoing", "learners")
+    class TermsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    VOTE_FIELD_NUMBER: _ClassVar[int]
+    LEADER_FIELD_NUMBER: _ClassVar[int]
+    GRANTED_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    STORED_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    APPLIED_FIELD_NUMBER: _ClassVar[int]
+    TERMS_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    VOTERS_FIELD_NUMBER: _ClassVar[int]
+    OUTGOING_FIELD_NUMBER: _ClassVar[int]
+    LEARNERS_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    term: int
+    vote: int
+    leader: int
+    granted: _containers.RepeatedScalarFieldContainer[int]
+    refused: _containers.RepeatedScalarFieldContainer[int]
+    first: int
+    last: int
+    stored: int
+    committed: int
+    applied: int
+    terms: _containers.ScalarMap[int, int]
+    changes: _containers.RepeatedScalarFieldContainer[int]
+    voters: _containers.RepeatedScalarFieldContainer[int]
+    outgoing: _containers.RepeatedScalarFieldContainer[int]
+    learners: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, role: _Optional[str] = ..., term: _Optional[int] = ..., vote: _Optional[int] = ..., leader: _Optional[int] = ..., granted: _Optional[_Iterable[int]] = ..., refused: _Optional[_Iterable[int]] = ..., first: _Optional[int] = ..., last: _Optional[int] = ..., stored: _Optional[int] = ..., committed: _Optional[int] = ..., applied: _Optional[int] = ..., terms: _Optional[_Mapping[int, int]] = ..., changes: _Optional[_Iterable[int]] = ..., voters: _Optional[_Iterable[int]] = ..., outgoing: _Optional[_Iterable[int]] = ..., learners: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class RaftMessage(_message.Message):
+    __slots__ = ("type", "to", "term", "index", "committed", "count", "reject")
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    TO_FIELD_NUMBER: _ClassVar[int]
+    TERM_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    REJECT_FIELD_NUMBER: _ClassVar[int]
+    type: str
+    to: int
+    term: int
+    index: int
+    committed: int
+    count: int
+    reject: bool
+    def __init__(self, type: _Optional[str] = ..., to: _Optional[int] = ..., term: _Optional[int] = ..., index: _Optional[int] = ..., committed: _Optional[int] = ..., count: _Optional[int] = ..., reject: _Optional[bool] = ...) -> None: ...

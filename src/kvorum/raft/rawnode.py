@@ -446,6 +446,11 @@ class RawNode:
     # --- state --------------------------------------------------------------------------------------------
 
     @property
+    def core(self) -> Raft:
+        """The state machine itself, for observers. They must not change it."""
+        return self._raft
+
+    @property
     def id(self) -> int:
         """This member's ID."""
         return self._raft.id

@@ -37,6 +37,8 @@ from kvorum.wal.wal import Batch
 
 Written = Callable[[BaseException | None, float], None]
 """Called with the error, or None, and the duration in seconds."""
+Observer = Callable[[Sequence[Message]], None]
+"""Called with messages before they are sent, and with none after the rounds of a turn. It must not raise."""
 
 
 class BatchWriter(Protocol):
@@ -101,6 +103,19 @@ class DurableLog(Protocol):
 
 
 @final
+class _ObservedTransport:
+    """Shows messages to an observer before it sends them."""
+
+    def __init__(self, transport: MessageSender, observer: Observer) -> None:
+        self._transport: Final = transport
+        self._observer: Final = observer
+
+    def send(self, messages: Sequence[Message]) -> None:
+        self._observer(messages)
+        self._transport.send(messages)
+
+
+@final
 class ReadyLoop:
     """Drives Raft in the order described above. Its only state is the position within a round.
 
@@ -122,7 +137,9 @@ class ReadyLoop:
         self._raft: Final = raft
         self._wal: Final = wal
         self._writer: Final = writer
-        self._transport: Final = transport
+        self._plain_transport: Final = transport
+        self._transport = transport
+        self._observer: Observer | None = None
         self._clock: Final = clock
         self._call_soon: Final = call_soon
         self._fatal: Final = fatal
@@ -144,6 +161,13 @@ class ReadyLoop:
         self._proposals = proposals
         self._reads = reads
         self._machine = machine
+
+    def set_observer(self, observer: Observer | None) -> None:
+        """Attach an observer (``server/raft_trace.py``), or detach it."""
+        self._observer = observer
+        self._transport = self._plain_transport
+        if observer is not None:
+            self._transport = _ObservedTransport(self._plain_transport, observer)
 
     def schedule_round(self) -> None:
         """Run a round at the end of this loop turn; further calls in the same turn have no effect."""
@@ -217,6 +241,8 @@ class ReadyLoop:
                 self._handle_ready(self._raft.ready())
             else:
                 break
+        if self._observer is not None:
+            self._observer(())
 
     def _pass_input_to_raft(self) -> None:
         """Pass the proposals and read requests queued since the last round to Raft."""

@@ -1,12 +1,15 @@
 """The service ``kvorumpb.Inspect``: what the console shows of a member beyond etcd's API."""
 
+import asyncio
 from typing import Final, final
 
 from kvorum.api.gate import INSPECT
+from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods
 from kvorum.proto import inspect_pb2 as pb
-from kvorum.rpc.grpc import UnaryCall
+from kvorum.rpc.grpc import StreamCall, UnaryCall
 from kvorum.rpc.small_requests import parse_small
+from kvorum.server.raft_trace import RaftTracer
 from kvorum.server.recent import RecentPast
 
 
@@ -14,13 +17,16 @@ from kvorum.server.recent import RecentPast
 class InspectService:
     """The handlers. Their answers contain no keys and no values, so each user may call them."""
 
-    def __init__(self, recent: RecentPast) -> None:
+    def __init__(self, recent: RecentPast, tracer: RaftTracer, streams: LongLivedStreams) -> None:
         self._recent: Final = recent
+        self._tracer: Final = tracer
+        self._streams: Final = streams
 
     def register(self, methods: Methods) -> None:
         """Register the handlers."""
         methods.unary(INSPECT + "Samples", self._samples)
         methods.unary(INSPECT + "RevisionAt", self._revision_at)
+        methods.stream(INSPECT + "TraceRaft", self._trace_raft, "server_stream")
 
     def _samples(self, call: UnaryCall, body: bytes) -> None:
         request = parse_small(pb.SamplesRequest, body)
@@ -29,3 +35,12 @@ class InspectService:
     def _revision_at(self, call: UnaryCall, body: bytes) -> None:
         time_ms, revision = self._recent.revision_at(parse_small(pb.RevisionAtRequest, body).time_ms)
         call.reply(pb.RevisionAtResponse(revision=revision, time_ms=time_ms).SerializeToString())
+
+    async def _trace_raft(self, call: StreamCall) -> None:
+        with self._streams.track(call):
+            await call.read()  # the request has no fields
+            self._tracer.add(call)
+            try:
+                await asyncio.Event().wait()  # the end of the call cancels this
+            finally:
+                self._tracer.remove(call)
