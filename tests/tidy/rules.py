@@ -100,9 +100,9 @@ PACKAGES: Final = {
         "cli", "raft", "wal", "snapshot", "mvcc", "cluster", "server", "member", "migrate", "v2", "v2/store",
     ),
     "sim": _package(
-        "runs whole members from one seed, and calls their API as a client does",
+        "runs whole members from one seed, and calls their API as a client does; records for the console",
         "raft", "wal", "mvcc", "v2", "v2/store", "apply", "watch", "lease", "cluster", "server", "member",
-        "migrate",
+        "migrate", "console",
         "snapshot", "config", "api", "rpc", "peer", "tls",
     ),
     "main": _package("the entry point", "config", "member", "rpc", "proxy", "discovery", "console"),

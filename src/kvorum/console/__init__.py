@@ -32,6 +32,9 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     member_http.py HTTP/1.1 requests to members
     v2_keys.py     keys and directories of the v2 API
     v2_client.py   the requests and errors of that API
+    raft.py        what Raft does on all members, as one stream
+    raft_events.py the events of that stream
+    simulator.py   a run of the simulator, as the same events
     static/        the pages: ES modules that the browser runs as they are; app.js is the first
 """
 

@@ -35,6 +35,7 @@ _STATUSES: Final = {
     "conflict": 409,
     "compacted": 410,
     "long_history": 413,
+    "simulator": 500,
     "needs_kvorum": 501,
     "no_v2": 501,
     "refused": 502,  # any other error of a member

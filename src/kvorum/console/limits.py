@@ -174,3 +174,28 @@ V2_VALUE_BYTES: Final = 1536 * 1024
 """A value that is written. etcd accepts v2 values that are so large that it cannot start again."""
 V2_TTL_SECONDS: Final = 2**31 - 1
 """A TTL. Members count nanoseconds in 64 bits, so a far longer one would end in the past."""
+# --- Raft ---------------------------------------------------------------------------------------------------
+RAFT_MESSAGE_SECONDS: Final = 0.1
+"""The interval between two messages to the page. Members send their events as often."""
+RAFT_ORDER_SECONDS: Final = 0.3
+"""How long an event waits for earlier events of other members."""
+RAFT_WAITING_EVENTS: Final = 4000
+"""Events that wait for the page: some seconds of a busy cluster. With more, the stream ends."""
+RAFT_CLOCK_RESPONSES: Final = 100
+"""Responses of which the fastest gives the difference to a member's clock. Clocks drift little in 10 s."""
+RAFT_STATUS_SECONDS: Final = 0.5
+"""The pause between two calls to a member that sends no trace. An election timeout is twice as long."""
+RAFT_MEMBERS_SECONDS: Final = 2.0
+"""The pause between two searches for new members."""
+RAFT_NAME_CHARACTERS: Final = 256
+"""The part of a member's name that the page gets. A host name fits."""
+SIMULATOR_SECONDS: Final = 120
+"""The longest run of the simulator, with the time that the page takes to read it. Most take a few seconds."""
+SIMULATOR_BYTES: Final = 32 * 1024 * 1024
+"""The longest recording, all of which the page keeps. Most have 1 to 10 MB."""
+SIMULATOR_LINE_BYTES: Final = 1024 * 1024
+"""The longest part of a recording. Most have less than 100 kB."""
+SIMULATOR_NICENESS: Final = 5
+"""How much lower the simulator's priority is. A member on the same core gets three quarters of the time."""
+SIMULATOR_EXIT_SECONDS: Final = 5.0
+"""How long a cancelled simulator may take to remove its files."""

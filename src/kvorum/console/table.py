@@ -17,6 +17,7 @@ from kvorum.console import (
     charts,
     keys,
     members,
+    raft,
     revision_times,
     search,
     transaction,
@@ -24,6 +25,8 @@ from kvorum.console import (
     values,
     v2_keys,
     selection,
+    selection,
+    simulator,
 )
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
@@ -48,6 +51,8 @@ READS: Final[dict[str, CallHandler]] = {
     "deleted": deleted.list_deleted,
     "events": events.follow,
     "members": members.list_members,
+    "raft": raft.follow,
+    "simulate": simulator.simulate,
     "revision_at": revision_times.revision_at,
     "charts": charts.follow,
     "v2_node": v2_keys.follow,

@@ -32,6 +32,7 @@ links fail. The same seed always gives the same trace.
 | ``raft_invariants.py`` | checks Raft's safety properties across members, after every step |
 | ``linearizability.py`` | a second check: searches for a linearization of each key, without using the log |
 | ``run.py`` | runs one seed from start to verdict |
+| ``recording.py`` | records a run for the console |
 | ``replaying.py`` | applies the whole log again, to a fresh store |
 | ``small_steps.py`` | makes requests take many steps, although the stores are small |
 | ``injected_bugs.py`` | deliberate bugs that the checkers must find |

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from typing import Any, Final
 
-from kvorum.sim import injected_bugs
+from kvorum.sim import injected_bugs, recording
 from kvorum.sim import profile as profiles
 from kvorum.sim.run import Verdict, run
 from kvorum.sim.source_imports import prefer_source
@@ -26,6 +26,9 @@ def main(arguments: Sequence[str]) -> int:
     except ValueError as error:
         sys.stderr.write(f"error: {error}\n")
         return 2
+    if options.record:
+        _record(options.seed, options.bug, changes)
+        return 0  # the recording has the verdict
     seeds = range(options.seed, options.seed + 1) if options.seeds is None else options.seeds
     if len(seeds) == 1:
         verdict = _run((seeds[0], options.bug, changes, options.verbose))
@@ -41,6 +44,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--bug", choices=sorted(injected_bugs.BUGS), help="switch on a deliberate mistake")
     parser.add_argument("--processes", type=int, default=1, help="how many seeds to run at a time")
     parser.add_argument("--verbose", action="store_true", help="print the whole trace")
+    parser.add_argument(
+        "--record", action="store_true", help="print the run of --seed as JSON, for the console"
+    )
     parser.add_argument(
         "--set", action="append", default=[], metavar="FIELD=VALUE", help="change a field of the profile"
     )
@@ -81,6 +87,15 @@ def _run(task: tuple[int, str | None, dict[str, Any], bool]) -> Verdict:
     if bug is not None:
         return injected_bugs.run_with(bug, seed, changes, echo=echo)
     return run(seed, profiles.adjusted(profiles.draw(seed), changes), echo=echo)
+
+
+def _record(seed: int, bug_name: str | None, changes: dict[str, Any]) -> None:
+    if bug_name is None:
+        recording.record(seed, profiles.adjusted(profiles.draw(seed), changes))
+        return
+    bug = injected_bugs.BUGS[bug_name]
+    with injected_bugs.switched_on(bug):
+        recording.record(seed, bug.profile_with(changes))
 
 
 def _run_many(seeds: range, options: argparse.Namespace, changes: dict[str, Any]) -> int:

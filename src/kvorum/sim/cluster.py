@@ -78,6 +78,8 @@ class SimulatedCluster:
         self.id = 0
         self._tasks: Final[list[asyncio.Task[object]]] = []
         self.on_crash: Callable[[SimulatedMember], None] = lambda member: None
+        self.observer: Callable[[SimulatedMember, Message | None], None] = lambda member, message: None
+        """Sees each step and each message of a member before the checkers do (``recording.py``)."""
 
     # --- members --------------------------------------------------------------------------------------------
 
@@ -230,6 +232,16 @@ class SimulatedCluster:
             node = running.node
             running.process.call_soon(lambda: node.run_or_stop_member(lambda: notify(sender)))
 
+    def stepped(self, member: SimulatedMember) -> None:
+        """Check a member after one of its steps."""
+        self.observer(member, None)
+        self.raft_checker.check(member)
+
+    def sent(self, member: SimulatedMember, message: Message) -> None:
+        """Check a message that a member sends."""
+        self.observer(member, message)
+        self.raft_checker.sent(member, message)
+
     def applied(self, member: SimulatedMember, entry: Entry) -> None:
         """Check an entry that a member is about to apply."""
         if not self.raft_checker.apply(member, entry):
@@ -252,7 +264,7 @@ class SimulatedCluster:
 
     def left(self, member: SimulatedMember) -> None:
         """Stop a member for good, because it learned that it was removed."""
-        self.trace.note(f"{member.name} was removed, and stops")
+        self.trace.fault(f"{member.name} was removed, and stops")
         member.removed = True
         member.crash(power=False)
 
@@ -270,7 +282,7 @@ class SimulatedCluster:
 
     def crashed(self, member: SimulatedMember, *, power: bool) -> None:
         """Crash a member."""
-        self.trace.note(f"{member.name} {'loses its power' if power else 'is killed'}")
+        self.trace.fault(f"{member.name} {'loses its power' if power else 'is killed'}")
         member.crash(power=power)
         self.on_crash(member)
 

@@ -75,6 +75,10 @@ class Bug:
     within: int
     profile: dict[str, Any] = field(default_factory=dict)
 
+    def profile_with(self, changes: dict[str, Any]) -> profiles.Profile:
+        """Return the profile that exposes the bug, with some fields changed."""
+        return profiles.adjusted(profiles.Profile(), {**self.profile, **changes})
+
 
 @contextmanager
 def switched_on(bug: Bug) -> Iterator[None]:
@@ -92,9 +96,8 @@ def run_with(
 ) -> Verdict:
     """Run a seed with a bug, in the bug's profile."""
     bug = BUGS[name]
-    profile = profiles.adjusted(profiles.Profile(), {**bug.profile, **changes})
     with switched_on(bug):
-        return run(seed, profile, echo=echo)
+        return run(seed, bug.profile_with(changes), echo=echo)
 
 
 _ELECTIONS: Final = {

@@ -31,6 +31,7 @@ class _InstantSelector:
         if timeout is None:
             raise DeadlockError
         if timeout > 0:
+            self._loop.before_time_passes()
             self._loop.now += timeout
         self._turns = 0 if timeout > RESOLUTION_SECONDS else self._turns + 1
         if self._turns > _TURNS_WITHOUT_TIME:
@@ -46,6 +47,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
     def __init__(self, failed: Callable[[BaseException], None]) -> None:
         super().__init__()
         self.now = 0.0
+        self.before_time_passes: Callable[[], None] = lambda: None
         self._selector = _InstantSelector(self)
         self._clock_resolution = RESOLUTION_SECONDS
         self.set_debug(False)

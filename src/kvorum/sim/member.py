@@ -114,7 +114,9 @@ class SimulatedMember:
         self.streams: Final[dict[WatchStream, SimulatedWatcher]] = {}
         self._cluster: Final = cluster
         self._trace: Final[Trace] = cluster.trace
-        self.memory: Final = Memory(lambda where: cluster.trace.note(f"{name} runs out of memory in {where}"))
+        self.memory: Final = Memory(
+            lambda where: cluster.trace.fault(f"{name} runs out of memory in {where}")
+        )
 
     def require(self) -> Running:
         """Return the current run. The member must be up."""
@@ -137,7 +139,7 @@ class SimulatedMember:
         self.starts += 1
         rate = 1.0 + cluster.dice.uniform(-1, 1) * cluster.profile.clock_drift
         turn_seconds = cluster.dice.choice((0.0002, 0.001, 0.004)) if cluster.profile.small_steps else 0.0
-        process = Process(cluster.loop, rate, lambda: cluster.raft_checker.check(self), self, turn_seconds)
+        process = Process(cluster.loop, rate, lambda: cluster.stepped(self), self, turn_seconds)
         self.machine.has_power = True
         if cluster.profile.clock_steps:
             self.machine.set_wall_clock()
@@ -172,6 +174,7 @@ class SimulatedMember:
             f"{self.name} started: term {parts.raft.term} last {parts.raft.status().last_index}"
             f" commit {parts.raft.commit} applied {parts.store.consistent_index}"
         )
+        cluster.observer(self, None)
         cluster.raft_checker.started(self, is_durable)
         hub = self.running.node.watch_hub
         hub.on_ready = self._streams_ready
@@ -221,7 +224,7 @@ class SimulatedMember:
 
     def _could_not_start(self, error: Exception) -> None:
         if self.machine.disk.fail_at == 0 or self.machine.disk.capacity_bytes == 0:
-            self._trace.note(f"{self.name} could not start: {type(error).__name__}")
+            self._trace.fault(f"{self.name} could not start: {type(error).__name__}")
             self._cluster.crashed(self, power=True)
             return
         raise ViolationError("recovery", f"{self.name} cannot start: {error}") from error
@@ -240,7 +243,7 @@ class SimulatedMember:
             parts.raft,
             wal,
             writer,
-            transport=ObservedSender(peers.notices, lambda message: cluster.raft_checker.sent(self, message)),
+            transport=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
             clock=process.time,
             call_soon=process.call_soon,
             fatal=self.fail,
@@ -358,7 +361,7 @@ class SimulatedMember:
         running = self.running
         if running is None or running.failed.done():
             return
-        self._trace.note(f"{self.name} failed: {type(error).__name__}")
+        self._trace.fault(f"{self.name} failed: {type(error).__name__}")
         self.memory.repair()
         running.parts.store.backend.forbid_commits()
         running.failed.set_result(error)
@@ -401,7 +404,7 @@ class SimulatedMember:
             self.stopping = True
             self.memory.repair()
             running = self.require()
-            self._trace.note(f"{self.name} is asked to stop")
+            self._trace.fault(f"{self.name} is asked to stop")
             running.process.run(lambda: running.process.create_task(self._end(running)))
 
     async def _end(self, running: Running) -> None:
@@ -425,11 +428,11 @@ class SimulatedMember:
             running.background.shutdown()
             running.parts.close()
         except DISK_ERRORS as error:
-            self._trace.note(f"{self.name} could not close its files: {type(error).__name__}")
+            self._trace.fault(f"{self.name} could not close its files: {type(error).__name__}")
             running.process.end()
             self._cluster.loop.call_soon(self._exit, running, self.machine.disk.fail_at == 0)
             return
-        self._trace.note(f"{self.name} has stopped")
+        self._trace.fault(f"{self.name} has stopped")
         running.process.end()
         self._release_resources(running, power=False)
         self.running = None

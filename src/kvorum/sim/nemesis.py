@@ -85,7 +85,7 @@ class Nemesis:
         """End the storm and repair everything."""
         self._over = True
         cluster = self._cluster
-        cluster.trace.note("the storm is over")
+        cluster.trace.fault("the storm is over")
         network = cluster.network
         network.cuts.clear()
         network.loss = network.duplication = 0.0
@@ -150,7 +150,7 @@ class Nemesis:
         if member is None or member.require().process.paused:
             return
         if self._dice.random() < 0.5:
-            self._cluster.trace.note(f"{member.name} is to stop when it saves a snapshot")
+            self._cluster.trace.fault(f"{member.name} is to stop when it saves a snapshot")
             member.machine.stop_at_save = True
         else:
             member.stop()
@@ -171,7 +171,7 @@ class Nemesis:
         process = member.require().process
         process.paused = True
         seconds = self._duration()
-        self._cluster.trace.note(f"{member.name} is paused for {seconds:.3f}")
+        self._cluster.trace.fault(f"{member.name} is paused for {seconds:.3f}")
 
         def resume() -> None:
             if process.alive and process.paused:
@@ -186,7 +186,7 @@ class Nemesis:
         if member is not None:
             process = member.require().process
             process.busy_seconds = self._dice.choice((0.01, 0.05, 0.2))
-            self._cluster.trace.note(f"{member.name}'s turns take {process.busy_seconds}")
+            self._cluster.trace.fault(f"{member.name}'s turns take {process.busy_seconds}")
 
             def heal() -> None:
                 process.busy_seconds = 0.0
@@ -205,7 +205,7 @@ class Nemesis:
         target = self._random_member()
         if leader is None or target is None or leader is target or leader.require().process.paused:
             return
-        self._cluster.trace.note(f"{leader.name} is to hand over to {target.name}")
+        self._cluster.trace.fault(f"{leader.name} is to hand over to {target.name}")
         running = leader.require()
 
         def hand_over() -> None:
@@ -221,11 +221,11 @@ class Nemesis:
         network, trace = self._cluster.network, self._cluster.trace
         links = links - network.cuts
         network.cuts |= links
-        trace.note(what)
+        trace.fault(what)
 
         def heal() -> None:
             network.cuts -= links
-            trace.note(f"healed: {what}")
+            trace.fault(f"healed: {what}")
 
         self._after(seconds or 0.1 + 2 * self._duration(), heal)
 
@@ -262,7 +262,7 @@ class Nemesis:
         network = self._cluster.network
         network.loss = self._dice.choice((0.02, 0.1, 0.4))
         network.duplication = self._dice.choice((0.0, 0.1))
-        self._cluster.trace.note(f"messages: {network.loss} lost, {network.duplication} doubled")
+        self._cluster.trace.fault(f"messages: {network.loss} lost, {network.duplication} doubled")
 
         def heal() -> None:
             network.loss, network.duplication = self._cluster.profile.loss, 0.0
@@ -272,7 +272,7 @@ class Nemesis:
     def _delay(self) -> None:
         network = self._cluster.network
         network.delay_seconds = self._dice.choice((0.01, 0.05, 0.3))
-        self._cluster.trace.note(f"messages take {network.delay_seconds}")
+        self._cluster.trace.fault(f"messages take {network.delay_seconds}")
 
         def heal() -> None:
             network.delay_seconds = self._cluster.profile.delay_seconds
@@ -284,7 +284,7 @@ class Nemesis:
         network.in_order = False
         network.duplication = self._dice.choice((0.0, 0.2))
         network.delay_seconds = max(network.delay_seconds, 0.02)
-        self._cluster.trace.note("messages come in any order")
+        self._cluster.trace.fault("messages come in any order")
 
         def heal() -> None:
             network.in_order = True
@@ -297,7 +297,7 @@ class Nemesis:
         """Break connections, with or without losing the data in flight."""
         wires = self._cluster.wires
         wires.breaks = self._dice.choice((0.01, 0.05, 0.2))
-        self._cluster.trace.note(f"connections break: {wires.breaks}")
+        self._cluster.trace.fault(f"connections break: {wires.breaks}")
 
         def heal() -> None:
             wires.breaks = 0.0
@@ -311,7 +311,7 @@ class Nemesis:
         if member is not None:
             seconds = 2 * self._duration()
             member.machine.stalled_until = self._cluster.loop.now + seconds
-            self._cluster.trace.note(f"{member.name}'s disk stalls for {seconds:.3f}")
+            self._cluster.trace.fault(f"{member.name}'s disk stalls for {seconds:.3f}")
 
     def _outage(self) -> None:
         """Stall a member's disk, and cut its network once a sync may wait. Both return almost together."""
@@ -327,7 +327,7 @@ class Nemesis:
         if member is not None:
             machine = member.machine
             machine.sync_seconds = self._dice.choice((0.03, 0.2))
-            self._cluster.trace.note(f"{member.name}'s disk takes {machine.sync_seconds}")
+            self._cluster.trace.fault(f"{member.name}'s disk takes {machine.sync_seconds}")
 
             def heal() -> None:
                 machine.sync_seconds = self._cluster.profile.sync_seconds
@@ -338,27 +338,27 @@ class Nemesis:
         member = self._random_member()
         if member is not None:
             member.machine.fail_next_sync = True
-            self._cluster.trace.note(f"{member.name}'s next sync fails")
+            self._cluster.trace.fault(f"{member.name}'s next sync fails")
 
     def _install_error(self) -> None:
         """Cut the power before the next received snapshot has replaced the database."""
         member = self._random_member()
         if member is not None:
             member.machine.fail_next_install = True
-            self._cluster.trace.note(f"{member.name} loses its power when it installs a snapshot")
+            self._cluster.trace.fault(f"{member.name} loses its power when it installs a snapshot")
 
     def _commit_error(self) -> None:
         """Make the database's next commit fail."""
         member = self._random_member()
         if member is not None:
             member.machine.fail_next_commit = self._dice.choice((LOST, KEPT))
-            self._cluster.trace.note(f"{member.name}'s next commit fails: {member.machine.fail_next_commit}")
+            self._cluster.trace.fault(f"{member.name}'s next commit fails: {member.machine.fail_next_commit}")
 
     def _disk_full(self) -> None:
         member = self._random_member()
         if member is not None:
             member.machine.fill()
-            self._cluster.trace.note(f"{member.name}'s disk is full")
+            self._cluster.trace.fault(f"{member.name}'s disk is full")
 
     def _cut_between_calls(self) -> None:
         """Cut the power during one of the member's next operations on its disk."""
@@ -367,7 +367,7 @@ class Nemesis:
             disk = member.machine.disk
             disk.fail_at = self._dice.randrange(12)
             disk.fail_errno = errno.EIO
-            self._cluster.trace.note(f"{member.name} loses its power in {disk.fail_at} calls")
+            self._cluster.trace.fault(f"{member.name} loses its power in {disk.fail_at} calls")
 
 
 def _names(members: list[SimulatedMember]) -> str:

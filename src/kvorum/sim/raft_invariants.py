@@ -54,7 +54,7 @@ SAMPLE: Final = 8
 
 def raft_of(running: "Running") -> Raft:
     """Return the Raft state machine of a member."""
-    return running.parts.raft._raft
+    return running.parts.raft.core
 
 
 def _is_idle(running: "Running") -> bool:

@@ -102,10 +102,10 @@ class Run:
         self._failure: BaseException | None = None
         self._loop: Final = SimulatedLoop(self._fail)
         memory = _MEMORY if os.path.isdir(_MEMORY) else None
-        self._directory: Final = tempfile.mkdtemp(prefix="kvorum-sim-", dir=memory)
-        self._cluster: Final = SimulatedCluster(profile, self._dice, self._directory, self._loop, echo)
-        self._nemesis: Final = Nemesis(self._cluster, random.Random(self._dice.random()))
-        self._cluster.on_crash = self._nemesis.restart_later
+        self.directory: Final = tempfile.mkdtemp(prefix="kvorum-sim-", dir=memory)
+        self.cluster: Final = SimulatedCluster(profile, self._dice, self.directory, self._loop, echo)
+        self._nemesis: Final = Nemesis(self.cluster, random.Random(self._dice.random()))
+        self.cluster.on_crash = self._nemesis.restart_later
         self._clients: list[SimulatedClient] = []
         self._v2_steps: Final[dict[str, list[linearizability.Step]]] = {}
         self._v2_streams: V2Streams | None = None
@@ -133,9 +133,9 @@ class Run:
             random.setstate(state)
             failure = self._failure or failure
             self._cancel_calls()
-            for member in self._cluster.members:
+            for member in self.cluster.members:
                 member.erase()
-            shutil.rmtree(self._directory, ignore_errors=True)
+            shutil.rmtree(self.directory, ignore_errors=True)
             self._loop.close()
             gc.unfreeze()
             gc.collect()  # frees what members froze; without it, a thousand runs take gigabytes
@@ -145,12 +145,12 @@ class Run:
 
     def _cancel_calls(self) -> None:
         """Cancel the tasks of unanswered calls. All members have ended before."""
-        for member in self._cluster.up:
+        for member in self.cluster.up:
             member.require().process.end()
         self._loop.cancel_tasks()
 
     def _make_verdict(self, failure: ViolationError | None) -> Verdict:
-        cluster = self._cluster
+        cluster = self.cluster
         return Verdict(
             seed=self._seed,
             profile=self._profile,
@@ -186,14 +186,14 @@ class Run:
             if self._failure is None:
                 raise
         finally:
-            self._cluster.close()
+            self.cluster.close()
             for task in self._tasks:
                 task.cancel()
 
     # --- the run --------------------------------------------------------------------------------------------
 
     async def _run_phases(self) -> None:
-        cluster, profile = self._cluster, self._profile
+        cluster, profile = self.cluster, self._profile
         cluster.trace.note(f"seed {self._seed}: {profile}")
         cluster.create()
         self._start_workload()
@@ -211,7 +211,7 @@ class Run:
 
     def _start_workload(self) -> None:
         """Start the workload."""
-        cluster, profile, dice = self._cluster, self._profile, self._dice
+        cluster, profile, dice = self.cluster, self._profile, self._dice
         self._clients = [
             SimulatedClient(
                 cluster, f"c{number}", random.Random(dice.random()), user=(ROOT, WORKER)[number % 2]
@@ -261,11 +261,11 @@ class Run:
 
     async def _lose_majority(self) -> None:
         """Kill all members at once. Start the one with the newest log as a cluster of its own."""
-        cluster = self._cluster
+        cluster = self.cluster
         survivor = max(
             self._current_members(), key=lambda member: cluster.raft_checker.newest_entry(member.id)
         )
-        cluster.trace.note(f"all members are killed, and only {survivor.name} comes back")
+        cluster.trace.fault(f"all members are killed, and only {survivor.name} comes back")
         for member in cluster.members:
             member.removed = True
             if member.running is not None:
@@ -280,7 +280,7 @@ class Run:
         profile = self._profile
         if not profile.quota_bytes:
             return
-        for member in self._cluster.up:
+        for member in self.cluster.up:
             size = member.require().node.store.backend.size_without_v2
             if size > profile.quota_bytes + QUOTA_MARGIN_BYTES:
                 raise ViolationError("quota", f"{member.name} holds {size} bytes")
@@ -289,13 +289,13 @@ class Run:
         """Wait until all members have come back, applied everything, and written the commit index."""
         syncs = SETTLE_SYNCS
         if self._profile.tiny_raft:  # a new member may get each entry of the log by itself
-            syncs += max(held.last for held in self._cluster.raft_checker.held.values())
+            syncs += max(held.last for held in self.cluster.raft_checker.held.values())
         until = self._loop.now + SETTLE_SECONDS + syncs * self._profile.sync_seconds
         while True:
             await asyncio.sleep(0.5)
             if self._has_settled():
                 return
-            if self._cluster.oracle.model.alarms and all(task.done() for task in self._tasks):
+            if self.cluster.oracle.model.alarms and all(task.done() for task in self._tasks):
                 await self._repair()  # else no lease could expire
             if self._loop.now > until:
                 raise ViolationError(
@@ -304,11 +304,11 @@ class Run:
 
     async def _repair(self) -> None:
         """Disarm all alarms, so that members accept every request."""
-        await Maintainer(self._cluster, "repair", random.Random(self._dice.random())).repair()
+        await Maintainer(self.cluster, "repair", random.Random(self._dice.random())).repair()
 
     def _describe_unsettled(self) -> str:
         """Describe what has not settled, for the failure message."""
-        cluster = self._cluster
+        cluster = self.cluster
         parts = [f"{member.name} {member.describe()}" for member in cluster.members if member.starts]
         parts += [f"lease {lease} is there" for lease in cluster.oracle.model.leases]
         parts += [f"{watcher.name} waits" for watcher in cluster.watchers if not watcher.is_complete]
@@ -317,10 +317,10 @@ class Run:
         return "; ".join(parts)
 
     def _current_members(self) -> list[SimulatedMember]:
-        return [member for member in self._cluster.members if member.starts and not member.removed]
+        return [member for member in self.cluster.members if member.starts and not member.removed]
 
     def _has_settled(self) -> bool:
-        cluster = self._cluster
+        cluster = self.cluster
         leader = cluster.leader()
         if leader is None or not all(task.done() for task in self._tasks):
             return False
@@ -341,7 +341,7 @@ class Run:
 
     async def _final_requests(self) -> None:
         """Check that every member except learners accepts a write and answers a read."""
-        cluster = self._cluster
+        cluster = self.cluster
         dice = random.Random(self._dice.random())
         client = SimulatedClient(cluster, "last", dice, patience_seconds=LAST_PATIENCE_SECONDS)
         if len(self._current_members()) > 1:  # a lone member's slow disk would cost a cluster its leader
@@ -366,7 +366,7 @@ class Run:
     # --- the verdict ----------------------------------------------------------------------------------------
 
     def _check_all(self) -> None:
-        cluster = self._cluster
+        cluster = self.cluster
         there = self._current_members()
         for watcher in cluster.watchers:
             watcher.check_complete()
@@ -375,7 +375,7 @@ class Run:
         if self._v2_streams is not None:
             self._v2_streams.check()
         self._check_stores(there)
-        replaying.check(cluster, there, self._directory)
+        replaying.check(cluster, there, self.directory)
         self._check_membership(there)
         undecided = linearizability.check(cluster.oracle.operations) + linearizability.check_steps(
             self._v2_steps
@@ -384,7 +384,7 @@ class Run:
 
     def _check_stores(self, there: Sequence[SimulatedMember]) -> None:
         """Check that every store holds the model's keys and that all stores have the same hash."""
-        model = self._cluster.oracle.model
+        model = self.cluster.oracle.model
         expected = {key: message_of(key, now) for key, now in model.keys.items()}
         hashes: dict[str, tuple[int, int]] = {}
         for member in there:
@@ -409,7 +409,7 @@ class Run:
             member.require().node.lessor.check_invariants()
         if len(set(hashes.values())) > 1:
             raise ViolationError("hash-kv", f"the stores differ: {hashes}")
-        self._cluster.trace.note(f"hash {next(iter(hashes.values()), 0)}")
+        self.cluster.trace.note(f"hash {next(iter(hashes.values()), 0)}")
 
     def _check_membership(self, there: Sequence[SimulatedMember]) -> None:
         views = {}

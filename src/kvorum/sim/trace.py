@@ -25,13 +25,14 @@ class ViolationError(Exception):
 class Trace:
     """The trace of one run. ``echo`` also receives each line at once."""
 
-    __slots__ = ("_clock", "_echo", "_hash", "lines", "tail")
+    __slots__ = ("_clock", "_echo", "_hash", "lines", "on_fault", "tail")
 
     def __init__(self, clock: Callable[[], float], echo: Callable[[str], None] | None = None) -> None:
         self._clock: Final = clock
         self._echo: Final = echo
         self._hash: Final = hashlib.blake2b(digest_size=8)
         self.lines = 0
+        self.on_fault: Callable[[str], None] = lambda text: None
         self.tail: Final[deque[str]] = deque(maxlen=TAIL_LINES)
 
     def note(self, text: str) -> None:
@@ -42,6 +43,11 @@ class Trace:
         self.tail.append(line)
         if self._echo is not None:
             self._echo(line)
+
+    def fault(self, text: str) -> None:
+        """Add a line about a fault or its end. The console shows these (``static/texts/raft.js``)."""
+        self.note(text)
+        self.on_fault(text)
 
     @property
     def digest(self) -> str:

@@ -86,6 +86,7 @@ export const texts = {
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
     read_only: "This console cannot change anything.",
     refused: "The cluster has refused the call.",
+    simulator: "The simulator has no result. python -m kvorum.sim runs a seed without the console's limits.",
     unavailable: "The cluster does not answer. Check the endpoints, and look at the members.",
     uncertain: "There was no answer, but the change may have happened. It is safe to try again.",
     unknown_outcome:

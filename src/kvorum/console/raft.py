@@ -1,0 +1,216 @@
+"""The stream of the page of Raft: the events of all members, in the order of the console's clock.
+
+Each message has ``events`` (``raft_events.py``), and the time ``until`` which they are complete. No call
+needs a leader. Once the members are found, the stream also outlasts the failure of all endpoints.
+"""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Final, final
+
+from kvorum.client import AsyncClient, AuthenticationError, EtcdError, Status
+from kvorum.console import inspect, limits
+from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.clusters import PageCall
+from kvorum.console.members import LocatedMember, locate
+from kvorum.console.raft_events import id_text, message_fields, state_fields
+from kvorum.errors import CANCELLED, RESOURCE_EXHAUSTED
+from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
+
+
+async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Yield the messages for the page."""
+    located = await locate(call)
+    order = EventOrder()
+    following = asyncio.create_task(_follow_members(call, located, order))
+    try:
+        while not following.done():
+            yield order.take(order.now() - limits.RAFT_ORDER_SECONDS)
+            await asyncio.sleep(limits.RAFT_MESSAGE_SECONDS)
+        following.result()
+    finally:
+        following.cancel()
+        await asyncio.gather(following, return_exceptions=True)
+
+
+@final
+class EventOrder:
+    """The events that wait for the page."""
+
+    def __init__(self) -> None:
+        self._began: Final = time.perf_counter()  # on Windows, ``monotonic`` may have steps of 16 ms
+        self._events: list[Answer] = []
+        self._has_overflowed = False
+
+    def now(self) -> float:
+        """Return the seconds since the stream has begun."""
+        return time.perf_counter() - self._began
+
+    def add(self, at: float, **fields: object) -> None:
+        """Keep an event."""
+        if len(self._events) < limits.RAFT_WAITING_EVENTS:
+            self._events.append({"at": round(at, 6), **fields})
+        else:
+            self._has_overflowed = True
+
+    def take(self, until: float) -> Answer:
+        """Return the message with the events up to a time. Raises ConsoleError if some are missing."""
+        if self._has_overflowed:
+            raise ConsoleError("unavailable", "the browser reads the events too slowly")
+        self._events.sort(key=lambda event: event["at"])
+        due = [event for event in self._events if event["at"] <= until]
+        del self._events[: len(due)]
+        return {"events": due, "until": until}
+
+
+@final
+class MemberClock:
+    """Converts the times of one trace. The error is the time that the fastest recent response has taken."""
+
+    def __init__(self) -> None:
+        self._differences: Final[deque[float]] = deque(maxlen=limits.RAFT_CLOCK_RESPONSES)
+
+    def difference(self, sent: float, arrived: float) -> float:
+        """Return what to add to the times in a response."""
+        self._differences.append(arrived - sent)
+        return min(self._differences)
+
+
+async def _follow_members(call: PageCall, located: list[LocatedMember], order: EventOrder) -> None:
+    """Keep one feed for each member. Raises EtcdError if the user must log in."""
+    client = call.client.with_timeout(limits.STATUS_SECONDS)
+    feeds: dict[int, _Feed] = {}
+    listed: list[Answer] = []
+    try:
+        while True:
+            _update_feeds(feeds, located, client, order)
+            before, listed = listed, [feed.listing for feed in feeds.values()]
+            if listed != before:
+                order.add(order.now(), members=listed)
+            await asyncio.sleep(limits.RAFT_MEMBERS_SECONDS)
+            try:
+                located = await locate(call)
+            except EtcdError as error:
+                if isinstance(error, AuthenticationError) or error.code == CANCELLED:  # by a logout
+                    raise
+    finally:
+        for feed in feeds.values():
+            feed.task.cancel()
+
+
+def _update_feeds(
+    feeds: dict[int, "_Feed"], located: list[LocatedMember], client: AsyncClient, order: EventOrder
+) -> None:
+    is_whole = all(found.member.peer_urls for found in located)  # a learner gives only its own ID
+    for found in located:
+        if found.member.id not in feeds:
+            feeds[found.member.id] = _Feed(found, client, order)
+        elif is_whole:
+            feeds[found.member.id].update(found)
+    listed = {found.member.id for found in located}
+    for member_id, feed in list(feeds.items()):
+        if feed.task.done():
+            feed.task.result()  # raises the fault
+        # A member that is cut off has an old list. A member that was really removed stops.
+        if is_whole and member_id not in listed and not feed.is_up:
+            feeds.pop(member_id).task.cancel()
+
+
+@final
+class _Feed:
+    """Reads the trace of one member, or else its status at intervals."""
+
+    def __init__(self, found: LocatedMember, client: AsyncClient, order: EventOrder) -> None:
+        self._found = found
+        self._client: Final = client
+        self._order: Final = order
+        self._last_at = 0.0
+        self._state: Answer = {}
+        self._needs_kvorum = False
+        self.is_up: bool | None = None
+        self.task: Final = asyncio.create_task(self._run())
+
+    @property
+    def listing(self) -> Answer:
+        member = self._found.member
+        name = member.name[: limits.RAFT_NAME_CHARACTERS]
+        return {"id": id_text(member.id), "name": name, "is_learner": member.is_learner}
+
+    def update(self, found: LocatedMember) -> None:
+        self._found = found._replace(endpoint=found.endpoint or self._found.endpoint)
+
+    async def _run(self) -> None:
+        self._last_at = self._order.now()  # the page gets the list of members first
+        while True:
+            try:
+                problem = await self._read() if self._found.endpoint else self._found.problem
+            except EtcdError as error:
+                problem = error.message.replace("no member answers", "it does not answer")
+            except TimeoutError:
+                problem = "it does not answer in time"
+            if problem and self.is_up is not False:
+                self.is_up = self._needs_kvorum = False  # another program may take its place
+                self._add(self._order.now(), condition="silent", problem=problem)
+            await asyncio.sleep(limits.RAFT_STATUS_SECONDS)
+
+    async def _read(self) -> str:
+        """Read the trace to its end, or one status. Returns the problem, if there is one."""
+        endpoint, refusal = self._found.endpoint, ""
+        status = await self._client.maintenance.status(endpoint)
+        if status.member_id != self._found.member.id:
+            return "another member answers at its address"
+        if not self._needs_kvorum:
+            last_at = self._last_at
+            try:
+                await self._read_trace(endpoint)
+                return "it has ended the trace"
+            except ConsoleError:
+                self._needs_kvorum = True
+            except EtcdError as error:
+                if error.code != RESOURCE_EXHAUSTED or self._last_at != last_at:
+                    raise
+                refusal = error.message  # the member has too many streams
+        state = _state_of(status) | {"needs_kvorum": self._needs_kvorum, "refusal": refusal}
+        self._add_state(self._order.now(), state)
+        return ""
+
+    async def _read_trace(self, endpoint: str) -> None:
+        clock, loop = MemberClock(), asyncio.get_running_loop()
+        responses = inspect.stream(self._client, endpoint, "TraceRaft", TraceRaftRequest(), TraceRaftResponse)
+        async with aclosing(responses), asyncio.timeout(limits.STATUS_SECONDS) as patience:
+            async for response in responses:
+                patience.reschedule(loop.time() + limits.STATUS_SECONDS)
+                difference = clock.difference(response.seconds, self._order.now())
+                for event in response.events:
+                    if event.sent:
+                        self._add(event.seconds + difference, sent=list(map(message_fields, event.sent)))
+                    else:
+                        self._add_state(event.seconds + difference, state_fields(event.state))
+                if response.skipped or response.lost:
+                    self._add(response.seconds + difference, skipped=response.skipped, lost=response.lost)
+
+    def _add_state(self, at: float, state: Answer) -> None:
+        if state != self._state:
+            self._state = state
+            self._add(at, state=state)
+        if not self.is_up:
+            self.is_up = True
+            self._add(at, condition="up")
+
+    def _add(self, at: float, **fields: object) -> None:
+        self._last_at = max(at, self._last_at)  # a better difference must not change the member's order
+        self._order.add(self._last_at, member=id_text(self._found.member.id), **fields)
+
+
+def _state_of(status: Status) -> Answer:
+    """Return what a status says about Raft. It does not say whether a member is a candidate."""
+    return {
+        "role": "leader" if status.is_leader else "follower" if status.leader_id else "leaderless",
+        "term": status.raft_term,
+        "leader": id_text(status.leader_id),
+        "committed": status.raft_index,
+        "applied": status.raft_applied_index,
+    }
