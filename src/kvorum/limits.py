@@ -798,19 +798,3 @@ RESOLVE_RETRY_SECONDS: Final = 1.0
 """Pause between two attempts (etcd ``pkg/netutil``: ``retryInterval``)."""
 MAX_LOOKUPS: Final = 500
 """Host names looked up at the same time, each in a thread (Go: the same)."""
-
-# --- the trace of Raft --------------------------------------------------------------------------------------
-RAFT_TRACE_STREAMS: Final = 16
-"""Open traces. Each page of the console has one. They share the recording, so each costs only its writes."""
-RAFT_TRACE_SECONDS: Final = 0.1
-"""The interval between two responses. A member that is killed loses the events of this time."""
-RAFT_TRACE_SAMPLE: Final = 24
-"""Ordinary messages in one interval of a busy member."""
-RAFT_TRACE_BURST: Final = 400
-"""The same after a quiet time. A dozen writes fit, so a person who tries some sees every message."""
-RAFT_TRACE_STATE_COST: Final = 4
-"""A state counts as this many messages, because it takes that much longer to record."""
-RAFT_TRACE_RARE_EVENTS: Final = 256
-"""Votes, changes of the role and the like in one interval. An election among seven members has about 25."""
-RAFT_TRACE_ENTRIES: Final = 32
-"""How many entries at the end of the log a state describes. The console draws fewer."""

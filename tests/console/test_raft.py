@@ -14,7 +14,7 @@ from kvorum.client import Client
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
 from kvorum.console.raft import EventOrder, MemberClock
-from kvorum.limits import RAFT_TRACE_STREAMS
+from kvorum.server.raft_trace import MAX_STREAMS
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.cluster import forming
@@ -76,7 +76,7 @@ def test_an_election_after_the_only_endpoint_has_died(tmp_path: Path) -> None:
 
 def test_streams_are_bounded_and_end_with_the_member(kvorum: Member) -> None:
     with Console("--endpoints", kvorum.endpoint) as console, ExitStack() as stack:
-        pages = [Seen(stack.enter_context(console.stream("raft"))) for _ in range(RAFT_TRACE_STREAMS)]
+        pages = [Seen(stack.enter_context(console.stream("raft"))) for _ in range(MAX_STREAMS)]
         assert all("terms" in page.wait("state")["state"] for page in pages)
         with console.stream("raft") as messages:
             last = Seen(messages)

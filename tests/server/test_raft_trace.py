@@ -5,13 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import limits
 from kvorum.errors import EtcdError
 from kvorum.proto.inspect_pb2 import RaftState, TraceRaftResponse
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.raft.types import MSG_VOTE, Message
 from kvorum.server import requests
-from kvorum.server.raft_trace import RaftTracer
+from kvorum.server.raft_trace import MAX_RARE_EVENTS, MAX_STREAMS, RaftTracer
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.parts import silent_log
@@ -85,7 +84,7 @@ def test_a_busy_member_samples_appends_but_not_an_election(tmp_path: Path) -> No
 def test_streams_and_events_are_bounded(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         tracer = tracer_of(cluster.members[0])
-        slow = [Reader(tracer, room=2) for _ in range(limits.RAFT_TRACE_STREAMS - 1)]
+        slow = [Reader(tracer, room=2) for _ in range(MAX_STREAMS - 1)]
         reader = Reader(tracer)
         with pytest.raises(EtcdError, match="too many"):
             Reader(tracer)
@@ -93,10 +92,10 @@ def test_streams_and_events_are_bounded(tmp_path: Path) -> None:
         assert {(len(one.responses), one.end) for one in slow} == {
             (3, "the client reads the trace too slowly")
         }
-        tracer.observe([Message(MSG_VOTE)] * (limits.RAFT_TRACE_RARE_EVENTS + 5))
+        tracer.observe([Message(MSG_VOTE)] * (MAX_RARE_EVENTS + 5))
         await asyncio.sleep(1)
         assert sum(one.lost for one in reader.responses) == 5
-        assert len(reader.sent()) == limits.RAFT_TRACE_RARE_EVENTS
+        assert len(reader.sent()) == MAX_RARE_EVENTS
 
     simulate(scenario, tmp_path, members=1)
 

@@ -10,7 +10,6 @@ The tracer never waits, and its faults end only the streams.
 from collections.abc import Sequence
 from typing import Final, Protocol, final
 
-from kvorum import limits
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.logging import Logger
 from kvorum.proto.inspect_pb2 import TraceRaftResponse
@@ -20,6 +19,19 @@ from kvorum.raft.types import Message
 from kvorum.server.raft_views import election_key, log_key, message_view, state_view
 from kvorum.server.ready import ReadyLoop
 from kvorum.timers import Timers
+
+MAX_STREAMS: Final = 16
+"""Open traces. Each page of the console has one. They share the recording, so each costs only its writes."""
+INTERVAL_SECONDS: Final = 0.1
+"""The interval between two responses. A member that is killed loses the events of this time."""
+SAMPLE_MESSAGES: Final = 24
+"""Ordinary messages in one interval of a busy member."""
+BURST_MESSAGES: Final = 400
+"""The same after a quiet time. A dozen writes fit, so a person who tries some sees every message."""
+STATE_COST: Final = 4
+"""A state counts as this many messages, because it takes that much longer to record."""
+MAX_RARE_EVENTS: Final = 256
+"""Votes, changes of the role and the like in one interval. An election among seven members has about 25."""
 
 _NEVER_SKIPPED: Final = frozenset((
     types.MSG_PRE_VOTE, types.MSG_PRE_VOTE_RESP, types.MSG_VOTE, types.MSG_VOTE_RESP, types.MSG_SNAP,
@@ -51,15 +63,15 @@ class RaftTracer:
         self._election_key: object = None
         self._log_key: object = None
         self._fault: Exception | None = None
-        self._sample_left = limits.RAFT_TRACE_BURST
+        self._sample_left = BURST_MESSAGES
         self._begin_interval()
 
     def add(self, reader: TraceReader) -> None:
         """Send the trace to a reader. Raises EtcdError if there are too many."""
-        if len(self._readers) >= limits.RAFT_TRACE_STREAMS:
+        if len(self._readers) >= MAX_STREAMS:
             raise EtcdError(RESOURCE_EXHAUSTED, "too many traces of Raft are open")
         if not self._is_attached:
-            self._timers.call_later(limits.RAFT_TRACE_SECONDS, self._flush)
+            self._timers.call_later(INTERVAL_SECONDS, self._flush)
             self._loop.set_observer(self.observe)
             self._is_attached = True
         self._readers[reader] = None
@@ -81,8 +93,8 @@ class RaftTracer:
 
     def _begin_interval(self) -> None:
         self._response = TraceRaftResponse()
-        self._sample_left = min(max(self._sample_left, 0) + limits.RAFT_TRACE_SAMPLE, limits.RAFT_TRACE_BURST)
-        self._rare_left = limits.RAFT_TRACE_RARE_EVENTS
+        self._sample_left = min(max(self._sample_left, 0) + SAMPLE_MESSAGES, BURST_MESSAGES)
+        self._rare_left = MAX_RARE_EVENTS
         self._skipped = 0
 
     def _record_state(self, messages: Sequence[Message]) -> None:
@@ -96,7 +108,7 @@ class RaftTracer:
                 return
         if log != self._log_key:
             self._log_key = log
-            self._sample_left -= limits.RAFT_TRACE_STATE_COST
+            self._sample_left -= STATE_COST
             self._response.events.add(seconds=self._timers.time(), state=state_view(self._raft, stored))
 
     def _record_messages(self, messages: Sequence[Message]) -> None:
@@ -126,7 +138,7 @@ class RaftTracer:
                 self._end(reader, INTERNAL, "the trace has failed")
         self._begin_interval()
         if self._readers:
-            self._timers.call_later(limits.RAFT_TRACE_SECONDS, self._flush)
+            self._timers.call_later(INTERVAL_SECONDS, self._flush)
         else:
             self._loop.set_observer(None)
             self._is_attached = False

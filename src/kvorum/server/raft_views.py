@@ -3,11 +3,13 @@
 from bisect import bisect_left
 from typing import Final
 
-from kvorum import limits
 from kvorum.proto.inspect_pb2 import RaftMessage, RaftState
 from kvorum.raft.core import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.types import ENTRY_NORMAL, MESSAGE_NAMES, Message
+
+TAIL_ENTRIES: Final = 32
+"""How many entries at the end of the log a state describes. The console draws fewer."""
 
 _ROLES: Final = {
     FOLLOWER: "follower",
@@ -31,7 +33,7 @@ def state_view(raft: Raft, stored: int) -> RaftState:
     """Return the state of a member whose log is on disk up to ``stored``. O(log(length of the log))."""
     log, config = raft.log, raft.config
     end = log.last_index + 1
-    tail = log.slice(max(log.first_index, end - limits.RAFT_TRACE_ENTRIES), end)
+    tail = log.slice(max(log.first_index, end - TAIL_ENTRIES), end)
     return RaftState(
         role=_ROLES[raft.role],
         term=raft.term,
@@ -56,8 +58,8 @@ def _newest_terms(log: RaftLog) -> dict[int, int]:
     """Return terms by their first index, far enough back for the entries before the commit index."""
     terms: dict[int, int] = {}
     first, last = log.first_index, log.last_index
-    oldest = max(first, log.committed - limits.RAFT_TRACE_ENTRIES)
-    while last >= oldest and len(terms) < limits.RAFT_TRACE_ENTRIES:
+    oldest = max(first, log.committed - TAIL_ENTRIES)
+    while last >= oldest and len(terms) < TAIL_ENTRIES:
         term = log.term(last)
         begin = first + bisect_left(range(first, last), term, key=log.term)
         terms[begin], last = term, begin - 1
