@@ -63,7 +63,7 @@ def json_form(proto_name: str, tags: list[tuple[str, str, str, str]]) -> tuple[s
 
 def main(cache: str, version: str) -> None:
     """Write the kinds that have metadata, and the messages that they contain."""
-    messages = {}
+    messages: dict[str, list[tuple[str, str]]] = {}
     for group in GROUPS.split():
         messages |= read_package(Path(cache, f"k8s.io/api@{version}", group))
     used = [name for name, fields in messages.items() if fields and fields[0][1] == "meta/v1.ObjectMeta"]

@@ -116,5 +116,5 @@ def test_a_user_has_only_the_own_permissions(page: Page, kvorum: Member) -> None
         fill_row(page, "Then 2", action="get", key="app/colour")
         press(page, "Review and run", "Run")
         page.get_by_role("link", name="app/colour").click()
-        press(page, "Search before a deletion")
+        press(page, "Look for deleted versions")
         expect(page.locator("key-history li")).to_contain_text(["current", "Deleted", "green"])

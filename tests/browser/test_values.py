@@ -310,7 +310,7 @@ def test_versions_before_a_deletion_are_compared_and_restored(
     client.delete("lives")
     client.put("lives", "blue")
     visit(page, console, "lives")
-    press(page, "Search before a deletion")
+    press(page, "Look for deleted versions")
     expect(page.locator("key-history li")).to_contain_text(["blue", "Deleted", "green", "red"])
     page.get_by_role("button", name="Version 2").click()
     expect(page.locator("del, ins")).to_have_text(["green", "blue"])
@@ -323,3 +323,19 @@ def test_versions_before_a_deletion_are_compared_and_restored(
     press(page, "Restore", "Restore")
     expect(page.locator("key-history li")).to_contain_text(["green", "Deleted", "blue", "Deleted", "green"])
     assert stored(client) == {b"lives": b"green"}
+
+
+def test_the_search_for_deleted_versions_can_be_stopped(page: Page, kvorum: Member) -> None:
+    with (
+        Client(kvorum.endpoint) as client,
+        Console("--endpoints", kvorum.endpoint, "--command-timeout=5m") as console,
+    ):
+        client.put("colour", "red")
+        client.delete("colour")
+        client.put("colour", "blue")
+        visit(page, console, "colour")
+        expect(page.locator("key-history .name")).to_have_text(["blue"])
+        kvorum.pause()
+        press(page, "Look for deleted versions", "Stop", "Look for deleted versions")
+        kvorum.resume()
+        expect(page.locator("key-history .name")).to_have_text(["blue", "red"])

@@ -8,7 +8,6 @@ from os.path import commonprefix
 
 from kvorum.client import (
     AsyncClient,
-    CompactedError,
     Delete,
     EtcdError,
     KeyRange,

@@ -144,7 +144,7 @@ CATCH_UP_REVISIONS: Final = 10_000
 YAML_CHARACTERS: Final = 256 * 1024
 """The longest YAML that is checked. Other calls wait meanwhile."""
 YAML_EVENTS: Final = 20_000
-"""Its names, values and ends of collections. Indenting that many takes a fifth of a second."""
+"""Its names, values and ends of collections. Indenting that many takes 0.4 s."""
 YAML_DEPTH: Final = 40
 """Its levels. The parser's time for each token grows with the depth."""
 YAML_DIRECTIVES: Final = 1000

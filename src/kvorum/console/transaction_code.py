@@ -35,7 +35,7 @@ from kvorum.client import {names}
 with Client("localhost:2379") as etcd:
     result = etcd.txn({arguments}
     )
-    print(result.succeeded, result.results)
+    # result.succeeded says which branch has run. result.results has its results.
 """
 _GO: Final = """\
 package main

@@ -45,7 +45,7 @@ export const texts = {
   wholeValue: "nothing: show the value",
   versionAt: ({ version, mod_revision }) => `version ${number(version)}, revision ${mod_revision}`,
   changesBetween: (older, newer) => `Changes from revision ${older} to revision ${newer}`,
-  searchVersions: "Search before a deletion",
+  searchVersions: "Look for deleted versions",
   stopReading: "Stop",
   readingRevision: (revision) => `Reading back from revision ${revision}…`,
   historyIsComplete: "The key has no earlier versions.",

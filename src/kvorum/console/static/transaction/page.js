@@ -42,14 +42,8 @@ export default class TransactionPage extends Component {
   start() {
     const run = !this.#isReadOnly && button(texts.review, () => this.#review(), { class: "primary" });
     this.className = "page";
-    fill(this.#form, draft.blocks);
-    fill(
-      this,
-      pageHeading(texts.pages.transaction, texts.purpose, run),
-      this.#form,
-      this.#result,
-      this.#codePane,
-    );
+    fill(this.#form, draft.blocks, h("div", {}, run));
+    fill(this, pageHeading(texts.pages.transaction, texts.purpose), this.#form, this.#result, this.#codePane);
     this.#writeCode();
   }
 
