@@ -9,11 +9,10 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     clusters.py    a cluster that the console shows
     calls.py       the JSON of calls, answers and errors
     logins.py      one client for each user that has logged in
-    keys.py        branches of the tree, values, history, writes
+    keys.py        branches of the tree, values, writes
     selection.py   selected keys and branches, and their export
     bulk_plan.py   previews of changes to many keys
     bulk_write.py  the transactions of these changes
-    keys.py        branches of the tree, values, writes
     history.py     the versions of a key
     values.py      the editor's check of YAML, with yaml_text.py
     transaction.py the builder's transactions; transaction_code.py writes them as etcdctl, Python and Go
