@@ -7,6 +7,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.console.conftest import client as client
 from tests.console.conftest import console as console
+from tests.console.conftest import leasing as leasing
 from tests.support import peers, process
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS

@@ -1,10 +1,11 @@
 """A member of each release with a console, shared by the tests of this package."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 
-from kvorum.client import EVERYTHING, Client
+from kvorum.client import EVERYTHING, Client, LeaseNotFoundError
 from tests.support import process
 from tests.support.console import Console
 from tests.support.process import Member
@@ -28,3 +29,17 @@ def client(member: Member) -> Iterator[Client]:
     with Client(member.endpoint) as found:
         found.delete(EVERYTHING)
         yield found
+
+
+@pytest.fixture
+def leasing(client: Client) -> Iterator[Client]:
+    """The same client. The member has no leases at the beginning and at the end of the test."""
+
+    def revoke_all() -> None:
+        for lease_id in client.leases.list():
+            with suppress(LeaseNotFoundError):
+                client.leases.revoke(lease_id)
+
+    revoke_all()
+    yield client
+    revoke_all()

@@ -6,7 +6,8 @@ from typing import Any
 from kvorum.client import Client
 from tests.conftest import StartMember
 from tests.support import process
-from tests.support.cluster import forming
+from tests.support.certificates import Authority
+from tests.support.cluster import LOOSE, forming
 from tests.support.console import Console
 from tests.support.process import Member
 from tests.support.waiting import wait_until
@@ -53,3 +54,27 @@ def test_the_advertised_url_may_lead_to_another_cluster(start_member: StartMembe
             members = wait_until(lambda: (found := by_name(console)).get(second.name) and found, "both names")
     assert "status" in members[first.name]
     assert members[second.name]["problem"] == f"another member answers at {stranger.url}"
+
+
+def test_the_stream_sends_only_what_has_changed(console: Console, client: Client) -> None:
+    with console.stream("members") as messages:
+        assert set(next(messages)) == {"members", "leader", "voters", "alarms"}
+        client.put("a", "")
+        assert set(next(messages)) == {"members"}
+
+
+def test_a_learner_shows_itself(tmp_path: Path) -> None:
+    with forming(tmp_path, [process.kvorum()], LOOSE) as cluster:
+        learner = cluster.join(process.kvorum(), learner=True)
+        with Console("--endpoints", learner.endpoint) as console:
+            (found,) = console.call("members")["members"]
+        assert (int(found["id"], 16), found["is_learner"]) == (cluster.id_of(learner), True)
+        assert found["status"]["term"]
+
+
+def test_a_console_with_certificates_calls_no_plain_url_but_its_endpoints(tmp_path: Path) -> None:
+    with forming(tmp_path, [process.kvorum()] * 2) as cluster:
+        first, second = cluster.members
+        with Console("--endpoints", first.url, f"--cacert={Authority(tmp_path).path}") as console:
+            found = wait_until(lambda: by_name(console).get(second.name), "the second name")
+    assert found["problem"] == "it advertises no URL that the console can use"

@@ -24,6 +24,11 @@ either the command ``kvorum console``, or a member has started it (``member/cons
     scan.py        reads a large range in slices
     revisions.py   the oldest and the current revision
     members.py     the members and their status
+    upkeep.py      changes of the members, compaction, defragmentation, alarms, snapshots
+    leases.py      leases and their keys
+    locks.py       the queues of locks and elections
+    polling.py     streams about what members cannot watch
+    users.py       users, roles and permissions
     inspect.py     calls of the service that only members of Kvorum have
     revision_times.py  the revision at a time
     charts.py      the stream of points for the charts

@@ -33,6 +33,7 @@ _STATUSES: Final = {
     "denied": 403,
     "read_only": 403,
     "conflict": 409,
+    "outdated": 409,  # the same for members and leases
     "compacted": 410,
     "long_history": 413,
     "simulator": 500,

@@ -199,3 +199,48 @@ SIMULATOR_NICENESS: Final = 5
 """How much lower the simulator's priority is. A member on the same core gets three quarters of the time."""
 SIMULATOR_EXIT_SECONDS: Final = 5.0
 """How long a cancelled simulator may take to remove its files."""
+# --- members, leases and locks, which have no watch ---------------------------------------------------------
+POLL_SECONDS: Final = 1.0
+"""The interval at which a stream asks about them. A countdown has whole seconds."""
+READS_AT_ONCE: Final = 4
+"""Reads of one call about leases, locks or users that run together. Each answer may have ANSWER_BYTES."""
+PEER_URLS: Final = 16
+"""Peer URLs of a new member. Most members have one."""
+LEASES: Final = 50
+"""Leases on one page. Each takes two small reads in each interval."""
+LISTED_BYTES: Final = 1024
+"""The part of a key or value that a lease or a queue shows, and the longest name of a queue."""
+LISTED_LEASES_PER_SECOND: Final = 4000
+"""The pace at which a stream repeats the list of all leases: every 25 s for 100,000."""
+LEASE_KEY_BYTES_PER_SECOND: Final = 5000
+"""The same for the keys of each lease: every 10 s for 1,000 keys of 50 bytes."""
+REVOKE_SECONDS: Final = 120.0
+"""The timeout of a revocation, which may delete millions of keys."""
+EXAMINED_LEASES: Final = 100
+"""Leases whose keys are searched for locks in each interval. Each takes one read."""
+QUEUES: Final = 12
+"""Queues on the page of all locks. Each takes two reads in each interval."""
+FIRST_PLACES: Final = 5
+"""Clients that each of these queues shows. Each takes one read in each interval."""
+PLACES: Final = 40
+"""The same on the page of one queue. So many values of 1.5 MiB fit into ANSWER_BYTES."""
+QUEUE_KEYS: Final = 5000
+"""The longest queue that is read. A member loads all keys below the name to sort them."""
+QUEUE_KEYS_PER_SECOND: Final = 500
+"""The pace at which a stream repeats the read of a long queue."""
+QUEUE_BYTES_PER_SECOND: Final = 200_000
+"""The same for a queue with large values."""
+
+# --- users --------------------------------------------------------------------------------------------------
+USERS: Final = 25
+"""Users in the matrix. Each takes one entry of the Raft log."""
+ROLES: Final = 10
+"""The same for roles. Each is a column."""
+RANGES: Final = 50
+"""Ranges of keys in the matrix. A role can have many thousands."""
+CHECKED_ROLES: Final = 1000
+"""Roles of a user whose access is checked. Each takes one entry of the Raft log."""
+REASONS: Final = 3
+"""Permissions that such a check names for reads, and for writes. One is enough to permit the call."""
+NEW_NAME_BYTES: Final = 1024
+"""The name of a new user or role. All members of etcd panic at a name above 32 KiB."""

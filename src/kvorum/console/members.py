@@ -1,14 +1,20 @@
 """The members of the cluster, each with its status. This also works while the cluster has no leader."""
 
 import asyncio
+import re
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
-from typing import NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
+from kvorum.console.polling import changed_fields
+
+_ALARM: Final = re.compile(r"(?:memberID:(\d{1,20})\s+)?alarm:(NOSPACE|CORRUPT)")
+"""An alarm among the errors of a status. The call that lists alarms would add an entry to the Raft log."""
 
 
 @final
@@ -73,9 +79,35 @@ async def _find(
     return LocatedMember(member, problem=problem)
 
 
-async def list_members(call: PageCall) -> Answer:
-    """Return the members. Each has its ``status``, or the ``problem`` that hides it."""
-    return {"members": [_described(found) for found in await locate(call)]}
+def leader_of(located: Iterable[LocatedMember]) -> int:
+    """Return the ID of the leader, or 0. A former leader that is cut off reports itself, with an old term."""
+    reports = [(one.status.raft_term, one.status.leader_id) for one in located if one.status]
+    return max((report for report in reports if report[1]), default=(0, 0))[1]
+
+
+def voters_of(members: Iterable[ListedMember]) -> str:
+    """Return the IDs of the voters, as a text for comparisons."""
+    return ",".join(sorted(f"{member.id:x}" for member in members if not member.is_learner))
+
+
+def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
+    """Follow the members and alarms. Each member has its ``status``, or the ``problem`` that hides it."""
+    only_endpoint = call.cluster.endpoints[0].endpoint if len(call.cluster.endpoints) == 1 else None
+
+    async def look() -> Answer:
+        located = await locate(call)
+        errors = [error for one in located if one.status for error in one.status.errors]
+        alarms = {(int(found[1] or 0), found[2]) for found in map(_ALARM.match, errors) if found}
+        return {
+            "members": [
+                _described(one) | {"is_only_endpoint": one.endpoint == only_endpoint} for one in located
+            ],
+            "leader": f"{leader_of(located):x}",
+            "voters": voters_of(one.member for one in located),
+            "alarms": [{"id": f"{member_id:x}", "kind": kind} for member_id, kind in sorted(alarms)],
+        }
+
+    return changed_fields(look)
 
 
 def _described(found: LocatedMember) -> Answer:
@@ -99,6 +131,6 @@ def _described(found: LocatedMember) -> Answer:
             "applied": status.raft_applied_index,
             "size": status.size_bytes,
             "size_in_use": status.size_in_use_bytes,
-            "errors": status.errors,
+            "errors": [error for error in status.errors if not _ALARM.match(error)],
         }
     }

@@ -7,6 +7,7 @@ import { diffView } from "../values/diff-view.js";
 import { button, Component, emptyState, errorBox, fill, h, redraw, warning } from "../lib/dom.js";
 import { editorOf, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
+import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
 import { ValueView } from "../values/value-view.js";
@@ -128,6 +129,6 @@ export function facts(kv) {
     fact(texts.changedAt, kv.mod_revision),
     fact(texts.createdAt, kv.create_revision),
     fact(texts.size, texts.bytes(kv.size)),
-    kv.lease && fact(texts.lease, h("span", { class: "code" }, kv.lease)),
+    kv.lease && fact(texts.lease, link({ page: "leases", lease: kv.lease }, { class: "code" }, kv.lease)),
   );
 }

@@ -1,81 +1,93 @@
-// The page of members. Members have no stream for their status, so the page asks at intervals.
+// The page of members: their status, the alarms, and the buttons for an operator (members.py).
 
-import { call, failure } from "../lib/api.js";
-import { Component, errorBox, fill, h } from "../lib/dom.js";
-import { sleep, whileVisible } from "../lib/schedule.js";
+import { button, Component, errorBox, fill, h, pageHeading } from "../lib/dom.js";
+import { keptElements } from "../lib/lists.js";
+import { follow, LiveStatus } from "../lib/live.js";
 import { texts } from "../texts/members.js";
-
-const INTERVAL_MS = 2000;
+import { addLearner, compact, disarm } from "./actions.js";
+import { MemberCard } from "./card.js";
+import { nameOf, votesOf } from "./cluster.js";
+import { downloadSnapshot } from "./snapshot.js";
 
 export default class MembersPage extends Component {
-  #lastAnswer = "";
+  #mayWrite;
+  /** The newest value of each field of the stream. */
+  #cluster = {};
+  #status = new LiveStatus();
+  #buttons = h("div", { class: "bar", hidden: true });
+  #outcome = h("div", { class: "notice outcome", "aria-live": "polite" });
+  #list = h("div", { class: "members", role: "list" });
+  #title = new Text();
+  #sentence = new Text();
+  #heading = pageHeading(this.#title, this.#sentence, this.#status, this.#buttons);
+  #alarms = keptElements((alarm) => this.#alarm(alarm));
+  #cards = keptElements(() => new MemberCard(this.#mayWrite ? this.#run : null));
+  /** Run a function of actions.js, and show the text that it returns. */
+  #run = async (action, subject) => {
+    fill(this.#outcome);
+    fill(this.#outcome, await action(this.#cluster, subject));
+  };
 
-  start() {
-    fill(this, h("p", { class: "loading" }, texts.loading));
-    whileVisible((signal) => this.#poll(signal), this.signal);
+  constructor(about) {
+    super();
+    this.#mayWrite = !about.read_only;
+    this.className = "page";
   }
 
-  async #poll(signal) {
-    while (!signal.aborted) {
-      const answer = await call("members", {}, signal).catch(failure);
-      // An unchanged page keeps the text that the user has selected.
-      const text = JSON.stringify(answer?.members ?? answer?.message);
-      if (answer && text !== this.#lastAnswer) {
-        this.#lastAnswer = text;
-        fill(this, answer.members ? overview(answer.members) : errorBox(answer));
-      }
-      await sleep(INTERVAL_MS, signal);
-    }
+  start() {
+    fill(
+      this.#buttons,
+      button(texts.snapshot, () => this.#run(downloadSnapshot, this.signal)),
+      this.#mayWrite && button(texts.compact, () => this.#run(compact)),
+      this.#mayWrite && button(texts.addLearner, () => this.#run(addLearner)),
+    );
+    const showOnly = (sentence, content) => {
+      this.#buttons.hidden = true;
+      [this.#title.data, this.#sentence.data] = [texts.pages.members, sentence];
+      fill(this, this.#heading, content);
+    };
+    showOnly(texts.loading);
+    const receive = (changes) => this.#draw((this.#cluster = { ...this.#cluster, ...changes }));
+    follow(
+      "members",
+      () => ({}),
+      receive,
+      this.#status,
+      this.signal,
+      (error) => showOnly("", errorBox(error)),
+    );
+  }
+
+  #draw(cluster) {
+    const { members, alarms } = cluster;
+    const cards = this.#cards(members.map(({ id }) => id));
+    cards.forEach((card, at) => card.show(members[at], cluster));
+    this.#buttons.hidden = !votesOf(members).answering;
+    [this.#title.data, this.#sentence.data] = summary(cluster);
+    fill(this, this.#heading, this.#alarms(alarms), this.#outcome, fill(this.#list, cards));
+  }
+
+  #alarm(alarm) {
+    const member = this.#cluster.members.find(({ id }) => id === alarm.id);
+    return h(
+      "div",
+      { class: "notice bad", role: "alert" },
+      h("strong", {}, texts.alarm(alarm.kind, member && nameOf(member))),
+      h("p", {}, texts.alarms[alarm.kind]),
+      this.#mayWrite && button(texts.disarm, () => this.#run(disarm, alarm)),
+    );
   }
 }
 
 customElements.define("members-page", MembersPage);
 
-function overview(members) {
-  const statuses = members.map(({ status }) => status).filter(Boolean);
-  const newest = (name) => Math.max(0, ...statuses.map((status) => status[name]));
-  // A former leader that is cut off still reports that it leads, but with an older term.
-  const leader = members.find(({ status }) => status?.is_leader && status.term === newest("term"));
-  const alarms = [...new Set(statuses.flatMap(({ errors }) => errors))];
+/** Return the title of the page, and the sentence below it. */
+function summary({ members, leader, voters }) {
+  if (!voters) return [texts.pages.members, texts.onlyLearners];
+  const leading = members.find(({ id }) => id === leader);
+  const answering = texts.answering(members.filter(({ status }) => status).length, members.length);
   return [
-    h("h2", {}, leader ? texts.ledBy(leader.name) : texts.noLeader),
-    h("p", { class: "hint" }, texts.answering(statuses.length, members.length)),
-    ...alarms.map((alarm) => h("p", { class: "notice bad", role: "alert" }, alarm)),
-    h(
-      "ul",
-      { class: "members" },
-      members.map((member) => card(member, member === leader, newest("committed"))),
-    ),
+    leading ? texts.ledBy(nameOf(leading)) : texts.noLeader,
+    `${answering} ${texts.quorum(votesOf(members))}`,
   ];
-}
-
-function card({ id, name, is_learner, client_urls, peer_urls, status, problem }, isLeader, committed) {
-  const role = !status ? "silent" : isLeader ? "leader" : is_learner ? "learner" : "follower";
-  const row = (label, value, attributes = {}) => [h("dt", {}, label), h("dd", attributes, value)];
-  const code = { class: "code" };
-  const rows = [
-    row(texts.id, id, code),
-    row(texts.clientUrls, client_urls.join("\n") || "–", code),
-    row(texts.peerUrls, peer_urls.join("\n"), code),
-  ];
-  if (status) {
-    rows.push(
-      row(texts.release, status.version),
-      row(texts.term, texts.number(status.term)),
-      row(texts.applied, texts.appliedEntries(status.applied, Math.max(committed - status.applied, 0))),
-      row(texts.revision, status.revision),
-      row(texts.database, texts.databaseSize(status.size, status.size_in_use)),
-    );
-  }
-  const heading = [
-    h("h3", { class: "gap" }, name || texts.unnamed),
-    h("span", { class: `badge ${role}` }, texts.roles[role]),
-  ];
-  return h(
-    "li",
-    {},
-    h("div", { class: "bar" }, heading),
-    h("dl", {}, rows.flat()),
-    problem && h("p", { class: "notice" }, problem),
-  );
 }

@@ -58,6 +58,10 @@ export const texts = {
   stop: "Stop",
   continue: "Continue",
   revision: "Revision",
+  previousPart: "Previous",
+  nextPart: "Next",
+  part: (name, start, count, total) =>
+    `${name} ${number(start + 1)}–${number(start + count)} of ${number(total)}`,
   showMore: "Show more",
   copy: "Copy",
   copied: "Copied",
@@ -84,6 +88,7 @@ export const texts = {
     offline: "The console does not answer. Check that the member, or kvorum console, is still running.",
     no_v2: "Start the members with --enable-v2. Kvorum, etcd 3.4 and etcd 3.5 have this API.",
     origin: "The console accepts calls only from its own pages. A proxy must pass on the Host header.",
+    outdated: "This call has changed nothing, because the preview is out of date. Close it, and look again.",
     read_only: "This console cannot change anything.",
     refused: "The cluster has refused the call.",
     simulator: "The simulator has no result. python -m kvorum.sim runs a seed without the console's limits.",

@@ -2,22 +2,104 @@
 
 import { bytes, counted, number, texts as common } from "./common.js";
 
+const quorum = (voters) => Math.floor(voters / 2) + 1;
+
+/** Say how many more voters may fail. */
+function reserve({ voters, answering }) {
+  const spare = answering - quorum(voters);
+  if (spare < 0) return `The console reaches ${answering}, so writes may be impossible.`;
+  if (spare === 0) return "The next failure of a voter stops all writes.";
+  return `Writes continue if ${counted(spare, answering < voters ? "more voter" : "voter")} ${spare === 1 ? "fails" : "fail"}.`;
+}
+
+const needed = (votes) => `${quorum(votes.voters)} of ${counted(votes.voters, "voter")}. ${reserve(votes)}`;
+
 export const texts = {
   ...common,
 
   ledBy: (name) => `The leader is ${name}`,
-  noLeader: "No leader answers",
+  noLeader: "No member reports a leader",
   answering: (count, total) =>
     `${count} of ${counted(total, "member")} ${total === 1 ? "answers" : "answer"}.`,
-  roles: { leader: "Leader", follower: "Follower", learner: "Learner", silent: "No status" },
+  quorum: (votes) => `The quorum is ${needed(votes)}`,
+  onlyLearners: "A learner does not list the other members. Connect the console to a voter to see them.",
+  roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
+  health: { good: "Healthy", bad: "Unhealthy", silent: "No status" },
   unnamed: "New member",
   id: "ID",
   clientUrls: "Client URLs",
   peerUrls: "Peer URLs",
   release: "Release",
   term: "Term",
+  committed: "Commit index",
   applied: "Applied index",
-  appliedEntries: (index, behind) => number(index) + (behind ? ` (${number(behind)} behind)` : ""),
+  lag: "Lag",
+  entries: (count) => (count ? `${number(count)} ${count === 1 ? "entry" : "entries"}` : "none"),
   database: "Database",
   databaseSize: (size, inUse) => `${bytes(size)} (${bytes(inUse)} in use)`,
+
+  alarm: (kind, name) => `Alarm ${kind}${name ? ` of ${name}` : ""}`,
+  alarms: {
+    NOSPACE:
+      "The database has reached its quota, so the cluster refuses puts. Compact, defragment each member, and then disarm the alarm.",
+    CORRUPT:
+      "The members have different data, so the cluster refuses writes. Replace the damaged member, and then disarm the alarm.",
+  },
+  disarm: "Disarm",
+  disarmTitle: (kind) => `Disarm the alarm ${kind}?`,
+  disarmEffects: {
+    NOSPACE:
+      "The cluster accepts puts again when no alarm is left. The alarm returns if the database is still too large.",
+    CORRUPT:
+      "The cluster accepts writes again when no alarm is left. This repairs nothing: a damaged member serves wrong data.",
+  },
+
+  newQuorum: (votes) => `The quorum will be ${needed(votes)}`,
+  sameQuorum: "The quorum does not change.",
+  moveLeader: "Make leader",
+  moveTitle: (name) => `Make ${name} the leader?`,
+  moveEffect:
+    "The leader hands over to this member, and a new term begins. Writes may wait or fail for a moment.",
+  promote: "Promote",
+  promoteTitle: (name) => `Promote ${name}?`,
+  promoteEffect: "The learner becomes a voter. The leader refuses this until the learner has caught up.",
+  remove: "Remove",
+  removeTitle: (name) => `Remove ${name}?`,
+  removeEffect: "The member stops. It can return only as a new member, with an empty data directory.",
+  removesLeader:
+    "This is the leader, so writes may wait for an election. Make another member the leader first.",
+  removesEndpoint: "This member is the only endpoint of the console. The console will lose the cluster.",
+
+  addLearner: "Add a learner",
+  add: "Add",
+  addEffect:
+    "A learner receives the data, but has no vote. This page then shows the flags to start it. Promote it when it has caught up.",
+  peerUrlExample: "https://10.0.0.4:2380",
+  name: "Name",
+  defaultName: (id) => `member-${id.slice(0, 6)}`,
+  howToStart:
+    "Start kvorum or etcd with these flags and an empty data directory. Add its listen URLs, client URLs and certificates.",
+  copyFlags: "Copy the flags",
+
+  compact: "Compact",
+  compactTitle: "Compact the history?",
+  compactEffect:
+    "All members discard the versions that were replaced or deleted up to this revision. Current values stay. Reads and watches of older revisions fail. This cannot be undone.",
+  oldestRevision: (newest) => `Oldest revision to keep (the store is at ${newest})`,
+  compacted: (revision) =>
+    `The history before revision ${revision} is removed. Defragment each member to shrink its file.`,
+  defragment: "Defragment",
+  defragmentTitle: (name) => `Defragment ${name}?`,
+  defragmentEffect: (free) =>
+    `The member copies its database, and returns about ${bytes(free)} to the file system. That can take minutes. Kvorum serves its clients meanwhile, but etcd lets them wait.`,
+  defragmented: (name) => `${name} is defragmented.`,
+
+  snapshot: "Snapshot",
+  snapshotTitle: "Download a snapshot",
+  snapshotEffect: (name, size) =>
+    `${name} sends a copy of its database, about ${bytes(size)}, and continues to serve. The file has all v3 keys and the hashes of all passwords. It is not encrypted.`,
+  received: (size) => `${bytes(size)} received`,
+  snapshotBroken: "The download has ended early, or its checksum is wrong. No file was saved.",
+  snapshotSaved: (file, size) =>
+    `${file} (${bytes(size)}) has the right checksum. Restore it with kvorumutl or etcdutl.`,
 };

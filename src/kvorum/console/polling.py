@@ -1,0 +1,55 @@
+"""Streams about what members cannot watch. The console asks at intervals, and sends only what has changed."""
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from typing import Final, Generic, TypeVar, final
+
+from kvorum.console import limits
+from kvorum.console.calls import Answer
+
+_Subject = TypeVar("_Subject")
+_Result = TypeVar("_Result")
+
+
+async def changed_fields(look: Callable[[], Awaitable[Answer]]) -> AsyncGenerator[Answer, None]:
+    """Yield the first answer of ``look``, and then the fields of later answers that have changed."""
+    sent: Answer = {}
+    while True:
+        next_at = time.monotonic() + limits.POLL_SECONDS
+        found = await look()
+        if changed := {name: new for name, new in found.items() if name not in sent or sent[name] != new}:
+            yield changed
+        sent = found
+        await asyncio.sleep(max(next_at - time.monotonic(), limits.POLL_SECONDS / 2))
+
+
+async def read_each(
+    read: Callable[[_Subject], Awaitable[_Result]], subjects: Sequence[_Subject]
+) -> list[_Result]:
+    """Return the result for each subject. Only a few reads run at the same time."""
+    results: list[_Result] = []
+    for at in range(0, len(subjects), limits.READS_AT_ONCE):
+        results += await asyncio.gather(*map(read, subjects[at : at + limits.READS_AT_ONCE]))
+    return results
+
+
+@final
+class PacedReads(Generic[_Subject, _Result]):
+    """Repeats costly reads less often. ``read`` returns a result, and the seconds for which to keep it."""
+
+    def __init__(self, read: Callable[[_Subject], Awaitable[tuple[_Result, float]]]) -> None:
+        self._read: Final = read
+        self._kept: dict[_Subject, tuple[_Result, float]] = {}
+        """Results, each with the time of its end."""
+
+    async def get(self, subject: _Subject) -> _Result:
+        """Return the kept result for a subject, or read it."""
+        if (kept := self._kept.get(subject)) and time.monotonic() < kept[1]:
+            return kept[0]
+        result, seconds = await self._read(subject)
+        if seconds > limits.POLL_SECONDS:
+            now = time.monotonic()
+            self._kept = {other: kept for other, kept in self._kept.items() if now < kept[1]}
+            self._kept[subject] = result, now + seconds
+        return result

@@ -1,0 +1,161 @@
+// The page of leases: a list, or the one that the part `lease` of the route names (leases.py).
+
+import { call, failure } from "../lib/api.js";
+import { confirmWrite } from "../lib/confirm.js";
+import {
+  button,
+  codeInput,
+  Component,
+  emptyState,
+  errorBox,
+  fill,
+  h,
+  pageHeading,
+  redraw,
+  table,
+} from "../lib/dom.js";
+import { keptElements, pager } from "../lib/lists.js";
+import { LiveStatus } from "../lib/live.js";
+import { link, navigate } from "../lib/router.js";
+import { texts } from "../texts/leases.js";
+import { countdown, finder, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
+
+export default class LeasesPage extends Component {
+  #mayWrite;
+  #isRevoking = false;
+  #status = new LiveStatus();
+  #input = codeInput({ pattern: " *-?[0-9a-fA-F]{1,16} *", placeholder: texts.idForm, title: texts.idForm });
+  #back = link({ lease: "" }, { class: "button" }, texts.all);
+  #problem = h("div");
+  #content = h("div");
+  #pager = h("div");
+
+  constructor(about) {
+    super();
+    this.#mayWrite = !about.read_only;
+    this.className = "page";
+  }
+
+  start() {
+    const form = finder(
+      texts.leaseId,
+      this.#input,
+      (text) => navigate({ lease: text.trim() }),
+      this.#back,
+      h("span", { class: "gap" }),
+      this.#pager,
+    );
+    fill(
+      this,
+      pageHeading(texts.pages.leases, texts.about, this.#status),
+      form,
+      this.#problem,
+      this.#content,
+    );
+  }
+
+  show({ lease = "", start = "" }) {
+    [this.#input.value, this.#back.hidden, this.#pager.hidden] = [lease, !lease, Boolean(lease)];
+    const view = new TimedView({
+      name: "leases",
+      fields: lease ? { id: lease } : { start: Number(start) },
+      status: this.#status,
+      whyDenied: texts.whyDenied,
+      draw: lease ? this.#detail() : this.#list(),
+    });
+    fill(this.#problem);
+    fill(this.#content, view);
+  }
+
+  /** Return the function that draws the list. */
+  #list() {
+    const rows = keptElements((lease) => this.#row(lease));
+    const pagers = keptElements((part) =>
+      pager(texts.pages.leases, part, (start) => navigate({ start: String(start) })),
+    );
+    const body = h("tbody");
+    const actions = this.#mayWrite ? [h("th", {}, h("span", { class: "only-spoken" }, texts.actions))] : [];
+    const list = table(texts.all, [texts.lease, texts.timeLeft, texts.keys, ...actions], body);
+    return ({ leases, part }) => {
+      fill(body, rows(leases));
+      redraw(this.#pager, pagers([part]));
+      return part.total ? list : emptyState(texts.noLeases, h("p", {}, texts.whyNoLeases));
+    };
+  }
+
+  #row({ id, keys, count, hidden }) {
+    const first = count
+      ? keyLink(keys[0])
+      : h("span", { class: "hint" }, texts.hiddenKeys[hidden] ?? texts.noKeys);
+    return h(
+      "tr",
+      {},
+      h("td", {}, leaseLink(id)),
+      h("td", {}, countdown(id)),
+      h(
+        "td",
+        { class: "keys" },
+        first,
+        count > 1 && h("span", { class: "hint" }, ` ${texts.more(count - 1)}`),
+      ),
+      this.#mayWrite && h("td", {}, this.#revokeButton(id, "quiet")),
+    );
+  }
+
+  /** Return the function that draws one lease. */
+  #detail() {
+    const card = h("div", { class: "card stack" });
+    const headings = keptElements((id) => {
+      const revoke = this.#mayWrite && this.#revokeButton(id, "danger");
+      return h(
+        "div",
+        { class: "bar" },
+        h("h3", {}, `${texts.lease} ${id}`),
+        h("span", { class: "gap" }),
+        revoke,
+      );
+    });
+    return ({ leases: [lease] }) => {
+      if (!lease) return emptyState(texts.noSuchLease, h("p", {}, texts.whyNoSuchLease));
+      const count = lease.count > lease.keys.length ? texts.manyKeys : texts.keyCount;
+      const sentence = !lease.hidden && h("p", { class: "hint" }, count(lease.count));
+      return fill(card, headings([lease.id]), countdown(lease.id), sentence, keyList(lease, keyLink));
+    };
+  }
+
+  #revokeButton(id, kind) {
+    return button(texts.revoke, () => this.#revoke(id), { class: kind, name: `revoke ${id}` });
+  }
+
+  async #revoke(id) {
+    if (this.#isRevoking) return; // a second click while the preview loads
+    this.#isRevoking = true;
+    const lease = await call("preview_revoke", { id }, this.signal).catch(failure);
+    this.#isRevoking = false;
+    fill(this.#problem, lease instanceof Error && errorBox(lease));
+    if (!lease?.digest) return this.#problem.scrollIntoView({ block: "nearest" });
+    const content = [
+      h("p", {}, texts.revokeEffect(lease.hidden ? null : lease.count)),
+      h(
+        "div",
+        { class: "scrolls", tabindex: 0, role: "group", "aria-label": texts.keys },
+        keyList(lease, showHead),
+      ),
+    ];
+    const question = { title: texts.revokeTitle(id), action: texts.revoke, isDanger: true, content };
+    await confirmWrite("revoke_lease", { id, digest: lease.digest }, question);
+  }
+}
+
+customElements.define("leases-page", LeasesPage);
+
+function keyLink(key) {
+  return link(routeToKey(key), { class: "code" }, showHead(key));
+}
+
+function keyList({ keys, count, hidden }, show) {
+  if (hidden) return h("p", { class: "notice" }, texts.hiddenKeys[hidden]);
+  const items = keys.map((key) => h("li", { class: "code" }, show(key)));
+  const more = count > keys.length && h("li", { class: "hint" }, texts.more(count - keys.length));
+  return count > 0 && h("ul", { class: "lease-keys" }, items, more);
+}

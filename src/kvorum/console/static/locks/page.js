@@ -1,0 +1,93 @@
+// The page of locks and elections: all queues, or the one that the part `name` of the route names (locks.py).
+
+import { countdown, finder, leaseLink, routeToKey, showHead, TimedView } from "../leases/parts.js";
+import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
+import { codeInput, Component, emptyState, fill, h, pageHeading, table } from "../lib/dom.js";
+import { keptElements } from "../lib/lists.js";
+import { LiveStatus } from "../lib/live.js";
+import { link, navigate } from "../lib/router.js";
+import { texts } from "../texts/locks.js";
+
+export default class LocksPage extends Component {
+  #status = new LiveStatus();
+  #input = codeInput();
+  #back = link({ name: "" }, { class: "button" }, texts.all);
+  #content = h("div");
+
+  start() {
+    this.className = "page";
+    const form = finder(texts.name, this.#input, (text) => navigate({ name: parseKey(text) }), this.#back);
+    fill(this, pageHeading(texts.heading, texts.about, this.#status), form, this.#content);
+  }
+
+  show({ name = "" }) {
+    [this.#input.value, this.#back.hidden] = [showKey(name), !name];
+    const [cards, lists] = [keptElements(card), keptElements(otherNames)];
+    const draw = ({ queues, others, search: { examined, total } }) => [
+      ...cards(queues),
+      ...lists([others]),
+      !queues.length && emptyState(texts.noLocks, h("p", {}, texts.whyNoLocks)),
+      examined < total && h("p", { class: "hint" }, texts.searching(examined, total)),
+    ];
+    const source = {
+      name: "locks",
+      fields: { queue: name },
+      status: this.#status,
+      whyDenied: texts.whyDenied,
+      draw,
+    };
+    fill(this.#content, new TimedView(source));
+  }
+}
+
+customElements.define("locks-page", LocksPage);
+
+function nameLink(name) {
+  return link({ name }, { class: "code", name: `queue ${name}` }, showShortKey(name) || '""');
+}
+
+function otherNames(names) {
+  const items = names.map((name) => h("li", {}, nameLink(name)));
+  return names.length > 0 && h("div", { class: "stack" }, h("h3", {}, texts.others), h("ul", {}, items));
+}
+
+function card({ name, count, places, hidden }) {
+  const title = h("h3", {}, nameLink(name));
+  if (!places.length) {
+    const reason = hidden ? texts.hiddenPlaces[hidden](count) : texts.free;
+    return h("section", { class: "card stack" }, title, h("p", { class: "hint" }, reason));
+  }
+  // Both have the same keys, but only the candidates of an election have values.
+  const kind = places.some(({ value }) => value.size) ? "election" : "lock";
+  const columns = [texts.place, texts.lease, texts.timeLeft, texts.since, texts.value];
+  const rows = places.map((place, at) => row(place, at, kind));
+  return h(
+    "section",
+    { class: "card stack" },
+    h(
+      "div",
+      { class: "bar" },
+      title,
+      h("span", { class: "badge" }, texts.kinds[kind]),
+      h("span", { class: "hint" }, texts.waiting(count - 1)),
+    ),
+    table(showShortKey(name), columns, h("tbody", {}, rows)),
+    count > places.length && h("p", { class: "hint" }, texts.more(count - places.length)),
+  );
+}
+
+function row({ key, value, since, lease }, at, kind) {
+  return h(
+    "tr",
+    {},
+    h(
+      "td",
+      {},
+      h("span", { class: at ? "badge" : "badge leader" }, at ? texts.waiter(at) : texts.first[kind]),
+    ),
+    h("td", {}, lease ? leaseLink(lease) : h("span", { class: "badge warning" }, texts.noLease)),
+    h("td", {}, lease ? countdown(lease) : texts.never),
+    h("td", {}, link(routeToKey(key), { class: "id", title: texts.showKey }, texts.atRevision(since))),
+    h("td", { class: "code" }, showHead(value)),
+  );
+}

@@ -1,0 +1,115 @@
+// The page of users, roles and permissions (users.py). It reads them again after each change.
+
+import { call, failure, refusals } from "../lib/api.js";
+import { fromText, parseKey } from "../lib/bytes.js";
+import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
+import { pager } from "../lib/lists.js";
+import { sleep } from "../lib/schedule.js";
+import { texts } from "../texts/users.js";
+import { AccessCheck } from "./check.js";
+import { addPermission, addRole, addUser } from "./dialogs.js";
+import { rangeMatrix, userMatrix } from "./matrices.js";
+import { ROOT } from "./names.js";
+
+/** The pause in typing after which a filter applies. */
+const TYPING_MS = 300;
+
+export default class UsersPage extends Component {
+  #about;
+  #check;
+  /** The fields of the call, which choose the users, roles and ranges. */
+  #chosen = {};
+  #loading = new AbortController();
+  #badge = h("span");
+  #notice = h("div");
+  #matrices = h("div", { class: "matrices" }, h("p", { class: "loading" }, texts.loading));
+
+  constructor(about) {
+    super();
+    this.#about = about;
+    this.#check = new AccessCheck(fromText(about.user));
+    this.className = "page";
+  }
+
+  start() {
+    const reload = button(texts.reload, () => this.#load());
+    const filters = Object.keys(texts.filters).map((kind) => this.#filter(kind));
+    fill(
+      this,
+      pageHeading(texts.heading, texts.about, this.#badge, reload),
+      this.#notice,
+      this.#check,
+      h("div", { class: "controls" }, filters),
+      this.#matrices,
+    );
+    this.#load();
+  }
+
+  #filter(kind) {
+    const oninput = ({ target }) =>
+      this.#load({ [`${kind}_filter`]: parseKey(target.value), [`${kind}_start`]: 0 }, TYPING_MS);
+    return field(texts.filters[kind], codeInput({ type: "search", oninput }));
+  }
+
+  async #load(changes = {}, delayMs = 0) {
+    Object.assign(this.#chosen, changes);
+    this.#loading.abort();
+    this.#loading = new AbortController();
+    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
+    this.#matrices.ariaBusy = "true";
+    await sleep(delayMs, signal);
+    try {
+      this.#draw(await call("users", this.#chosen, signal));
+    } catch (error) {
+      if (!failure(error)) return;
+      const logIn = () => refusals.dispatchEvent(new CustomEvent("login", { detail: { isOptional: true } }));
+      fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, logIn)));
+    }
+    this.#matrices.ariaBusy = "false";
+  }
+
+  #draw(answer) {
+    const { is_enabled, may_change, parts, roles, users } = answer;
+    const notice = !is_enabled ? texts.whileDisabled : !may_change && texts.onlyOwn;
+    this.#badge.className = is_enabled ? "badge good" : "badge warning";
+    fill(this.#badge, is_enabled ? texts.enabled : texts.disabled);
+    fill(this.#notice, notice && h("p", { class: "notice" }, notice));
+    this.#check.refresh(users.map(({ name }) => name));
+
+    const run = may_change && !this.#about.read_only && ((dialog, subject) => this.#run(dialog, subject));
+    const action = (label, dialog, subject) =>
+      run && button(label, () => run(dialog, subject), { name: label });
+    const pages = (kind) =>
+      pager(texts.parts[kind], parts[kind], (start) => this.#load({ [`${kind}_start`]: start }));
+    const ordinary = roles.filter((role) => role !== ROOT);
+    const grant = ordinary.length > 0 && action(texts.addPermission, addPermission, { roles: ordinary });
+    redraw(
+      this.#matrices,
+      pages("roles"),
+      section(
+        texts.userMatrix,
+        [action(texts.addUser, addUser), action(texts.addRole, addRole)],
+        userMatrix(answer, run),
+        pages("users"),
+      ),
+      section(texts.rangeMatrix, grant, rangeMatrix(answer, run), pages("ranges")),
+    );
+  }
+
+  /** Show a dialog of dialogs.js. Even a failed call may have changed something, so read again in any case. */
+  async #run(dialog, subject = {}) {
+    await dialog(subject, subject.user === fromText(this.#about.user));
+    await this.#load();
+  }
+}
+
+customElements.define("users-page", UsersPage);
+
+function section(title, buttons, ...content) {
+  return h(
+    "section",
+    { class: "stack" },
+    h("div", { class: "bar" }, h("h3", {}, title), h("div", { class: "bar" }, buttons)),
+    ...content,
+  );
+}

@@ -1,0 +1,109 @@
+"""Upkeep: change the members, move the leader, compact, defragment, disarm, take a snapshot."""
+
+import hashlib
+from collections.abc import AsyncGenerator, Sequence
+
+from kvorum.client import CompactedError
+from kvorum.console import limits
+from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.clusters import PageCall
+from kvorum.console.members import LocatedMember, leader_of, locate, voters_of
+from kvorum.golang import MAX_INT64
+from kvorum.proto import rpc_pb2 as pb
+
+
+async def add_learner(call: PageCall) -> Answer:
+    """Add a learner with ``peer_urls``, which are separated by commas."""
+    urls = [url.strip() for url in call.text("peer_urls").split(",", limits.PEER_URLS)]
+    if len(urls) > limits.PEER_URLS:
+        raise ConsoleError("invalid", f"there are more than {limits.PEER_URLS} peer URLs")
+    return {"id": f"{(await call.client.members.add(urls, learner=True)).id:x}"}
+
+
+async def promote(call: PageCall) -> Answer:
+    """Give the learner ``id`` a vote, if the cluster still has these ``voters``."""
+    request = pb.MemberPromoteRequest(ID=call.hex_id("id"))
+    endpoint = await _prepare_change(call, request.ID)
+    await call.client.call("Cluster/MemberPromote", request, pb.MemberPromoteResponse, endpoint=endpoint)
+    return {}
+
+
+async def remove(call: PageCall) -> Answer:
+    """Remove the member ``id``, if the cluster still has these ``voters``."""
+    request = pb.MemberRemoveRequest(ID=call.hex_id("id"))
+    if call.text("voters") == f"{request.ID:x}":  # etcd may panic
+        raise ConsoleError("invalid", "a cluster needs at least one voter")
+    endpoint = await _prepare_change(call, request.ID)
+    await call.client.call("Cluster/MemberRemove", request, pb.MemberRemoveResponse, endpoint=endpoint)
+    return {}
+
+
+async def _prepare_change(call: PageCall, member_id: int) -> str | None:
+    """Check that the page has described the present quorum, and return the best endpoint for the change.
+
+    A member that removes itself may stop before it answers. A follower of etcd 3.5.1 forwards a
+    promotion without the user's token.
+    """
+    located = await locate(call)
+    if voters_of(await call.client.members.list()) != call.text("voters"):
+        raise ConsoleError("outdated", "the voters have changed")
+    others = [
+        one for one in located if one.status and not one.member.is_learner and one.member.id != member_id
+    ]
+    leader_id = leader_of(located)
+    return max(others, key=lambda one: one.member.id == leader_id).endpoint if others else None
+
+
+async def move_leader(call: PageCall) -> Answer:
+    """Make the member ``id`` the leader. Only the present leader accepts this call."""
+    request = pb.MoveLeaderRequest(targetID=call.hex_id("id"))
+    located = await locate(call)
+    if not (leader_id := leader_of(located)):
+        raise ConsoleError("unavailable", "no member reports a leader")
+    endpoint = _endpoint_of(located, leader_id)
+    await call.client.call("Maintenance/MoveLeader", request, pb.MoveLeaderResponse, endpoint=endpoint)
+    return {}
+
+
+async def compact(call: PageCall) -> Answer:
+    """Remove the history before ``revision``. Wait until its space is free, without a timeout."""
+    try:
+        await call.client.compact(call.number("revision", 1, MAX_INT64), physical=True)
+    except CompactedError:
+        raise ConsoleError("refused", "the history before this revision is removed already") from None
+    return {}
+
+
+async def defragment(call: PageCall) -> Answer:
+    """Defragment the member ``id``, without a timeout."""
+    await call.client.maintenance.defragment(_endpoint_of(await locate(call), call.hex_id("id")))
+    return {}
+
+
+async def disarm(call: PageCall) -> Answer:
+    """Disarm the alarm of one ``kind`` that the member ``id`` has raised."""
+    kind = call.choice("kind", ("NOSPACE", "CORRUPT"))
+    request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=call.hex_id("id"), alarm=kind)
+    await call.client.call("Maintenance/Alarm", request, pb.AlarmResponse)
+    return {}
+
+
+async def snapshot(call: PageCall) -> AsyncGenerator[bytes, None]:
+    """Yield a backup of the member ``id``. Fail unless the last piece is the SHA-256 of the others."""
+    endpoint = _endpoint_of(await locate(call), call.hex_id("id"))
+    digest, last = hashlib.sha256(), b""
+    async for piece in call.client.maintenance.snapshot(endpoint):
+        digest.update(last)
+        last = piece
+        yield piece
+    if last != digest.digest():
+        raise ConsoleError("refused", "the checksum of the snapshot is wrong")
+
+
+def _endpoint_of(located: Sequence[LocatedMember], member_id: int) -> str:
+    found = next((one for one in located if one.member.id == member_id), None)
+    if found is None:
+        raise ConsoleError("outdated", f"the cluster has no member {member_id:x}")
+    if found.status is None:
+        raise ConsoleError("unavailable", f"the member {member_id:x} has no status: {found.problem}")
+    return found.endpoint

@@ -1,0 +1,263 @@
+"""Users, roles and permissions.
+
+Each read of them is an entry in the Raft log. So the page has no stream, and reads only the part that it
+shows. Names are bytes, as keys are, because etcd accepts names that are not UTF-8.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from itertools import accumulate
+from typing import Any, Final, TypeVar
+
+from kvorum.client import AsyncClient, AuthenticationError, EtcdError, KeyRange, PermissionDeniedError, prefix
+from kvorum.console import limits
+from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console.clusters import PageCall
+from kvorum.console.polling import read_each
+from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
+from kvorum.golang import MAX_INT64
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.go_strings import with_bytes
+
+_Item = TypeVar("_Item", bytes, KeyRange)
+
+_ROOT: Final = b"root"
+"""The role that permits everything. Users can have it even if it was never added."""
+_NO_END: Final = b"\0"
+_ACCESS: Final = ("read", "write", "readwrite")
+"""By their numbers in the API."""
+
+
+async def matrix(call: PageCall) -> Answer:
+    """Return a part of the users, of the roles, and of the ranges in these roles.
+
+    ``users_filter`` and ``users_start`` choose the users, and likewise for ``roles`` and ``ranges``. Each
+    user and range has ``cells``, one for each role. Without the role root, a user gets only itself.
+    """
+    all_users, all_roles, may_change = await _visible_names(call)
+    users, users_part = _part(call, "users", all_users, limits.USERS)
+    roles, roles_part = _part(call, "roles", all_roles, limits.ROLES)
+    granted = await read_each(partial(_roles_of, call.client), users)
+    permissions = await read_each(partial(_permissions_of, call.client), roles)
+    ranges, ranges_part = _part(call, "ranges", sorted(set().union(*permissions)), limits.RANGES)
+    return {
+        "is_enabled": await _is_enabled(call),
+        "may_change": may_change,
+        "parts": {"users": users_part, "roles": roles_part, "ranges": ranges_part},
+        "roles": roles,
+        "users": [
+            {"name": user, "cells": [role in own for role in roles], "role_count": len(own)}
+            for user, own in zip(users, granted, strict=True)
+        ],
+        "ranges": [_described(keys) | {"cells": [own.get(keys) for own in permissions]} for keys in ranges],
+    }
+
+
+async def _visible_names(call: PageCall) -> tuple[Sequence[bytes], Sequence[bytes], bool]:
+    """Return the users and roles that the caller may see, and whether it may change them."""
+    try:
+        users = (await _ask(call.client, "UserList")).users
+    except PermissionDeniedError:
+        if not (own := call.user.name.encode()):  # a certificate names the user
+            raise
+        return [own], await _roles_of(call.client, own), False
+    roles = (await _ask(call.client, "RoleList")).roles
+    return users, [_ROOT, *(role for role in roles if role != _ROOT)], True
+
+
+def _part(call: PageCall, kind: str, items: Sequence[_Item], size: int) -> tuple[list[_Item], Answer]:
+    """Return the items that a call chooses, and their position among all that pass its filter."""
+    wanted = call.data(f"{kind}_filter", b"")
+    passing = [item for item in items if wanted in _bytes_of(item)[0]]
+    start = call.number(f"{kind}_start", 0, MAX_INT64) if f"{kind}_start" in call else 0
+    start = start if start < len(passing) else 0
+    chosen = passing[start : start + size]
+    sizes = accumulate(sum(map(len, _bytes_of(item))) for item in chosen)
+    del chosen[1 + sum(total < limits.PAGE_BYTES for total in sizes) :]
+    return chosen, {"start": start, "count": len(chosen), "size": size, "total": len(passing)}
+
+
+def _bytes_of(item: bytes | KeyRange) -> Sequence[bytes]:
+    return [item] if isinstance(item, bytes) else item
+
+
+async def _is_enabled(call: PageCall) -> bool:
+    """Return whether the members check permissions.
+
+    AuthStatus cannot be used: etcd 3.5 puts it into the log, and members of 3.4 panic at that entry. So the
+    console reads without a user. If that works, a certificate may name one, and an empty login decides.
+    """
+    anonymous = call.cluster.logins.find(None).client
+    try:
+        await anonymous.count(b"\0", serializable=True)
+        await anonymous.call(
+            "Auth/Authenticate", pb.AuthenticateRequest(), pb.AuthenticateResponse, repeatable=True
+        )
+    except (AuthenticationError, PermissionDeniedError):
+        return True
+    except EtcdError as error:
+        if error.message != ERR_AUTH_NOT_ENABLED.message:
+            raise
+    return False
+
+
+async def check(call: PageCall) -> Answer:
+    """Return the first permissions that let ``user`` read and write ``key`` while authentication is on."""
+    key = call.key()
+    roles = (await _ask(call.client, "UserGet", name=_name(call, "user"))).roles
+    if _ROOT in roles:
+        return {access: [{"role": _ROOT} | _described(prefix(b""))] for access in ("read", "write")}
+    if len(roles) > limits.CHECKED_ROLES:
+        raise ConsoleError("invalid", f"the user has more than {limits.CHECKED_ROLES} roles")
+    reasons: Answer = {"read": [], "write": []}
+    for role in roles:
+        for keys, granted in (await _permissions_of(call.client, role)).items():
+            for access, found in reasons.items():
+                if access in granted and _covers(keys, key) and len(found) < limits.REASONS:
+                    found.append({"role": role} | _described(keys))
+    return reasons
+
+
+def _covers(keys: KeyRange, key: bytes) -> bool:
+    """Return whether a permission includes a key. For etcd, an empty start comes after all keys."""
+    if not keys.end:
+        return key == keys.start
+    return b"" < keys.start <= key and (keys.end == _NO_END or key < keys.end)
+
+
+def _described(keys: KeyRange) -> Answer:
+    kinds = {
+        prefix(keys.start): "prefix",
+        (keys.start, b""): "key",
+        (keys.start, _NO_END): "from",
+        prefix(b""): "all",
+    }
+    return {"start": keys.start, "end": keys.end, "kind": kinds.get(keys, "range")}
+
+
+# --- changes ------------------------------------------------------------------------------------------------
+
+
+async def add_user(call: PageCall) -> Answer:
+    """Add ``user`` with ``password``. Without that field, only a certificate can name the user."""
+    name, password = _new_name(call, "user"), _password(call) if "password" in call else b""
+    await _ask(call.client, "UserAdd", name=name, password=password, options={"no_password": not password})
+    return {}
+
+
+async def delete_user(call: PageCall) -> Answer:
+    """Delete ``user``."""
+    await _ask(call.client, "UserDelete", name=_name(call, "user"))
+    return {}
+
+
+async def change_password(call: PageCall) -> Answer:
+    """Give ``user`` a new ``password``."""
+    await _ask(call.client, "UserChangePassword", name=_name(call, "user"), password=_password(call))
+    return {}
+
+
+async def add_role(call: PageCall) -> Answer:
+    """Add ``role``."""
+    await _ask(call.client, "RoleAdd", name=_new_name(call, "role"))
+    return {}
+
+
+async def delete_role(call: PageCall) -> Answer:
+    """Delete ``role``."""
+    await _ask(call.client, "RoleDelete", role=_name(call, "role"))
+    return {}
+
+
+async def grant_role(call: PageCall) -> Answer:
+    """Give ``role`` to ``user``."""
+    await _ask(call.client, "UserGrantRole", user=_name(call, "user"), role=_name(call, "role"))
+    return {}
+
+
+async def revoke_role(call: PageCall) -> Answer:
+    """Take ``role`` from ``user``."""
+    await _ask(call.client, "UserRevokeRole", name=_name(call, "user"), role=_name(call, "role"))
+    return {}
+
+
+async def set_permission(call: PageCall) -> Answer:
+    """Set the ``access`` of ``role`` to a range, which has the fields that ``matrix`` returns.
+
+    A grant replaces only the first permission with the same start. If there are several, the old permission
+    is revoked first, or it would stay beside the new one.
+    """
+    role, access, keys = _name(call, "role"), call.choice("access", ("none", *_ACCESS)), _range(call)
+    if access != "none" and not (keys.start and _covers(keys, keys.start)):  # releases differ in the result
+        raise ConsoleError("invalid", "the range contains no key")
+    ends = [
+        one.range_end for one in (await _ask(call.client, "RoleGet", role=role)).perm if one.key == keys.start
+    ]
+    if keys.end in ends and (access == "none" or len(ends) > 1):
+        await _ask(call.client, "RoleRevokePermission", role=role, key=keys.start, range_end=keys.end)
+    if access != "none":
+        permission = {"permType": _ACCESS.index(access), "key": keys.start, "range_end": keys.end}
+        await _ask(call.client, "RoleGrantPermission", name=role, perm=permission)
+    return {}
+
+
+def _range(call: PageCall) -> KeyRange:
+    start = call.data("start")
+    ends = {"key": b"", "prefix": prefix(start).end, "from": _NO_END, "range": call.data("end", b"")}
+    kind = call.choice("kind", ("all", *ends))
+    return prefix(b"") if kind == "all" else KeyRange(start, ends[kind])
+
+
+def _name(call: PageCall, field: str) -> bytes:
+    if not (name := call.data(field)):
+        raise ConsoleError("invalid", f"the name of the {field} is empty")
+    return name
+
+
+def _new_name(call: PageCall, field: str) -> bytes:
+    name = _name(call, field)
+    if len(name) > limits.NEW_NAME_BYTES or name.decode(errors="ignore").encode() != name:
+        raise ConsoleError("invalid", f"a name must be UTF-8, and have at most {limits.NEW_NAME_BYTES} bytes")
+    return name
+
+
+def _password(call: PageCall) -> bytes:
+    if not (password := call.text("password")):
+        raise ConsoleError("invalid", "the password is empty")
+    return password.encode()
+
+
+# --- the Auth service ---------------------------------------------------------------------------------------
+
+
+async def _ask(client: AsyncClient, method: str, **fields: object) -> Any:
+    """Call a method of the Auth service, with bytes in place of strings."""
+    request, response = (with_bytes(getattr(pb, f"Auth{method}{kind}")) for kind in ("Request", "Response"))
+    only_reads = method.endswith(("Get", "List"))
+    return await client.call(f"Auth/{method}", request(**fields), response, repeatable=only_reads)
+
+
+async def _roles_of(client: AsyncClient, user: bytes) -> Sequence[bytes]:
+    """Return the roles of a user, which may have been deleted meanwhile."""
+    try:
+        return list((await _ask(client, "UserGet", name=user)).roles)
+    except EtcdError as error:
+        if error.message != ERR_USER_NOT_FOUND.message:
+            raise
+        return ()
+
+
+async def _permissions_of(client: AsyncClient, role: bytes) -> dict[KeyRange, str]:
+    """Return the access of a role to each of its ranges. Several permissions for one range add up."""
+    try:
+        permissions = () if role == _ROOT else (await _ask(client, "RoleGet", role=role)).perm
+    except EtcdError as error:
+        if error.message != ERR_ROLE_NOT_FOUND.message:
+            raise
+        return {}
+    found: dict[KeyRange, str] = {}
+    for one in permissions:
+        if one.permType in range(len(_ACCESS)):  # members store any number
+            keys, access = KeyRange(one.key, one.range_end), _ACCESS[one.permType]
+            found[keys] = access if found.get(keys, access) == access else "readwrite"
+    return found
