@@ -31,6 +31,7 @@ export class RaftPicture extends Component {
   #majority = h("p", { class: "hint" });
   #caption = h("p", { class: "caption" });
   #untraced = h("p", { class: "remark" });
+  #sampled = h("p", { class: "remark", hidden: true }, texts.sampled);
   #logs = h("div", { class: "logs" });
   #clock = h("span", { class: "clock gap" });
   #play = button(texts.pause, () => this.#player.togglePlaying(), { class: "play" });
@@ -62,7 +63,7 @@ export class RaftPicture extends Component {
         this.#untraced,
         ringLegend(),
       ),
-      card("log-card", heading(texts.logs, texts.aboutLogs), this.#logs, logLegend()),
+      card("log-card", heading(texts.logs, texts.aboutLogs), this.#logs, logLegend(), this.#sampled),
       card("note-card", heading(texts.events, texts.aboutEvents), this.#notes.element),
       h("p", { class: "remark help" }, texts.help),
     );
@@ -167,24 +168,22 @@ export class RaftPicture extends Component {
   }
 
   #drawTime() {
-    const { recording, time, isLive, followsLive, hasSkipped } = this.#player;
+    const { recording, world, time, isLive, followsLive, hasSkipped } = this.#player;
     if (recording.last < 0) return;
     const clock = texts.time(time, isLive);
     if (followsLive) this.#clock.textContent = texts.timeOfDay(time);
     else if (isLive) this.#clock.textContent = texts.behind(clock, recording.end - time, hasSkipped);
     else this.#clock.textContent = texts.timeOfRun(clock, recording.end);
     this.#timeline.drawCursor(clock);
+    this.#sampled.hidden = time - world.sampledAt >= SAMPLED_SECONDS;
     const caption = this.#captionText();
     if (this.#differs("caption", caption)) this.#caption.textContent = caption;
   }
 
   #captionText() {
-    const { recording, world, position, time, isPlaying, isSlow } = this.#player;
+    const { recording, world, position, isPlaying, isSlow } = this.#player;
     const step = (isSlow || !isPlaying) && describe(recording, position);
-    const isAlone = !step && shownMembers(world).length === 1;
-    return [step, isAlone && texts.alone, time - world.sampledAt < SAMPLED_SECONDS && texts.sampled]
-      .filter(Boolean)
-      .join(" ");
+    return step || (shownMembers(world).length === 1 ? texts.alone : "");
   }
 }
 

@@ -138,7 +138,7 @@ export const texts = {
   majority: (count, total) =>
     `${count} of ${counted(total, "voter")} ${count === 1 ? "answers" : "answer"}. A majority is ${Math.floor(total / 2) + 1}.`,
   alone: "A single member is its own majority, and sends no messages. The simulator shows larger clusters.",
-  sampled: "The cluster is busy: appends, reads and heartbeats are a sample.",
+  sampled: "The cluster is busy: appends, reads and heartbeats are a sample, and each log may be 0.1 s old.",
   untraced: (names) =>
     `Only the status of ${list(names)} is shown, without messages, votes and the terms of entries.`,
   problem: (reason) => `Reason: ${reason}`,
