@@ -5,6 +5,7 @@ from playwright.sync_api import Page, expect
 from kvorum.client import Client, Delete, Put
 from tests.browser.steps import check_layout, press, row, rows, value, visit
 from tests.support.console import Console
+from tests.support.waiting import wait_until
 
 
 def go_to(page: Page, revision: int) -> None:
@@ -65,3 +66,28 @@ def test_compacted_and_future_revisions_are_explained(page: Page, console: Conso
     check_layout(page)
     press(page, "Show the oldest")
     expect(rows(page)).to_have_text(["a", "b"])
+
+
+def test_branches_stay_open_at_another_revision(page: Page, console: Console, client: Client) -> None:
+    then = client.txn(then=[Put("a/1", ""), Put("z", "")]).revision
+    client.put("a/2", "")
+    visit(page, console)
+    row(page, "a/").click()
+    go_to(page, then)
+    expect(rows(page)).to_have_text(["a/1", "1", "z"])
+    press(page, "Later")
+    expect(rows(page)).to_have_text(["a/2", "1", "2", "z"])
+
+
+def test_a_time_leads_to_its_revision(page: Page, console: Console, client: Client) -> None:
+    revision = client.put("colour", "green").revision
+    visit(page, console)
+    press(page, "As of…")
+    page.get_by_label("Local time").fill("2001-01-01T12:00:01")
+    press(page, "Show time")
+    expect(page.get_by_role("alert")).to_contain_text("There is no revision for this time")
+    check_layout(page)
+    wait_until(lambda: console.call("revision_at", time=4 * 10**12)["revision"] == revision, "the record")
+    page.get_by_label("Local time").fill("2090-01-01T12:00:01")
+    press(page, "Show time")
+    expect(page.locator("past-banner")).to_contain_text(f"As of revision {revision}, ")

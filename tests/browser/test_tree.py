@@ -62,6 +62,17 @@ def test_a_wide_branch_has_only_the_rows_near_the_visible_ones(
     expect(rows(page)).to_have_text([*(f"{number:04}" for number in range(600)), "Show more"])
 
 
+def test_a_branch_above_the_visible_rows_lists_no_more(page: Page, console: Console, client: Client) -> None:
+    put_numbers(client, "a/", 300)
+    put_numbers(client, "b", 40)
+    visit(page, console)
+    row(page, "a/").click()
+    expect(rows(page)).to_have_count(242)
+    row(page, "b0039").click()
+    expect(page.locator("key-view .facts")).to_be_visible()
+    expect(rows(page)).to_have_count(242)
+
+
 def test_the_tree_is_right_after_too_many_changes(page: Page, console: Console, client: Client) -> None:
     client.put("last", "old")
     put_numbers(client, "jobs/", 1000)

@@ -32,7 +32,12 @@ export function copyKeys(kind, selected, separator, ondone) {
     names = { source, target: parseKey(target.value), renames: kind === "rename" };
     return stream("plan_copy", { ...limits, ...names, selected, overwrites: overwrites.checked }, signal);
   };
-  new ChangeDialog({ kind, inputs, read, write: (items) => call("copy_batch", { ...names, items }) }, ondone);
+  const hasTarget = ({ key, is_branch }) => is_branch && names.target.startsWith(key);
+  const notes = () => (selected.some(hasTarget) ? [texts.isInside] : []);
+  new ChangeDialog(
+    { kind, inputs, notes, read, write: (items) => call("copy_batch", { ...names, items }) },
+    ondone,
+  );
   target.select();
 }
 

@@ -26,7 +26,7 @@ export class ChangeDialog {
   #isWriting = false;
   #shallStop = false;
   #inputs = h("fieldset", { class: "stack" });
-  #content = h("div", { class: "stack scrolls", tabindex: 0, role: "group", "aria-label": texts.preview });
+  #content = h("div", { class: "stack" });
   #summary = h("div", { class: "stack", "aria-live": "polite" });
   #buttons = h("div", { class: "bar" });
   #leave = button(texts.cancel, () => this.#stopOrClose());
@@ -78,7 +78,7 @@ export class ChangeDialog {
     fill(this.#summary, summary);
     this.#leave.textContent = leaveLabel;
     fill(this.#buttons, h("span", { class: "gap" }), this.#leave, action);
-    if (!this.#dialog.contains(document.activeElement)) this.#leave.focus();
+    if (!this.#dialog.contains(document.activeElement)) this.#leave.focus({ preventScroll: true });
   }
 
   /** Discard the preview, so that the inputs never differ from what is written. */
@@ -159,7 +159,8 @@ export class ChangeDialog {
       this.#show([...lines, done.keys < keys && h("p", {}, texts.othersWereGone)], texts.close);
       return this.#ondone();
     }
-    const isUncertain = ["offline", "uncertain"].includes(error?.kind);
+    // A batch is valid, so "invalid" is the error page of a proxy.
+    const isUncertain = ["invalid", "offline", "uncertain"].includes(error?.kind);
     const unsent = done.batches + Number(isUncertain);
     const parts = [
       describe(texts.parts.done, batches.slice(0, done.batches)),

@@ -201,9 +201,10 @@ export class Branch {
 
   /** Mark the selected key, and open the branch that has it. `opensAll` opens each branch. */
   showSelection(opensAll = false) {
-    const { selected } = this.#tree;
+    const { selected, reopens } = this.#tree;
     for (const [key, row] of this.#rows) {
-      const opens = (opensAll || selected.startsWith(key)) && this.#depth < SELF_OPENING_DEPTH;
+      const opens =
+        (reopens.delete(key) || opensAll || selected.startsWith(key)) && this.#depth < SELF_OPENING_DEPTH;
       if (!row.counter) row.element.setAttribute("aria-current", String(key === selected));
       else if (opens && !row.branch) this.#toggle(key);
     }

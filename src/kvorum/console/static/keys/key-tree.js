@@ -23,6 +23,8 @@ export class KeyTree extends Component {
   #anchor = null;
   /** The key that the page shows. */
   selected = "";
+  /** The prefixes of branches that open when they first appear. */
+  reopens = new Set();
 
   constructor({ prefix, separator, revision }, about) {
     super();
@@ -42,10 +44,15 @@ export class KeyTree extends Component {
   start() {
     fill(this, this.#problem, this.#root.list);
     this.refresh = throttled(() => this.#refresh(), this.signal);
-    const press = (ends) => ends.forEach(({ target, isIntersecting }) => isIntersecting && target.click());
+    const press = (ends) =>
+      ends.forEach(({ target, isIntersecting }) => isIntersecting && this.#reach(target));
     this.#ends = new IntersectionObserver(press, { root: this.parentElement, rootMargin: AHEAD });
     this.signal.addEventListener("abort", () => this.#ends.disconnect());
     this.load(this.#root);
+  }
+
+  get openPrefixes() {
+    return new Set([...this.reopens, ...Array.from(this.#root.openBranches(), ({ prefix }) => prefix)]);
   }
 
   /** Mark a key, and open the branches above it. */
@@ -99,6 +106,14 @@ export class KeyTree extends Component {
         error.kind === "denied" ? await this.#permissions() : button(texts.retry, () => this.load(branch));
       fill(this.#problem, errorBox(error, more));
     }
+  }
+
+  /** Press the button at an end of a branch, unless the user has passed the branch. It would stay near for ever. */
+  #reach(end) {
+    const isPassed =
+      end.closest("ul")?.getBoundingClientRect().bottom <
+      this.parentElement?.getBoundingClientRect().top + 3 * end.offsetHeight;
+    if (!isPassed) end.click();
   }
 
   /** Change rows without moving the visible ones. Not all browsers do that by themselves. */

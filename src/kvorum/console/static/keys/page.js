@@ -63,7 +63,8 @@ export default class KeysPage extends Component {
     const route = (this.#route = { ...wanted, revision });
     const differs = (...parts) => parts.some((part) => route[part] !== former[part]);
     this.#banner.show(route);
-    if (differs("prefix", "separator", "revision")) this.#showTree(route);
+    if (differs("prefix", "separator")) this.#showTree(route, new Set());
+    else if (differs("revision")) this.#showTree(route, this.#tree.openPrefixes);
     if (differs("key", "page", "revision")) {
       fill(
         this.#detail,
@@ -103,13 +104,14 @@ export default class KeysPage extends Component {
     return input;
   }
 
-  #showTree(route) {
+  #showTree(route, openPrefixes) {
     const { prefix, separator, revision } = route;
     const canWrite = !this.#about.read_only && !revision;
     if (parseKey(this.#prefix.value) !== prefix) this.#prefix.value = showKey(prefix);
     if (parseKey(this.#separator.value) !== separator) this.#separator.value = showKey(separator);
     fill(this.#newKey, canWrite && link({ page: "new", key: "" }, { class: "button" }, texts.newKey));
     this.#tree = new KeyTree(route, this.#about);
+    this.#tree.reopens = openPrefixes;
     fill(this.#treePane, this.#tree);
     fill(this.#selection, this.#tree.selection.bar);
     fill(

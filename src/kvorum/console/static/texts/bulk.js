@@ -51,6 +51,7 @@ export const texts = {
   amount: (count, size) => `${keys(count)}, ${bytes(size)}`,
   andMore: (count) => `and ${number(count)} more`,
   tooManyKeys: "the page cannot keep this many keys; select fewer",
+  isInside: "The new prefix is inside the selection. Keys that are already there are included, too.",
   nothingToDo: "There is nothing to write.",
   oneTransaction: "This is one transaction. It does nothing if a key has changed since this preview.",
   manyTransactions: (count) =>
@@ -68,7 +69,7 @@ export const texts = {
   part: (title, count) => `${title}: ${keys(count)}`,
   advice: {
     compacted: "A compaction has removed the revision that was being read. Try again with the current keys.",
-    conflict: "A key has changed since the preview, so its transaction has done nothing.",
+    conflict: "The last transaction has done nothing. Preview again to see the current keys.",
     cut: "The export has ended early, and no file was saved. A compaction can cause that. Try again.",
     file: "The console cannot read this file. Use an export, or the output of etcdctl get -w json.",
     invalid: "This change is not possible.",

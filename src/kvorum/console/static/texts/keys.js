@@ -23,7 +23,8 @@ export const texts = {
   // One key
   back: "‹ Keys",
   noKeyChosen: "No key is open",
-  chooseKey: "Choose a key to see its value and history. The arrow keys move through the tree.",
+  chooseKey:
+    "Choose a key to see its value and history. The arrow keys move through the tree, and Space selects.",
   noSuchKey: "This key does not exist",
   whyNoSuchKey: "It appears here as soon as a client writes it.",
   wasDeleted: "This key was deleted",
