@@ -22,6 +22,7 @@ from kvorum.errors import RESOURCE_EXHAUSTED
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the messages about the keys with ``prefix``."""
     keys = prefix(call.data("prefix"))
+    pause = limits.BUSY_SECONDS
     while True:
         async with call.client.watch(keys, max_bytes=limits.CHANGE_BYTES) as watch:
             yield {"since": watch.revision}
@@ -29,8 +30,10 @@ async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
                 if not changes:
                     await call.client.count(keys.start)  # raises if the cluster does not serve
                 yield {"changes": changes}
+                pause = limits.BUSY_SECONDS
         yield {"busy": True}
-        await asyncio.sleep(limits.BUSY_SECONDS)
+        await asyncio.sleep(pause)
+        pause = min(2 * pause, limits.LONGEST_BUSY_SECONDS)
 
 
 async def _gather(watch: AsyncWatch) -> list[Answer] | None:

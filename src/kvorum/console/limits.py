@@ -68,6 +68,8 @@ CHANGE_BYTES: Final = 2 * 1024 * 1024
 """The same for one answer of the member, which is then not read. A million deletions would take 250 MB."""
 BUSY_SECONDS: Final = 2.0
 """The pause before the next watch in both cases."""
+LONGEST_BUSY_SECONDS: Final = 6.0
+"""The pause grows to this while the store stays busy. At 10,000 writes a second, 1 % of them are events."""
 QUIET_SECONDS: Final = 5.0
 """Time without changes after which a read confirms that the cluster serves. A watch alone would wait for a
 member without a limit, and the page would still say that it is live."""

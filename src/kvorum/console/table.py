@@ -30,6 +30,8 @@ from kvorum.console import (
     transaction_code,
     upkeep,
     users,
+    transaction,
+    transaction_code,
     v2_keys,
     values,
 )
