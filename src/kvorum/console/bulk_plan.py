@@ -16,7 +16,7 @@ from kvorum.console.bulk_write import new_name
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.scan import scan
-from kvorum.console.selection import Selection
+from kvorum.console.selection import SelectedKeys
 from kvorum.errors import ERR_TOO_MANY_OPS
 
 _GRPC_ALLOWANCE_BYTES: Final = 512 * 1024
@@ -111,7 +111,7 @@ class _Plan:
 
 async def plan_delete(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the preview for the deletion of the selected keys."""
-    selection, plan = Selection(call), _Plan(call)
+    selection, plan = SelectedKeys(call), _Plan(call)
     async for (start, end), found in selection.slices():
         for kv in found:
             plan.count("deleted", kv.key, _size(kv))
@@ -128,7 +128,7 @@ async def plan_copy(call: PageCall) -> AsyncGenerator[Answer, None]:
 
     ``renames`` also deletes the originals. Without ``overwrites``, a key is skipped if its new name exists.
     """
-    selection, plan, rename = Selection(call), _Plan(call), new_name(call)
+    selection, plan, rename = SelectedKeys(call), _Plan(call), new_name(call)
     renames, overwrites = call.flag("renames"), call.flag("overwrites")
     async for _, found in selection.slices():
         copies = [kv._replace(key=rename(kv.key)) for kv in found]

@@ -14,7 +14,7 @@ from kvorum.proto import rpc_pb2 as pb
 
 
 @final
-class Selection:
+class SelectedKeys:
     """The field ``selected`` of a call: objects with a ``key``, which is a prefix if ``is_branch`` is set."""
 
     def __init__(self, call: PageCall, revision: int = 0) -> None:
@@ -54,7 +54,7 @@ class Selection:
 
 async def export(call: PageCall) -> AsyncGenerator[bytes, None]:
     """Yield the selected keys as of ``revision``, as ``etcdctl get -w json`` prints them. 0 is now."""
-    selection = Selection(call, call.revision("revision", 0))
+    selection = SelectedKeys(call, call.revision("revision", 0))
     request = pb.RangeRequest(key=selection.ranges[0].start, count_only=True)
     header = (await call.client.call("KV/Range", request, pb.RangeResponse, repeatable=True)).header
     selection.revision = selection.revision or header.revision

@@ -26,12 +26,8 @@ from kvorum.console import (
     simulator,
     transaction,
     transaction_code,
-    transaction,
-    transaction_code,
     upkeep,
     users,
-    transaction,
-    transaction_code,
     v2_keys,
     values,
 )

@@ -6,6 +6,9 @@ import { button, errorBox, fill, h, warning } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { Plan } from "./plan.js";
 
+/** Sends the event `end` when a change has ended or stopped. */
+export const bulkWrites = new EventTarget();
+
 /**
  * A `change` has these parts:
  *
@@ -145,6 +148,7 @@ export class ChangeDialog {
       this.#report(failure(error));
     } finally {
       this.#isWriting = false;
+      bulkWrites.dispatchEvent(new Event("end"));
       removeEventListener("beforeunload", keepPage);
     }
   }

@@ -1,5 +1,6 @@
 // The tree of keys. Each open branch lists its own rows, so the size of the store does not matter.
 
+import { bulkWrites } from "../bulk/dialog.js";
 import { Selection } from "../bulk/selection.js";
 import { call, failure, refusals } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
@@ -48,6 +49,8 @@ export class KeyTree extends Component {
       ends.forEach(({ target, isIntersecting }) => isIntersecting && this.#reach(target));
     this.#ends = new IntersectionObserver(press, { root: this.parentElement, rootMargin: AHEAD });
     this.signal.addEventListener("abort", () => this.#ends.disconnect());
+    // A large change makes the stream pause, but its author expects to see the result.
+    bulkWrites.addEventListener("end", () => this.refreshBefore(0, false), { signal: this.signal });
     this.load(this.#root);
   }
 
