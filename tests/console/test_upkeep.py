@@ -3,6 +3,7 @@
 import json
 import subprocess
 from collections.abc import Callable
+from http.client import IncompleteRead
 from pathlib import Path
 
 import pytest
@@ -107,3 +108,20 @@ def test_a_snapshot_can_be_restored(console: Console, client: Client, tmp_path: 
     subprocess.run([tool, "snapshot", "restore", str(tmp_path / "backup.db"), *flags], check=True)
     with restored, Client(restored.endpoint) as other:
         assert other.get("kept") == client.get("kept")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ended_by", ["browser", "member"])
+def test_a_snapshot_can_end_early(ended_by: str, kvorum: Member) -> None:
+    """The console logs no fault, and the browser can tell a part from the whole file."""
+    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+        for _ in range(64):  # more than all buffers on the way
+            client.put("large", bytes(1_000_000))
+        body = json.dumps({"id": console.call("members")["voters"]}).encode()
+        for _ in range(5 if ended_by == "browser" else 1):
+            with console.request("POST", "/console/api/snapshot", body, console.headers) as response:
+                response.read(100)
+                if ended_by == "member":
+                    kvorum.kill()
+                    with pytest.raises((IncompleteRead, ConnectionError)):
+                        response.read()

@@ -7,6 +7,7 @@ key and the login in headers. Cookies would also go to every other port of the s
 The console of a member has no access key. Its callers reach the API on the same port anyway.
 """
 
+import asyncio
 import os
 import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
@@ -167,6 +168,7 @@ class ConsoleServer:
                     yield first
                     async for piece in pieces:
                         yield piece
+                        await asyncio.sleep(0)  # asyncio logs writes until it has reported a lost connection
                 except (ConsoleError, EtcdError):
                     request.abort()  # so that the browser does not save a part
 
