@@ -7,7 +7,7 @@ PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INTO   := installed
 SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: run test test-long test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench sim soak proto reference lock peers differential ecosystem clean help
+.PHONY: run test test-long test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench bench-console sim soak proto reference lock peers differential ecosystem clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 15
@@ -130,7 +130,7 @@ dist/browser: requirements-browser.lock | $(VENV)/.run
 test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium)
 	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/browser
 
-screenshot: dist/browser $(VENV)/.dev ## write docs/console.png again (needs chromium)
+screenshot: dist/browser $(VENV)/.dev ## write docs/images again, and pictures of all pages to dist/screenshots (needs chromium)
 	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.browser.screenshot
 
 slow: $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
@@ -146,6 +146,9 @@ check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy tes
 
 bench: $(VENV)/.run $(VENV)/.dev ## compare the speed of Kvorum and etcd (needs h2load)
 	$(BIN)/python -m bench
+
+bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a million keys, and their cost (needs chromium and h2load)
+	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m bench.console
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the answers
 	$(BIN)/python -m tests.differential

@@ -1,38 +1,65 @@
-"""Write ``docs/console.png``, the picture in the guide to the console: ``make screenshot``."""
+"""``make screenshot``: write ``docs/images``, and pictures of all pages to ``dist/screenshots``."""
 
+import itertools
 import shutil
+from typing import Final, Literal
 
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Page, sync_playwright
 
 from kvorum.client import Client
-from kvorum.embed import Member
-from tests.browser.steps import row, visit
+from kvorum.embed import Cluster
+from tests.browser import sample
+from tests.browser.pages import PLACES, Place, go_to
+from tests.browser.steps import press
 from tests.docs.pages import ROOT
-from tests.support.console import Console
+
+THEMES: Final[tuple[Literal["light", "dark"], ...]] = ("light", "dark")
+WIDTHS: Final = (1280, 800, 360)
+MORE_PLACES: Final = {
+    "watch": Place("watch?from=2", "main tbody a"),
+    "simulator": Place("raft?source=simulator&seed=7&bug=vote-twice", "main [role=alert]"),
+}
+SETTLE_MS: Final = 500
 
 
-def fill(client: Client) -> None:
-    client.put("config/database/url", "postgres://db/shop")
-    client.put("config/web/colour", "green")
-    for replicas in (2, 3, 5):
-        client.put_json("config/web/limits", {"replicas": replicas, "timeout_seconds": 30})
-    for number in range(450):
-        client.put(f"jobs/{number:04}", "waiting")
-    for number in range(3):
-        client.put(f"services/web/{number}", f"10.0.0.{number}")
+def take_all(page: Page, address: str) -> None:
+    for name, place in (PLACES | MORE_PLACES).items():
+        go_to(page, address, place)
+        for theme, width in itertools.product(THEMES, WIDTHS):
+            page.emulate_media(color_scheme=theme)
+            page.set_viewport_size({"width": width, "height": 760})
+            page.wait_for_timeout(SETTLE_MS)
+            page.screenshot(path=ROOT / "dist" / "screenshots" / f"{name}-{theme}-{width}.png")
+
+
+def take_for_documents(page: Page, address: str, cluster: Cluster) -> None:
+    page.set_viewport_size({"width": 1280, "height": 820})
+    page.emulate_media(color_scheme="light")
+    go_to(page, address, PLACES["keys"])
+    page.get_by_role("button", name="Version 2").click()
+    page.locator(".diff").wait_for()
+    page.screenshot(path=ROOT / "docs" / "images" / "keys.png")
+
+    page.emulate_media(color_scheme="dark")
+    go_to(page, address, PLACES["raft"])
+    cluster.kill(cluster.leader())
+    election = page.get_by_role("button", name="wins the election").first
+    election.wait_for()
+    press(page, "Pause")
+    election.click()
+    page.keyboard.press("ArrowRight")  # its first messages
+    page.wait_for_timeout(SETTLE_MS)
+    page.screenshot(path=ROOT / "docs" / "images" / "raft.png")
 
 
 def main() -> None:
-    with Member() as member, member.client() as client, sync_playwright() as playwright:
-        fill(client)
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        page = browser.new_page(viewport={"width": 1040, "height": 620})
-        with Console("--endpoints", member.endpoint) as console:
-            visit(page, console, "config/web/limits")
-            page.get_by_role("button", name="Version 2").click()
-            expect(page.locator(".diff")).to_be_visible()
-            expect(row(page, "limits")).to_be_visible()
-            page.screenshot(path=ROOT / "docs" / "console.png")
+    with Cluster(5) as cluster, sync_playwright() as playwright:
+        follower = next(member for member in cluster.members if member is not cluster.leader())
+        with Client(follower.endpoint) as client:
+            sample.fill(client, follower.endpoint)
+        page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
+        take_all(page, f"{follower.endpoint}/console/")
+        take_for_documents(page, f"{follower.endpoint}/console/", cluster)
 
 
 if __name__ == "__main__":

@@ -38,6 +38,11 @@ export function drawSidebar(clusters, about) {
       themeChoice(),
     ),
   );
+  revealCurrent();
+}
+
+/** Scroll to the link of the current page. A narrow screen shows only some links. */
+function revealCurrent() {
   header.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
 }
 
@@ -81,4 +86,5 @@ function applyTheme() {
   document.documentElement.dataset.theme = localStorage.getItem(THEME) ?? "auto";
 }
 
+addEventListener("resize", revealCurrent);
 applyTheme();

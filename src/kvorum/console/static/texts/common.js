@@ -33,7 +33,7 @@ export const texts = {
   },
   cluster: "Cluster",
   theme: "Theme",
-  themes: { auto: "Auto", light: "Light", dark: "Dark" },
+  themes: { auto: "Auto theme", light: "Light", dark: "Dark" },
   needsKvorum: "Needs Kvorum",
   readOnly: "Read-only",
   loading: "Loading…",

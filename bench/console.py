@@ -1,0 +1,129 @@
+"""``make bench-console``: each page of a member's console with a million keys, and what an open page costs.
+
+The first table has the time from loading the page to its first content, on an idle member. Then h2load puts
+one key, at 10,000 a second and as fast as possible. A window with an open page is compared with the windows
+before and after it, which have none. The row "no page" shows the noise. The browser runs on the same machine.
+"""
+
+import argparse
+import shutil
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import psutil
+from playwright.sync_api import Page, sync_playwright
+from tests.browser import sample
+from tests.browser.pages import PLACES, go_to
+from tests.support import process
+from tests.support.console import console_of
+from tests.support.process import Member
+
+from bench import generator, h2load, messages
+from kvorum.client import Client
+from kvorum.proto import rpc_pb2 as pb
+
+RATE: Final = 10_000
+CONNECTIONS: Final = 4
+NO_PAGE: Final = "no page"
+LIVE_PAGES: Final = (NO_PAGE, "keys", "watch", "v2", "leases", "locks", "members", "raft", "charts")
+"""The other pages make no calls once they have their content."""
+
+
+class Window(NamedTuple):
+    """Puts in a second, and the member's processor time for each."""
+
+    rate: float
+    seconds_per_put: float
+
+
+@contextmanager
+def putting(member: Member, rate: int | None) -> Iterator[None]:
+    """Put one key again and again, for an hour at most."""
+    body = member.data_dir.with_name("put")
+    body.write_bytes(messages.framed(pb.PutRequest(key=messages.key(0), value=b"value")))
+    command = ["h2load", "-D3600", f"-c{CONNECTIONS}", "-m256", f"--data={body}"]
+    command += [f"-H{header}" for header in h2load.HEADERS]
+    command += [f"--rps={rate // CONNECTIONS}"] if rate else []
+    with subprocess.Popen([*command, member.url + messages.PUT_PATH], stdout=subprocess.DEVNULL) as load:
+        try:
+            yield
+        finally:
+            load.kill()
+
+
+def measure_window(member: Member, client: Client, seconds: float) -> Window:
+    def counters() -> tuple[float, float, float]:
+        revision = client.maintenance.status().revision
+        return time.perf_counter(), revision, sum(psutil.Process(member.pid).cpu_times()[:2])
+
+    time.sleep(1)  # the page has just been opened or closed
+    before = counters()
+    time.sleep(seconds)
+    elapsed, puts, busy = (new - old for new, old in zip(counters(), before, strict=True))
+    return Window(puts / elapsed, busy / puts)
+
+
+def measure_page(member: Member, page: Page, name: str, seconds: float, rounds: int) -> list[float]:
+    """Return the rate without the page, and the ratios of the rate and of the processor time with it."""
+    rows = []
+    with Client(member.endpoint) as client:
+        before = measure_window(member, client, seconds)
+        for _ in range(rounds):
+            if name != NO_PAGE:
+                go_to(page, console_of(member).address, PLACES[name])
+            opened = measure_window(member, client, seconds)
+            page.goto("about:blank")
+            after = measure_window(member, client, seconds)
+            closed = Window(*map(statistics.mean, zip(before, after, strict=True)))
+            rows.append(
+                (closed.rate, opened.rate / closed.rate, opened.seconds_per_put / closed.seconds_per_put)
+            )
+            before = after
+    return [statistics.median(column) for column in zip(*rows, strict=True)]
+
+
+def report(member: Member, page: Page, names: Sequence[str], seconds: float, rounds: int) -> None:
+    print("| page | first content |\n|---|---:|")
+    for name, place in (("keys, with the start of the console", PLACES["keys"]), *PLACES.items()):
+        began = time.perf_counter()
+        go_to(page, console_of(member).address, place)
+        print(f"| {name} | {time.perf_counter() - began:.2f} s |", flush=True)
+    page.goto("about:blank")
+    for rate in (RATE, None):
+        print("\n| page | puts without it | with it | member's time for a put |\n|---|---:|---:|---:|")
+        with putting(member, rate):
+            for name in names:
+                closed, share, cost = measure_page(member, page, name, seconds, rounds)
+                print(f"| {name} | {closed:,.0f}/s | {share:.1%} | {cost:.1%} |", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--keys", type=int, default=1_000_000)
+    parser.add_argument("--seconds", type=float, default=5, help="length of a window")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--only", nargs="*", choices=LIVE_PAGES, default=LIVE_PAGES)
+    given = parser.parse_args()
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Member(
+            process.kvorum(), Path(folder, "member.etcd"), flags=[f"--quota-backend-bytes={8 << 30}"]
+        ) as member,
+        sync_playwright() as playwright,
+    ):
+        bodies = messages.txns(messages.scattered(given.keys), b"value")
+        generator.run(member.endpoint, messages.TXN_PATH, bodies, connections=4, in_flight=4)
+        with Client(member.endpoint) as client:
+            sample.fill(client, member.url)
+        page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
+        report(member, page, given.only, given.seconds, given.rounds)
+
+
+if __name__ == "__main__":
+    main()
