@@ -121,4 +121,6 @@ def test_a_port_that_is_in_use_gets_advice() -> None:
 def test_the_help_and_the_guide_name_all_flags() -> None:
     code, stdout, _ = run("--help")
     assert (code, re.findall(r"^  --(\S+)", stdout, re.MULTILINE)) == (0, list(FLAGS))
-    assert re.findall(r"^\| `--([\w-]+)`", page("docs/console.md"), re.MULTILINE) == list(FLAGS)
+    assert re.findall(
+        r"^\| `--([\w-]+)`", page("docs/console.md").partition("### Flags")[2], re.MULTILINE
+    ) == list(FLAGS)
