@@ -77,8 +77,7 @@ function askForLogin(event) {
   const submit = h("button", { class: "primary" }, texts.logIn);
   const cancel = event.detail?.isOptional && button(texts.cancel, start);
   const problem = h("div");
-  const onsubmit = async (submission) => {
-    submission.preventDefault();
+  const onsubmit = async () => {
     submit.disabled = true;
     try {
       await logIn(user.value, password.value);
@@ -110,5 +109,6 @@ refusals.addEventListener("login", askForLogin);
 refusals.addEventListener("access", () =>
   showInstead(emptyState(texts.noAccess, h("p", {}, texts.errors.access))),
 );
+addEventListener("submit", (event) => event.preventDefault()); // no form loads another page
 addEventListener("popstate", () => (about && !location.hash.startsWith("#access=") ? showRoute() : start()));
 start();

@@ -2,7 +2,7 @@
 
 import { call, failure, fetchFile, stream } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
-import { button, checkbox, codeInput, field, fill, h, saveFile } from "../lib/dom.js";
+import { button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { ChangeDialog, problemBox } from "./dialog.js";
 
@@ -52,30 +52,16 @@ function sharedBranch(selected, separator) {
 
 /** Save the keys of a revision as a file. 0 is now. */
 export async function exportKeys(selected, revision) {
-  const closed = new AbortController();
   const size = h("p", {}, texts.loading);
   const content = h("div", { class: "stack" }, size, h("progress", { "aria-label": texts.exportTitle }));
   const leave = button(texts.cancel, () => dialog.close());
-  const onclose = () => {
-    closed.abort();
-    dialog.remove();
-  };
-  const bar = h("div", { class: "bar" }, h("span", { class: "gap" }), leave);
-  const dialog = h(
-    "dialog",
-    { class: "bulk", "aria-label": texts.exportTitle, onclose },
-    h("h2", {}, texts.exportTitle),
-    content,
-    bar,
-  );
-  document.body.append(dialog);
-  dialog.showModal();
+  const { dialog, closed } = openDialog(texts.exportTitle, content, leave, { class: "bulk" });
   try {
     const file = await fetchFile(
       "export",
       { selected, revision },
       (bytes) => fill(size, texts.bytes(bytes)),
-      closed.signal,
+      closed,
     );
     const [, readAt] = /"revision":(\d+)/.exec(await file.slice(0, 200).text());
     const [, count = 0] = /"count":(\d+)/.exec(await file.slice(-40).text()) ?? [];

@@ -176,7 +176,7 @@ export class ChangeDialog {
     const needsPreview = isUncertain || error?.kind === "conflict";
     const next = needsPreview
       ? button(texts.previewAgain, () => this.#preview())
-      : button(texts.resume, () => this.#write());
+      : button(texts.continue, () => this.#write());
     this.#show([...lines, ...parts, problem], texts.close, next);
   }
 }

@@ -131,7 +131,7 @@ function beginning(span, now) {
 function notes(members) {
   const without = (field) => members.filter((member) => !member[field]).map(({ name }) => name);
   const [unrecorded, unmeasured] = [without("is_recorded"), without("has_latency")];
-  const badge = h("span", { class: "badge warning" }, texts.needsKvorum);
+  const badge = h("span", { class: "badge" }, texts.needsKvorum);
   return [
     unrecorded.length > 0 && h("p", { class: "hint" }, badge, " ", texts.notRecorded(unrecorded)),
     unmeasured.length > 0 && h("p", { class: "hint" }, texts.noLatency(unmeasured)),

@@ -36,6 +36,7 @@ export class TimeChart extends HTMLElement {
   #drawing = svg("svg", { "aria-hidden": "true" });
   #marks = svg("g");
   #values = h("div", { class: "bar readout" });
+  #when = h("span", { class: "hint when" });
   #plot;
   #resizes = new ResizeObserver(([{ contentRect }]) => {
     this.#width = contentRect.width;
@@ -62,7 +63,13 @@ export class TimeChart extends HTMLElement {
       },
     };
     this.#plot = h("div", { role: "slider", tabindex: 0, "aria-label": title, ...listeners }, this.#drawing);
-    const heading = h("div", { class: "bar" }, h("h3", {}, title), h("span", { class: "hint" }, explanation));
+    const heading = h(
+      "div",
+      { class: "bar" },
+      h("h3", {}, title),
+      h("span", { class: "hint gap one-line" }, explanation),
+      this.#when,
+    );
     fill(this, heading, this.#plot, this.#values);
   }
 
@@ -94,7 +101,8 @@ export class TimeChart extends HTMLElement {
     fill(this.#marks, cursor && [rule, ...found.map(dot)]);
     const when = cursor ? texts.second(cursor) : texts.now;
     const value = (line) => h("span", { class: "reading" }, legend(line), h("b", {}, line.text));
-    fill(this.#values, h("span", { class: "hint when" }, when), found.map(value));
+    fill(this.#when, when);
+    fill(this.#values, found.map(value));
     this.#plot.ariaValueNow = ((100 * (time - this.#from)) / (this.#to - this.#from)).toFixed(1);
     this.#plot.ariaValueText = [when, ...found.map(({ name, text }) => `${name} ${text}`)].join(", ");
   }

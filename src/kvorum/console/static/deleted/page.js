@@ -4,6 +4,7 @@ import { call, CallError, failure } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
+  actionsTitle,
   button,
   codeInput,
   Component,
@@ -41,7 +42,7 @@ export default class DeletedPage extends Component {
       field(texts.prefix, this.#prefix),
       field(texts.until, this.#until),
     );
-    this.classList.add("page");
+    this.className = "page";
     fill(this, pageHeading(texts.pages.deleted, texts.about), form, this.#results);
   }
 
@@ -66,12 +67,7 @@ class DeletedKeys extends Results {
   #rows = h("tbody");
   #table = table(
     texts.pages.deleted,
-    [
-      texts.deletedIn,
-      texts.key,
-      texts.lastValue,
-      h("th", {}, h("span", { class: "only-spoken" }, texts.action)),
-    ],
+    [texts.deletedIn, texts.key, texts.lastValue, actionsTitle()],
     this.#rows,
   );
 
@@ -115,7 +111,7 @@ class DeletedKeys extends Results {
     const hasValue = size !== undefined;
     const value = h(
       "td",
-      { class: "code hint" },
+      { class: "code hint one-line" },
       hasValue ? previewOf(preview, size) : h("em", {}, texts.neverStored),
     );
     const restore =

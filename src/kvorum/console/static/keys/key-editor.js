@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { fromText, parseHex, parseKey, showKey, toHex, toText } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
+import { button, codeInput, errorBox, field, fill, h, redraw, toggle, warning } from "../lib/dom.js";
 import { check, languageOf } from "../values/check.js";
 import { isJson } from "../values/json.js";
 import { navigate } from "../lib/router.js";
@@ -63,13 +63,7 @@ class KeyEditor extends HTMLElement {
     super();
     this.#key = key;
     this.#base = base;
-    if (!key)
-      this.#keyInput = h("input", {
-        class: "code",
-        spellcheck: "false",
-        autocapitalize: "off",
-        value: showKey(prefix),
-      });
+    if (!key) this.#keyInput = codeInput({ value: showKey(prefix) });
     const value = base?.value ?? "";
     this.#setValue(value, editableText(value) ? languageOf(toText(value)) : "hex");
     this.#area.addEventListener("input", () => {

@@ -135,7 +135,7 @@ export class KeyHistory extends Component {
   #drawFooter() {
     const { versions, next, compacted } = this.#history;
     const isMissing = versions.length === 0 || versions.at(-1).version === 1;
-    const label = this.#reading ? texts.stopReading : isMissing ? texts.searchVersions : texts.olderVersions;
+    const label = this.#reading ? texts.stop : isMissing ? texts.searchVersions : texts.olderVersions;
     const end = !compacted
       ? texts.historyIsComplete
       : isMissing

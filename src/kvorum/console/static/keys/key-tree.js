@@ -2,7 +2,7 @@
 
 import { bulkWrites } from "../bulk/dialog.js";
 import { Selection } from "../bulk/selection.js";
-import { call, failure, refusals } from "../lib/api.js";
+import { call, failure, offerLogin } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
@@ -194,9 +194,7 @@ export class KeyTree extends Component {
       return texts.keyRange(showShortKey(start), end === "\0" ? "" : showShortKey(end));
     };
     const items = ranges.map((range) => h("li", { class: "code" }, item(range)));
-    const askForLogin = () =>
-      refusals.dispatchEvent(new CustomEvent("login", { detail: { isOptional: true } }));
-    const logIn = button(texts.otherUser, askForLogin);
+    const logIn = button(texts.otherUser, offerLogin);
     return h(
       "div",
       {},

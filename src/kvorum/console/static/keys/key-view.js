@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, Component, emptyState, errorBox, fill, h, redraw, warning } from "../lib/dom.js";
+import { button, Component, emptyState, errorBox, fact, fill, h, redraw, warning } from "../lib/dom.js";
 import { editorOf, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { link } from "../lib/router.js";
@@ -121,7 +121,6 @@ export function valueViewOf(key) {
 }
 
 export function facts(kv) {
-  const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
   return h(
     "dl",
     { class: "facts" },

@@ -2,7 +2,7 @@
 
 import { importKeys } from "../bulk/import.js";
 import { parseKey, showKey } from "../lib/bytes.js";
-import { button, Component, emptyState, field, fill, h } from "../lib/dom.js";
+import { button, codeInput, Component, emptyState, field, fill, h } from "../lib/dom.js";
 import { newKeyEditor } from "./key-editor.js";
 import { KeyTree } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
@@ -94,13 +94,7 @@ export default class KeysPage extends Component {
       clearTimeout(timer);
       timer = setTimeout(apply, TYPING_MS);
     };
-    const input = h("input", {
-      ...attributes,
-      class: "code",
-      spellcheck: "false",
-      autocapitalize: "off",
-      oninput,
-    });
+    const input = codeInput({ ...attributes, oninput });
     return input;
   }
 

@@ -3,7 +3,18 @@
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
-import { button, Component, emptyState, errorBox, field, fill, h, redraw, warning } from "../lib/dom.js";
+import {
+  button,
+  Component,
+  emptyState,
+  errorBox,
+  field,
+  fill,
+  h,
+  openDialog,
+  redraw,
+  warning,
+} from "../lib/dom.js";
 import { link, navigate } from "../lib/router.js";
 import { texts } from "../texts/past.js";
 import { diffView } from "../values/diff-view.js";
@@ -16,7 +27,6 @@ function readSpan({ key, prefix }, signal) {
 
 /** Ask for a revision or a time, and go there. */
 export function chooseRevision(route) {
-  const closed = new AbortController();
   const revision = h("input", {
     type: "number",
     min: 1,
@@ -36,39 +46,22 @@ export function chooseRevision(route) {
     navigate({ page: "keys", revision: String(point.revision), time: String(point.time ?? "") });
   };
   const goToTime = () =>
-    call("revision_at", { time: new Date(time.value).getTime() }, closed.signal).then(go, showError);
-  const onclose = () => {
-    closed.abort();
-    dialog.remove();
-  };
-  const dialog = h(
-    "dialog",
-    { class: "past", "aria-label": texts.chooseTitle, onclose },
-    h("h2", {}, texts.chooseTitle),
+    call("revision_at", { time: new Date(time.value).getTime() }, closed).then(go, showError);
+  const content = [
     form(field(texts.revision, revision), texts.showRevision, () => go({ revision: revision.valueAsNumber })),
     span,
     form(field(texts.time, time), texts.showTime, goToTime),
     h("p", { class: "hint" }, h("span", { class: "badge" }, texts.needsKvorum), " ", texts.aboutTime),
     problem,
-    h(
-      "div",
-      { class: "bar" },
-      h("span", { class: "gap" }),
-      button(texts.cancel, () => dialog.close()),
-    ),
-  );
-  document.body.append(dialog);
-  dialog.showModal();
-  readSpan(route, closed.signal)
+  ];
+  const cancel = button(texts.cancel, () => dialog.close());
+  const { dialog, closed } = openDialog(texts.chooseTitle, content, cancel, { class: "past" });
+  readSpan(route, closed)
     .then(texts.span, (error) => failure(error)?.message)
     .then((text) => fill(span, text));
 }
 
-function form(input, action, submit) {
-  const onsubmit = (event) => {
-    event.preventDefault();
-    submit();
-  };
+function form(input, action, onsubmit) {
   return h("form", { class: "controls", onsubmit }, input, h("button", {}, action));
 }
 

@@ -3,11 +3,13 @@
 import { call, failure } from "../lib/api.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
+  actionsTitle,
   button,
   codeInput,
   Component,
   emptyState,
   errorBox,
+  field,
   fill,
   h,
   pageHeading,
@@ -16,9 +18,10 @@ import {
 } from "../lib/dom.js";
 import { keptElements, pager } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
+import { queryForm } from "../lib/query.js";
 import { link, navigate } from "../lib/router.js";
 import { texts } from "../texts/leases.js";
-import { countdown, finder, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
+import { countdown, leaseLink, routeToKey, showHead, TimedView } from "./parts.js";
 
 export default class LeasesPage extends Component {
   #mayWrite;
@@ -37,14 +40,9 @@ export default class LeasesPage extends Component {
   }
 
   start() {
-    const form = finder(
-      texts.leaseId,
-      this.#input,
-      (text) => navigate({ lease: text.trim() }),
-      this.#back,
-      h("span", { class: "gap" }),
-      this.#pager,
-    );
+    const changes = () => ({ lease: this.#input.value.trim() });
+    const form = queryForm(texts.find, changes, field(texts.leaseId, this.#input));
+    form.append(this.#back, h("span", { class: "gap" }), this.#pager);
     fill(
       this,
       pageHeading(texts.pages.leases, texts.about, this.#status),
@@ -74,7 +72,7 @@ export default class LeasesPage extends Component {
       pager(texts.pages.leases, part, (start) => navigate({ start: String(start) })),
     );
     const body = h("tbody");
-    const actions = this.#mayWrite ? [h("th", {}, h("span", { class: "only-spoken" }, texts.actions))] : [];
+    const actions = this.#mayWrite ? [actionsTitle()] : [];
     const list = table(texts.all, [texts.lease, texts.timeLeft, texts.keys, ...actions], body);
     return ({ leases, part }) => {
       fill(body, rows(leases));
@@ -96,9 +94,9 @@ export default class LeasesPage extends Component {
         "td",
         { class: "keys" },
         first,
-        count > 1 && h("span", { class: "hint" }, ` ${texts.more(count - 1)}`),
+        count > 1 && h("span", { class: "hint" }, ` ${texts.andMore(count - 1)}`),
       ),
-      this.#mayWrite && h("td", {}, this.#revokeButton(id, "quiet")),
+      this.#mayWrite && h("td", {}, this.#revokeButton(id)),
     );
   }
 
@@ -106,7 +104,7 @@ export default class LeasesPage extends Component {
   #detail() {
     const card = h("div", { class: "card stack" });
     const headings = keptElements((id) => {
-      const revoke = this.#mayWrite && this.#revokeButton(id, "danger");
+      const revoke = this.#mayWrite && this.#revokeButton(id);
       return h(
         "div",
         { class: "bar" },
@@ -123,8 +121,8 @@ export default class LeasesPage extends Component {
     };
   }
 
-  #revokeButton(id, kind) {
-    return button(texts.revoke, () => this.#revoke(id), { class: kind, name: `revoke ${id}` });
+  #revokeButton(id) {
+    return button(texts.revoke, () => this.#revoke(id), { class: "danger", name: `revoke ${id}` });
   }
 
   async #revoke(id) {
@@ -156,6 +154,6 @@ function keyLink(key) {
 function keyList({ keys, count, hidden }, show) {
   if (hidden) return h("p", { class: "notice" }, texts.hiddenKeys[hidden]);
   const items = keys.map((key) => h("li", { class: "code" }, show(key)));
-  const more = count > keys.length && h("li", { class: "hint" }, texts.more(count - keys.length));
+  const more = count > keys.length && h("li", { class: "hint" }, texts.andMore(count - keys.length));
   return count > 0 && h("ul", { class: "lease-keys" }, items, more);
 }

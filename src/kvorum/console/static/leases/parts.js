@@ -1,7 +1,7 @@
 // What the pages of leases and of locks share.
 
 import { showShortKey } from "../lib/bytes.js";
-import { Component, errorBox, field, fill, h, redraw } from "../lib/dom.js";
+import { Component, errorBox, fill, h, redraw } from "../lib/dom.js";
 import { follow } from "../lib/live.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/leases.js";
@@ -69,13 +69,4 @@ export function showHead({ head, size }) {
 /** Return the route to such a key. */
 export function routeToKey({ head, size }) {
   return head.length < size ? { page: "keys", prefix: head, key: "" } : { page: "keys", key: head };
-}
-
-/** Return a form with one input. */
-export function finder(label, input, onfind, ...more) {
-  const onsubmit = (event) => {
-    event.preventDefault();
-    onfind(input.value);
-  };
-  return h("form", { class: "controls", onsubmit }, field(label, input), h("button", {}, texts.find), more);
 }

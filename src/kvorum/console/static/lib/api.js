@@ -31,6 +31,11 @@ export async function takeAccessKey() {
   sessionStorage.removeItem(LOGIN);
 }
 
+/** Show the form for a login, which the user may cancel. */
+export function offerLogin() {
+  refusals.dispatchEvent(new CustomEvent("login", { detail: { isOptional: true } }));
+}
+
 export async function logIn(user, password) {
   sessionStorage.setItem(LOGIN, (await call("login", { user, password })).login);
 }

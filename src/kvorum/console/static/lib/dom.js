@@ -88,9 +88,10 @@ export function select(labels, chosen, attributes = {}) {
   return h("select", attributes, Object.entries(labels).map(option));
 }
 
-/** Return the top of a page: its title, one sentence about it, and controls at the right. */
-export function pageHeading(title, sentence, ...controls) {
-  const words = h("div", { class: "gap" }, h("h2", {}, title), h("p", { class: "hint" }, sentence));
+/** Return the top of a page: its title with a status beside it, one sentence, and controls at the right. */
+export function pageHeading(title, sentence, status, ...controls) {
+  const line = h("div", { class: "bar title" }, h("h2", {}, title), status);
+  const words = h("div", { class: "gap" }, line, h("p", { class: "hint" }, sentence));
   return h("div", { class: "bar page-heading" }, words, ...controls);
 }
 
@@ -99,6 +100,34 @@ export function table(name, columns, body) {
   const titles = columns.map((column) => (column instanceof Node ? column : h("th", {}, column)));
   const content = h("table", {}, h("thead", {}, h("tr", {}, titles)), body);
   return h("div", { class: "table", tabindex: 0, role: "group", "aria-label": name }, content);
+}
+
+/** Return the title of a column of buttons. Only a screen reader shows it. */
+export function actionsTitle() {
+  return h("th", {}, h("span", { class: "only-spoken" }, texts.rowActions));
+}
+
+/** Return an entry of a `dl`. */
+export function fact(name, value) {
+  return h("div", {}, h("dt", {}, name), h("dd", {}, value));
+}
+
+/** Open a dialog that the user can always close. Returns the `dialog`, and the signal `closed`. */
+export function openDialog(title, content, buttons, attributes = {}) {
+  const controller = new AbortController();
+  const onclose = () => {
+    controller.abort();
+    dialog.remove();
+  };
+  const parts = [
+    h("h2", {}, title),
+    content,
+    h("div", { class: "bar" }, h("span", { class: "gap" }), buttons),
+  ];
+  const dialog = h("dialog", { "aria-label": title, onclose, ...attributes }, ...parts);
+  document.body.append(dialog);
+  dialog.showModal();
+  return { dialog, closed: controller.signal };
 }
 
 /** Return a button that copies a text, or null on a page that may not use the clipboard. */

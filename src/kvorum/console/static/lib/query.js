@@ -8,8 +8,7 @@ import { currentRoute, link, navigate } from "./router.js";
 
 /** Return a form that puts `changes()` into the route. */
 export function queryForm(action, changes, ...fields) {
-  const onsubmit = (event) => {
-    event.preventDefault();
+  const onsubmit = () => {
     const isSame = Object.entries(changes()).every(([name, part]) => part === (currentRoute()[name] ?? ""));
     navigate({ ...changes(), key: "" }, { replace: isSame });
   };

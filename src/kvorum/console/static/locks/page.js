@@ -1,11 +1,12 @@
 // The page of locks and elections: all queues, or the one that the part `name` of the route names (locks.py).
 
-import { countdown, finder, leaseLink, routeToKey, showHead, TimedView } from "../leases/parts.js";
+import { countdown, leaseLink, routeToKey, showHead, TimedView } from "../leases/parts.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
-import { codeInput, Component, emptyState, fill, h, pageHeading, table } from "../lib/dom.js";
+import { codeInput, Component, emptyState, field, fill, h, pageHeading, table } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
-import { link, navigate } from "../lib/router.js";
+import { queryForm } from "../lib/query.js";
+import { link } from "../lib/router.js";
 import { texts } from "../texts/locks.js";
 
 export default class LocksPage extends Component {
@@ -16,7 +17,9 @@ export default class LocksPage extends Component {
 
   start() {
     this.className = "page";
-    const form = finder(texts.name, this.#input, (text) => navigate({ name: parseKey(text) }), this.#back);
+    const changes = () => ({ name: parseKey(this.#input.value) });
+    const form = queryForm(texts.find, changes, field(texts.name, this.#input));
+    form.append(this.#back);
     fill(this, pageHeading(texts.heading, texts.about, this.#status), form, this.#content);
   }
 
@@ -72,7 +75,7 @@ function card({ name, count, places, hidden }) {
       h("span", { class: "hint" }, texts.waiting(count - 1)),
     ),
     table(showShortKey(name), columns, h("tbody", {}, rows)),
-    count > places.length && h("p", { class: "hint" }, texts.more(count - places.length)),
+    count > places.length && h("p", { class: "hint" }, texts.andMore(count - places.length)),
   );
 }
 
@@ -87,7 +90,7 @@ function row({ key, value, since, lease }, at, kind) {
     ),
     h("td", {}, lease ? leaseLink(lease) : h("span", { class: "badge warning" }, texts.noLease)),
     h("td", {}, lease ? countdown(lease) : texts.never),
-    h("td", {}, link(routeToKey(key), { class: "id", title: texts.showKey }, texts.atRevision(since))),
+    h("td", {}, link(routeToKey(key), { class: "id", title: texts.showKey }, texts.revisionNumber(since))),
     h("td", { class: "code" }, showHead(value)),
   );
 }

@@ -1,7 +1,7 @@
 // The dialog that downloads a snapshot.
 
 import { failure, fetchFile } from "../lib/api.js";
-import { button, errorBox, fill, h, saveFile, warning } from "../lib/dom.js";
+import { button, errorBox, fill, h, openDialog, saveFile, warning } from "../lib/dom.js";
 import { texts } from "../texts/members.js";
 import { nameOf } from "./cluster.js";
 
@@ -10,35 +10,22 @@ export function downloadSnapshot({ members }, pageSignal) {
   const [member] = members
     .filter(({ status, is_learner }) => status && !is_learner)
     .sort((one, other) => other.status.applied - one.status.applied);
-  const controller = new AbortController();
   const state = h("div", { class: "stack" });
   const download = async () => {
     agree.disabled = true;
     cancel.focus();
-    const outcome = await save(member, state, controller.signal);
+    const outcome = await save(member, state, closed);
     if (outcome) dialog.close(outcome);
     agree.disabled = false;
   };
   const agree = button(texts.download, download, { class: "primary" });
   const cancel = button(texts.cancel, () => dialog.close());
-  const dialog = h(
-    "dialog",
-    { "aria-label": texts.snapshotTitle },
-    h("h2", {}, texts.snapshotTitle),
-    h("p", {}, texts.snapshotEffect(nameOf(member), member.status.size)),
-    state,
-    h("div", { class: "bar" }, h("span", { class: "gap" }), cancel, agree),
+  const effect = h("p", {}, texts.snapshotEffect(nameOf(member), member.status.size));
+  const { dialog, closed } = openDialog(texts.snapshotTitle, [effect, state], [cancel, agree]);
+  pageSignal.addEventListener("abort", () => dialog.close(), { signal: closed });
+  return new Promise((resolve) =>
+    closed.addEventListener("abort", () => resolve(dialog.returnValue || null)),
   );
-  document.body.append(dialog);
-  dialog.showModal();
-  pageSignal.addEventListener("abort", () => dialog.close(), { signal: controller.signal });
-  return new Promise((resolve) => {
-    dialog.addEventListener("close", () => {
-      controller.abort();
-      dialog.remove();
-      resolve(dialog.returnValue || null);
-    });
-  });
 }
 
 /** Download the file, and show the progress or the error in `state`. */

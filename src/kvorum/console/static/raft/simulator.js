@@ -24,10 +24,7 @@ export class SimulatedRaft extends Component {
   #running;
 
   start() {
-    const onsubmit = (event) => {
-      event.preventDefault();
-      navigate({ seed: this.#seed.value, bug: this.#bug.value });
-    };
+    const onsubmit = () => navigate({ seed: this.#seed.value, bug: this.#bug.value });
     const fields = [field(texts.seed, this.#seed), field(texts.bug, this.#bug)];
     const run = h("button", { class: "primary" }, texts.run);
     fill(this, h("form", { class: "controls", onsubmit }, fields, run, this.#verdict), this.#result);

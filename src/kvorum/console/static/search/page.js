@@ -40,7 +40,7 @@ export default class SearchPage extends Component {
       field(texts.within, this.#within),
       checkbox(texts.matchCase, this.#case),
     );
-    this.classList.add("page");
+    this.className = "page";
     fill(this, pageHeading(texts.pages.search, texts.about), form, this.#results);
     this.#text.focus();
   }

@@ -49,7 +49,6 @@ export const texts = {
     unchanged: "Skipped, because they have this value",
   },
   amount: (count, size) => `${keys(count)}, ${bytes(size)}`,
-  andMore: (count) => `and ${number(count)} more`,
   tooManyKeys: "the page cannot keep this many keys; select fewer",
   isInside: "The new prefix is inside the selection. Keys that are already there are included, too.",
   nothingToDo: "There is nothing to write.",
@@ -58,8 +57,6 @@ export const texts = {
     `This takes ${number(count)} transactions, and clients see the states between them. It stops at a key that has changed since this preview. Finished transactions are not undone.`,
 
   // The report
-  stop: "Stop",
-  resume: "Continue",
   previewAgain: "Preview again",
   progress: (verb, done, all) => `${verb} ${done === all ? "" : `${number(done)} of `}${keys(all)}`,
   written: ({ batches, first, last }) =>

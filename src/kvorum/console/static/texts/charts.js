@@ -32,7 +32,6 @@ export const texts = {
   },
   minute: (time) => new Date(time).toLocaleTimeString("en-GB", { timeStyle: "short" }),
   second: (time) => new Date(time).toLocaleTimeString("en-GB"),
-  now: "now",
   noValue: "–",
   noPoints: "Nothing was measured in this time",
   notRecorded: (names) =>

@@ -9,9 +9,25 @@ export function bytes(size) {
   return power < 1 ? counted(size, "byte") : `${(size / 1024 ** power).toFixed(1)} ${units[power - 1]}`;
 }
 
+const TIME_UNITS = [
+  ["d", 86_400],
+  ["h", 3600],
+  ["min", 60],
+  ["s", 1],
+];
+
+/** Return a time in its two largest units. */
+function duration(seconds) {
+  if (seconds < 100) return `${seconds} s`;
+  const [[large, size], [small, smallSize]] = TIME_UNITS.filter(([, size]) => size <= seconds);
+  const rest = Math.floor((seconds % size) / smallSize);
+  return `${number(Math.floor(seconds / size))} ${large}${rest ? ` ${rest} ${small}` : ""}`;
+}
+
 export const texts = {
   number,
   bytes,
+  duration,
 
   // The frame
   product: "Kvorum",
@@ -52,12 +68,20 @@ export const texts = {
   key: "Key",
   value: "Value",
   prefix: "Prefix",
+  name: "Name",
+  size: "Size",
+  lease: "Lease",
+  now: "now",
+  delete: "Delete",
+  rowActions: "Actions",
+  andMore: (count) => `and ${number(count)} more`,
   allKeys: "all keys",
   permittedPrefixes: "The user may read these prefixes:",
   progress: "Progress",
   stop: "Stop",
   continue: "Continue",
   revision: "Revision",
+  revisionNumber: (revision) => `revision ${revision}`,
   previousPart: "Previous",
   nextPart: "Next",
   part: (name, start, count, total) =>
@@ -79,7 +103,8 @@ export const texts = {
   errors: {
     access: "Open the address that kvorum console has printed. It changes with each start.",
     compacted: "A compaction has removed this version.",
-    conflict: "This call has changed nothing, because the key is not as it was shown. Close this to see it.",
+    conflict:
+      "This call has changed nothing, because the key is not as it was shown. Close this dialog to see the key.",
     denied: "The user has no permission for this.",
     invalid: "The console cannot use this request.",
     login: "The login has failed. Check the user and the password.",

@@ -8,11 +8,9 @@ export const texts = {
 
   about: "A deleted key stays in the history until a compaction. The newest deletions come first.",
   until: "Up to revision",
-  now: "now",
   list: "List",
   deletedIn: "Deleted in",
   lastValue: "Last value",
-  action: "Action",
   summary: (count, first, last, oldest) =>
     (first <= last ? `${counted(count, "deletion")} in revisions ${first} to ${last}. ` : "") +
     (oldest > 1 ? `The history is compacted up to revision ${oldest}.` : "The history was never compacted."),

@@ -8,9 +8,8 @@ export const texts = {
 
   // The tree
   separator: "Separator",
-  newKey: "New key",
   noKeys: "No keys",
-  noKeysYet: "Keys appear here as soon as a client writes them.",
+  noKeysYet: "Keys appear here when a client writes them. Try: kvorumctl put config/colour green",
   noKeysBelowPrefix: "No key begins with this prefix.",
   noKeysThen: "There were no such keys at this revision.",
   showEarlier: "Show earlier rows",
@@ -32,13 +31,10 @@ export const texts = {
   version: "Version",
   changedAt: "Changed in revision",
   createdAt: "Created in revision",
-  size: "Size",
-  lease: "Lease",
 
   // The history
   history: "History",
   versionNumber: (version) => `Version ${number(version)}`,
-  revisionNumber: (revision) => `revision ${revision}`,
   current: "current",
   deletion: "Deleted",
   compareWith: "Compare with",
@@ -47,7 +43,6 @@ export const texts = {
   versionAt: ({ version, mod_revision }) => `version ${number(version)}, revision ${mod_revision}`,
   changesBetween: (older, newer) => `Changes from revision ${older} to revision ${newer}`,
   searchVersions: "Look for deleted versions",
-  stopReading: "Stop",
   readingRevision: (revision) => `Reading back from revision ${revision}…`,
   historyIsComplete: "The key has no earlier versions.",
   noneSinceCompaction: "The key has no earlier versions since the last compaction.",
@@ -55,15 +50,10 @@ export const texts = {
   olderAreCompacted: "A compaction has removed the older versions.",
 
   // Changes
-  edit: "Edit",
-  delete: "Delete",
   deleteTitle: "Delete this key?",
   restore: "Restore",
   restoreTitle: (version) => `Restore version ${number(version)}?`,
   losesLease: "The key had a lease. The restored key has no lease, so it will not expire.",
-  review: "Review and save",
-  save: "Save",
-  saveTitle: "Save this value?",
   format: "Format",
   goToProblem: "Go there",
   noLongerJson: "The old value is JSON, but the new one is not.",

@@ -1,42 +1,23 @@
 // The texts of the page of leases.
 
-import { counted, number, texts as common } from "./common.js";
-
-const UNITS = [
-  ["d", 86_400],
-  ["h", 3600],
-  ["min", 60],
-  ["s", 1],
-];
-
-/** Return a time in its two largest units. */
-function duration(seconds) {
-  if (seconds < 100) return `${seconds} s`;
-  const [[large, size], [small, smallSize]] = UNITS.filter(([, size]) => size <= seconds);
-  const rest = Math.floor((seconds % size) / smallSize);
-  return `${number(Math.floor(seconds / size))} ${large}${rest ? ` ${rest} ${small}` : ""}`;
-}
+import { counted, texts as common } from "./common.js";
 
 export const texts = {
   ...common,
 
   about: "A lease deletes its keys when its time ends. A client renews it to keep them.",
-  lease: "Lease",
   leaseId: "Lease ID",
   idForm: "hexadecimal",
   find: "Find",
   all: "All leases",
   timeLeft: "Time left",
-  duration,
-  ofGranted: (ttl) => ` of ${duration(ttl)}`,
+  ofGranted: (ttl) => ` of ${common.duration(ttl)}`,
   ended: "ended",
   keys: "Keys",
-  actions: "Actions",
   keyCount: (count) => counted(count, "key"),
   manyKeys: (count) =>
-    `${counted(count, "key")}. So many keys are read less often. Press Find to read them now.`,
+    `${counted(count, "key")}. A long list is updated less often. Press Find to update it now.`,
   noKeys: "no keys",
-  more: (count) => `and ${number(count)} more`,
   hiddenKeys: {
     denied: "The user may not read all keys of this lease.",
     too_many: "The lease has too many keys to list them.",

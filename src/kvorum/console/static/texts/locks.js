@@ -8,7 +8,6 @@ export const texts = {
 
   heading: "Locks and elections",
   about: "The client with the oldest key holds the lock, or leads. The others follow in this order.",
-  name: "Name",
   all: "All locks",
   kinds: { lock: "Lock", election: "Election" },
   first: { lock: "Holder", election: "Leader" },
@@ -16,7 +15,6 @@ export const texts = {
   waiting: (count) => `${number(count)} waiting`,
   place: "Place",
   since: "Since",
-  atRevision: (revision) => `revision ${revision}`,
   showKey: "Show the key",
   noLease: "no lease",
   never: "does not expire",

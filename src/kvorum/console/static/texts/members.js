@@ -36,7 +36,7 @@ export const texts = {
   lag: "Lag",
   entries: (count) => (count ? `${number(count)} ${count === 1 ? "entry" : "entries"}` : "none"),
   database: "Database",
-  databaseSize: (size, inUse) => `${bytes(size)} (${bytes(inUse)} in use)`,
+  databaseSize: (size, inUse) => `${bytes(size)}\n${bytes(inUse)} in use`,
 
   alarm: (kind, name) => `Alarm ${kind}${name ? ` of ${name}` : ""}`,
   alarms: {
@@ -75,7 +75,6 @@ export const texts = {
   addEffect:
     "A learner receives the data, but has no vote. This page then shows the flags to start it. Promote it when it has caught up.",
   peerUrlExample: "https://10.0.0.4:2380",
-  name: "Name",
   defaultName: (id) => `member-${id.slice(0, 6)}`,
   howToStart:
     "Start kvorum or etcd with these flags and an empty data directory. Add its listen URLs, client URLs and certificates.",

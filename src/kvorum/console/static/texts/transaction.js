@@ -6,7 +6,7 @@ import { texts as values } from "./values.js";
 export const texts = {
   ...values,
 
-  purpose: "Compare keys, and then read or change keys in the same atomic step.",
+  about: "Compare keys, and then read or change keys in the same atomic step.",
   blocks: {
     when: { title: "If", hint: "all of these are true", add: "Add comparison", none: "always" },
     then: { title: "Then", hint: "run these in order", add: "Add step", none: "do nothing" },
@@ -32,13 +32,12 @@ export const texts = {
   scope: "Of",
   scopes: { key: "one key", prefix: "a prefix" },
   typedAs: "Typed as",
-  lease: "Lease",
   leaseChoices: { none: "None", keep: "Keep", id: "By ID" },
   leaseId: "Lease ID",
   leaseHint: "hexadecimal",
   limit: "Limit",
 
-  code: "The same as code",
+  code: "This transaction as code",
   language: "Language",
   languages: { etcdctl: "etcdctl", python: "Python", go: "Go" },
   incomplete: "The code appears here when each row is complete.",
@@ -60,7 +59,6 @@ export const texts = {
   result: "Result of the last run",
   ranThen: "Then has run",
   ranElse: "Else has run",
-  atRevision: (revision) => `revision ${revision}`,
   written: "written",
   deleted: (count) => `${counted(count, "key")} deleted`,
   found: (shown, count) => `${shown < count ? `${number(shown)} of ` : ""}${counted(count, "key")}`,

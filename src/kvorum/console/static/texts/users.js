@@ -10,13 +10,11 @@ export const texts = {
   enabled: "Authentication is on",
   disabled: "Authentication is off",
   whileDisabled:
-    "Each client may do everything now. To apply the permissions, give a user root the role root, and run: kvorumctl auth enable",
+    "Each client may do everything now. To apply the permissions, add a user named root, grant it the role root, and run: kvorumctl auth enable",
   onlyOwn: "You see only your own roles. The role root may see and change all users.",
   reload: "Reload",
   role: "Role",
-  name: "Name",
   keys: "Keys",
-  actions: "Actions",
   parts: { users: "Users", roles: "Roles", ranges: "Ranges" },
   filters: { users: "Filter users", roles: "Filter roles", ranges: "Filter ranges" },
   userMatrix: "Roles of each user",
@@ -42,7 +40,6 @@ export const texts = {
   noReason: "No role of the user permits it.",
 
   add: "Add",
-  delete: "Delete",
   addUser: "Add a user",
   addUserEffect: "The new user has no roles, so it may not read or write any key.",
   noPassword: "No password: a client certificate names this user",

@@ -1,6 +1,6 @@
 // The texts of the page of v2 keys.
 
-import { counted, number } from "./common.js";
+import { counted } from "./common.js";
 import { texts as values } from "./values.js";
 
 export const texts = {
@@ -23,41 +23,29 @@ export const texts = {
 
   // Directories and keys
   entries: "Entries",
-  name: "Name",
-  size: "Size",
   ttl: "TTL",
-  seconds: (count) => `${number(count)} s`,
   created: "Created index",
   modified: "Modified index",
   filter: "Filter by name",
   emptyDirectory: "This directory is empty",
   noMatch: "No name contains this text",
   hiddenNames: "Names that begin with _ are not listed. Type the path to open one.",
-  range: (first, last, count) => `${number(first)} to ${number(last)} of ${number(count)}`,
-  previous: "Previous",
-  next: "Next",
   tooLarge: "the directory is too large",
   isCut: "Only the first part of this directory was read. Type the path to open a later entry.",
   replaced:
     "The v2 API returns � for bytes that are not UTF-8. A copy or an edit has that character instead.",
 
   // Writes
-  newKey: "New key",
   newDirectory: "New directory",
-  edit: "Edit",
   hexValue: "Value in hexadecimal, because a text field cannot keep it",
   ttlInput: "TTL in seconds",
   never: "no expiry",
-  review: "Review and save",
-  save: "Save",
-  saveTitle: "Save this value?",
   createTitle: "Create this directory?",
   expiry: (ttl) =>
     ttl ? `It will expire ${counted(ttl, "second")} after the write.` : "It will have no TTL.",
   exists: "This name exists already. Choose another one.",
   changedMeanwhile:
     "The key has changed meanwhile. Review again to compare your edit with its present state.",
-  delete: "Delete",
   deleteKey: "Delete this key?",
   deleteDirectory: "Delete this directory?",
   noHistory: "The v2 API cannot restore it.",

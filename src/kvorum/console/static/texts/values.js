@@ -22,6 +22,13 @@ export const texts = {
   comparedAsObjects: "Shown as decoded Kubernetes objects. Fields that are not set are left out.",
   diffIsCut: "The rest of the difference is too long to show.",
 
+  // The editors
+  newKey: "New key",
+  edit: "Edit",
+  review: "Review and save",
+  save: "Save",
+  saveTitle: "Save this value?",
+
   // Checks
   invalidHex: "Write each byte as two hexadecimal digits.",
   valid: (language) => `Valid ${language}`,

@@ -9,7 +9,6 @@ export const texts = {
 
   about: "The changes of keys as they happen, newest first. Choose a revision to see the difference.",
   from: "From revision",
-  now: "now",
   watch: "Watch",
   filter: "Filter the rows",
   kind: "Change",

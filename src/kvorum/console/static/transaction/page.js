@@ -19,11 +19,7 @@ let draft = null;
 
 export default class TransactionPage extends Component {
   #isReadOnly;
-  #form = h("form", {
-    class: "stack",
-    oninput: () => this.#writeCode(),
-    onsubmit: (event) => event.preventDefault(),
-  });
+  #form = h("form", { class: "stack", oninput: () => this.#writeCode() });
   #result = h("div");
   #codePane = h("section", { class: "stack", "aria-label": texts.code });
   #language = "etcdctl";
@@ -43,7 +39,7 @@ export default class TransactionPage extends Component {
     const run = !this.#isReadOnly && button(texts.review, () => this.#review(), { class: "primary" });
     this.className = "page";
     fill(this.#form, draft.blocks, h("div", {}, run));
-    fill(this, pageHeading(texts.pages.transaction, texts.purpose), this.#form, this.#result, this.#codePane);
+    fill(this, pageHeading(texts.pages.transaction, texts.about), this.#form, this.#result, this.#codePane);
     this.#writeCode();
   }
 

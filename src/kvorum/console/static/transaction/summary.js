@@ -31,7 +31,7 @@ export function resultView(fields, { succeeded, revision, results }) {
       { class: succeeded ? "badge good" : "badge warning" },
       succeeded ? texts.ranThen : texts.ranElse,
     ),
-    h("span", { class: "hint" }, texts.atRevision(revision)),
+    h("span", { class: "hint" }, texts.revisionNumber(revision)),
   ];
   return h(
     "section",

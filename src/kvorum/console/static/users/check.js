@@ -21,10 +21,7 @@ export class AccessCheck extends Component {
   }
 
   start() {
-    const onsubmit = (event) => {
-      event.preventDefault();
-      this.#ask();
-    };
+    const onsubmit = () => this.#ask();
     const oninput = () => {
       this.#asked = null;
       fill(this.#result);

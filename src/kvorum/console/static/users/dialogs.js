@@ -29,7 +29,7 @@ function passwordInputs() {
 
 /** Return a form, by which a password manager connects a name with its password. */
 function form(...controls) {
-  return h("form", { class: "stack", onsubmit: (event) => event.preventDefault() }, ...controls);
+  return h("form", { class: "stack" }, ...controls);
 }
 
 export function addUser() {

@@ -1,6 +1,6 @@
 // The two matrices. Both have a column for each role. `run` shows a dialog, or is false without the right to do so.
 
-import { button, h, table } from "../lib/dom.js";
+import { actionsTitle, button, h, table } from "../lib/dom.js";
 import { texts } from "../texts/users.js";
 import {
   changePassword,
@@ -23,7 +23,10 @@ export function userMatrix({ users, roles, is_enabled }, run) {
       return cell(has && "✓", texts.hasRole(showName(user), showName(role), has), [user, role], change);
     };
     const action = (label, dialog) =>
-      button(label, () => run(dialog, { user }), { class: "quiet", name: `${label} ${user}` });
+      button(label, () => run(dialog, { user }), {
+        class: dialog === deleteUser && "danger",
+        name: `${label} ${user}`,
+      });
     return h(
       "tr",
       {},
@@ -43,7 +46,7 @@ export function userMatrix({ users, roles, is_enabled }, run) {
         ),
     );
   };
-  const actions = run ? [h("th", {}, h("span", { class: "only-spoken" }, texts.actions))] : [];
+  const actions = run ? [actionsTitle()] : [];
   const columns = [texts.user, ...roles.map(roleTitle), ...actions];
   return matrix(texts.userMatrix, columns, users.map(row), texts.noUsers);
 }
@@ -76,7 +79,7 @@ function roleTitle(role) {
 function deletions(roles, run) {
   const remove = (role) => {
     const label = texts.deleteRole(showName(role));
-    const attributes = { class: "quiet", title: label, "aria-label": label, name: label };
+    const attributes = { class: "danger", title: label, "aria-label": label, name: label };
     return role !== ROOT && button(texts.delete, () => run(deleteRole, { role }), attributes);
   };
   return h(

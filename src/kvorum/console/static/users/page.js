@@ -1,6 +1,6 @@
 // The page of users, roles and permissions (users.py). It reads them again after each change.
 
-import { call, failure, refusals } from "../lib/api.js";
+import { call, failure, offerLogin } from "../lib/api.js";
 import { fromText, parseKey } from "../lib/bytes.js";
 import { button, codeInput, Component, errorBox, field, fill, h, pageHeading, redraw } from "../lib/dom.js";
 import { pager } from "../lib/lists.js";
@@ -62,8 +62,8 @@ export default class UsersPage extends Component {
       this.#draw(await call("users", this.#chosen, signal));
     } catch (error) {
       if (!failure(error)) return;
-      const logIn = () => refusals.dispatchEvent(new CustomEvent("login", { detail: { isOptional: true } }));
-      fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, logIn)));
+
+      fill(this.#matrices, errorBox(error, error.kind === "denied" && button(texts.logIn, offerLogin)));
     }
     this.#matrices.ariaBusy = "false";
   }

@@ -1,7 +1,8 @@
 // The entries of a directory, and the facts of a node.
 
 import { fromText, showShortKey } from "../lib/bytes.js";
-import { button, emptyState, h, table, warning } from "../lib/dom.js";
+import { emptyState, fact, h, table, warning } from "../lib/dom.js";
+import { pager } from "../lib/lists.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/v2.js";
 import { previewOf } from "../values/preview.js";
@@ -23,7 +24,6 @@ export function breadcrumbs(path) {
 }
 
 export function facts(node) {
-  const fact = (label, value) => h("div", {}, h("dt", {}, label), h("dd", {}, value));
   return h(
     "dl",
     { class: "facts" },
@@ -53,18 +53,10 @@ export function listing(path, { rows, offset, page_rows, count, is_cut }, isFilt
     {},
     rows.map((entry) => row(directoryPath(path), entry)),
   );
-  const turn = (name, to) => button(texts[name], () => onpage(to), { name, disabled: to < 0 || to >= count });
-  const range = h("span", { class: "hint gap" }, texts.range(offset + 1, offset + rows.length, count));
+  const part = { start: offset, count: rows.length, size: page_rows, total: count };
   return [
     cut,
-    count > page_rows &&
-      h(
-        "div",
-        { class: "bar" },
-        range,
-        turn("previous", offset - page_rows),
-        turn("next", offset + page_rows),
-      ),
+    pager(texts.entries, part, onpage),
     table(texts.entries, [texts.name, texts.value, ...numbers], body),
   ];
 }
@@ -76,7 +68,7 @@ function row(directory, entry) {
     "tr",
     {},
     h("td", { class: "code" }, link({ path }, { name: text }, text)),
-    h("td", { class: "code hint" }, previewOf(entry.value, entry.size)),
+    h("td", { class: "code hint one-line" }, previewOf(entry.value, entry.size)),
     h("td", { class: "number" }, countdown(entry)),
     h("td", { class: "number" }, entry.modified),
   );
@@ -85,11 +77,11 @@ function row(directory, entry) {
 function countdown({ ttl }) {
   return ttl === null
     ? null
-    : h("span", { "data-ends": performance.now() + 1000 * ttl }, texts.seconds(Math.max(ttl, 0)));
+    : h("span", { "data-ends": performance.now() + 1000 * ttl }, texts.duration(Math.max(ttl, 0)));
 }
 
 /** Update the TTLs within an element. */
 export function countDown(element) {
   for (const ttl of element.querySelectorAll("[data-ends]"))
-    ttl.textContent = texts.seconds(Math.max(Math.ceil((ttl.dataset.ends - performance.now()) / 1000), 0));
+    ttl.textContent = texts.duration(Math.max(Math.ceil((ttl.dataset.ends - performance.now()) / 1000), 0));
 }

@@ -15,7 +15,7 @@ import {
   warning,
 } from "../lib/dom.js";
 import { LiveStatus, follow } from "../lib/live.js";
-import { navigate } from "../lib/router.js";
+import { queryForm } from "../lib/query.js";
 import { texts } from "../texts/v2.js";
 import { ValueView } from "../values/value-view.js";
 import { breadcrumbs, countDown, facts, listing, replacementWarning } from "./listing.js";
@@ -31,7 +31,7 @@ export default class V2Page extends Component {
   #shown = "";
   #stream = new AbortController();
   #status = new LiveStatus();
-  #pathInput = codeInput({ "aria-label": texts.path });
+  #pathInput = codeInput();
   #filter = codeInput({
     type: "search",
     "aria-label": texts.filter,
@@ -54,17 +54,9 @@ export default class V2Page extends Component {
   }
 
   start() {
-    const onsubmit = (event) => {
-      event.preventDefault();
-      navigate({ path: parseKey(this.#pathInput.value).replace(/^\/?/, "/") });
-    };
-    const form = h(
-      "form",
-      { class: "bar path", onsubmit },
-      this.#pathInput,
-      h("button", {}, texts.open),
-      this.#account,
-    );
+    const changes = () => ({ path: parseKey(this.#pathInput.value).replace(/^\/?/, "/") });
+    const form = queryForm(texts.open, changes, field(texts.path, this.#pathInput));
+    form.append(this.#account);
     this.className = "page";
     fill(
       this,
@@ -83,7 +75,7 @@ export default class V2Page extends Component {
     const hadFocus = [this.#bar, this.#content].some((part) => part.contains(document.activeElement));
     [this.#path, this.#message, this.#filter.value] = [path || "/", null, ""];
     this.#pathInput.value = showKey(this.#path);
-    this.#value = new ValueView(showKey(this.#path.split("/").at(-1)) || "value");
+    this.#value = new ValueView(showKey(this.#path.split("/").at(-1)) || texts.value);
     this.#account.textContent = session.login.user ? texts.v2LogOut(session.login.user) : texts.v2LogIn;
     fill(this.#problem);
     fill(this.#login);
@@ -188,10 +180,7 @@ export default class V2Page extends Component {
   #askForLogin() {
     const user = h("input", { autocomplete: "username", autocapitalize: "off", required: true });
     const password = h("input", { type: "password", autocomplete: "current-password" });
-    const onsubmit = (event) => {
-      event.preventDefault();
-      this.#logIn({ user: user.value, password: password.value });
-    };
+    const onsubmit = () => this.#logIn({ user: user.value, password: password.value });
     const buttons = [
       h("button", { class: "primary" }, texts.logIn),
       button(texts.close, () => fill(this.#login)),

@@ -33,10 +33,7 @@ export class NodeEditor extends HTMLElement {
     if (this.#base?.expiration) this.#ttl.value = Math.max(node.ttl, 1);
     const editable = editableText(this.#base?.value ?? "");
     [this.#input.value, this.#lineEnd] = [editable?.text ?? toHex(node.value), editable?.lineEnd];
-    const onsubmit = (event) => {
-      event.preventDefault();
-      this.#review();
-    };
+    const onsubmit = () => this.#review();
     const parts = [
       kind !== "edit" && [h("h3", {}, texts[kind]), field(texts.name, this.#name)],
       kind !== "newDirectory" && field(editable ? texts.value : texts.hexValue, this.#input),

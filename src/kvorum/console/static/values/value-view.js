@@ -51,11 +51,7 @@ export class ValueView extends HTMLElement {
       this.#bar,
       toggle(texts.form, texts.forms, forms, form, choose),
       h("span", { class: "gap" }),
-      text === null ? copyButton(texts.copyBase64, btoa(value)) : copyButton(texts.copy, text),
-      button(texts.download, () => saveFile(toArray(value), this.#fileName), {
-        class: "quiet",
-        name: "download",
-      }),
+      this.#exports(text),
     );
     this.#content.dataset.form = form;
     const shown = revealHidden(isCut ? whole.slice(0, SHOWN_CHARACTERS) : whole);
@@ -64,6 +60,14 @@ export class ValueView extends HTMLElement {
     const cipher = encryption(value);
     const note = cipher && h("p", { class: "notice" }, texts.whyEncrypted(cipher));
     fill(this, note, this.#bar, this.#content, isCut && button(texts.showAll, showAll));
+  }
+
+  /** Return Copy and Download in one element, so that a narrow screen does not separate them. */
+  #exports(text) {
+    const copy =
+      text === null ? copyButton(texts.copyBase64, btoa(this.#value)) : copyButton(texts.copy, text);
+    const save = () => saveFile(toArray(this.#value), this.#fileName);
+    return h("div", {}, copy, button(texts.download, save, { class: "quiet", name: "download" }));
   }
 }
 

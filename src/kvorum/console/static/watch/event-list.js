@@ -2,7 +2,18 @@
 
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { button, codeInput, Component, emptyState, errorBox, fill, h, select, table } from "../lib/dom.js";
+import {
+  button,
+  codeInput,
+  Component,
+  emptyState,
+  errorBox,
+  fill,
+  h,
+  openDialog,
+  select,
+  table,
+} from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/watch.js";
 import { diffView } from "../values/diff-view.js";
@@ -26,7 +37,7 @@ export class EventList extends Component {
     "aria-label": texts.kind,
     onchange: () => this.#draw(),
   });
-  #summary = h("span", { class: "count" });
+  #summary = h("p", { class: "gap hint" });
   #bar;
   #rows = h("tbody");
   #table = table(
@@ -35,15 +46,10 @@ export class EventList extends Component {
     this.#rows,
   );
 
-  constructor(status, pauseButton) {
+  constructor(pauseButton) {
     super();
     const controls = [this.#filter, this.#kind, pauseButton, button(texts.clear, () => this.clear())];
-    this.#bar = h(
-      "div",
-      { class: "bar query-status" },
-      h("div", { class: "bar gap" }, status, this.#summary),
-      controls,
-    );
+    this.#bar = h("div", { class: "bar query-status" }, this.#summary, controls);
   }
 
   start() {
@@ -101,7 +107,7 @@ export class EventList extends Component {
       ),
       h("td", {}, h("span", { class: BADGES[kind] }, texts.kinds[kind])),
       h("td", { class: "code" }, link(route, {}, name)),
-      h("td", { class: "code hint" }, value),
+      h("td", { class: "code hint one-line" }, value),
       h("td", { class: "hint" }, time),
     );
     return { row, key, kind, text: `${name}\n${value}`.toLowerCase() };
@@ -119,22 +125,10 @@ async function showChange({ key, kind, revision }, signal) {
   const title = texts.changeTitle(texts.kinds[kind], revision);
   const content = h("p", { class: "loading" }, texts.loading);
   const close = () => dialog.close();
-  const onclose = () => {
-    dialog.remove();
-    signal.removeEventListener("abort", close);
-  };
-  const dialog = h(
-    "dialog",
-    { "aria-label": title, onclose },
-    h("h2", {}, title),
-    h("p", { class: "code" }, showShortKey(key, 600)),
-    content,
-    h("div", { class: "bar" }, h("span", { class: "gap" }), button(texts.close, close)),
-  );
-  document.body.append(dialog);
-  dialog.showModal();
-  signal.addEventListener("abort", close);
-  const valueAt = async (at) => (await call("get", { key, revision: at }, signal)).kv?.value ?? null;
+  const name = h("p", { class: "code" }, showShortKey(key, 600));
+  const { dialog, closed } = openDialog(title, [name, content], button(texts.close, close));
+  signal.addEventListener("abort", close, { signal: closed });
+  const valueAt = async (at) => (await call("get", { key, revision: at }, closed)).kv?.value ?? null;
   try {
     const before = kind === "created" ? null : await valueAt(revision - 1);
     content.replaceWith(diffView(before, kind === "deleted" ? null : await valueAt(revision)));

@@ -13,7 +13,7 @@ export default class WatchPage extends Component {
   #status = new LiveStatus();
   #pauseButton = button(texts.pause, () => (this.#running ? this.#pause() : this.#resume()));
   #problem = h("div");
-  #list = new EventList(this.#status, this.#pauseButton);
+  #list = new EventList(this.#pauseButton);
   /** The fields of the next stream. */
   #fields;
   #running = null;
@@ -28,8 +28,8 @@ export default class WatchPage extends Component {
       field(texts.prefix, this.#prefix),
       field(texts.from, this.#from),
     );
-    this.classList.add("page");
-    fill(this, pageHeading(texts.pages.watch, texts.about), form, this.#problem, this.#list);
+    this.className = "page";
+    fill(this, pageHeading(texts.pages.watch, texts.about, this.#status), form, this.#problem, this.#list);
   }
 
   show(route) {
