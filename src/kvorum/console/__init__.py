@@ -3,43 +3,59 @@
 The browser calls the console's process, and that process calls the cluster with ``kvorum.client``. It is
 either the command ``kvorum console``, or a member has started it (``member/console.py``).
 
-    command.py     the flags, and the start
-    server.py      the routes, and the checks before them
-    table.py       the name and the function of each call
-    clusters.py    a cluster that the console shows
-    calls.py       the JSON of calls, answers and errors
-    logins.py      one client for each user that has logged in
-    keys.py        branches of the tree, values, writes
-    selection.py   selected keys and branches, and their export
-    bulk_plan.py   previews of changes to many keys
-    bulk_write.py  the transactions of these changes
-    history.py     the versions of a key
-    values.py      the editor's check of YAML, with yaml_text.py
-    transaction.py the builder's transactions; transaction_code.py writes them as etcdctl, Python and Go
-    changes.py     the stream of changes that keeps a page up to date
-    events.py      the stream of the watch page
-    search.py      the search in keys and values
-    deleted.py     the deleted keys in the history
-    replay.py      reads the deletions between two revisions
-    scan.py        reads a large range in slices
-    revisions.py   the oldest and the current revision
-    members.py     the members and their status
-    upkeep.py      changes of the members, compaction, defragmentation, alarms, snapshots
-    leases.py      leases and their keys
-    locks.py       the queues of locks and elections
-    polling.py     streams about what members cannot watch
-    users.py       users, roles and permissions
-    inspect.py     calls of the service that only members of Kvorum have
-    revision_times.py  the revision at a time
-    charts.py      the stream of points for the charts
-    readings.py    rates and durations from samples or from /metrics
-    member_http.py HTTP/1.1 requests to members
-    v2_keys.py     keys and directories of the v2 API
-    v2_client.py   the requests and errors of that API
-    raft.py        what Raft does on all members, as one stream
-    raft_events.py the events of that stream
-    simulator.py   a run of the simulator, as the same events
-    static/        the pages: ES modules that the browser runs as they are; app.js is the first
+The process:
+    command.py           the flags, and the start
+    server.py            the routes, and the checks before them
+    table.py             the name and the function of each call
+    clusters.py          a cluster that the console shows
+    calls.py             the JSON of calls, answers and errors
+    logins.py            one client for each user that has logged in
+    limits.py            the bounds, with their reasons
+    static/              the pages: ES modules that the browser runs as they are; app.js is the first
+
+For several pages:
+    scan.py              a large range, read in slices
+    revisions.py         the oldest and the current revision
+    polling.py           streams of repeated reads, for data without a watch
+    inspect.py           calls of the service that only members of Kvorum have
+    member_http.py       HTTP/1.1 requests to members
+
+Keys:
+    keys.py              branches of the tree, values, writes
+    changes.py           the stream that keeps the tree up to date
+    history.py           the versions of a key
+    revision_times.py    the revision at a time
+    values.py            the editor's check of YAML
+    yaml_text.py         the parser and formatter for that check
+    selection.py         selected keys and branches, and their export
+    bulk_plan.py         previews of changes to many keys
+    bulk_write.py        the transactions of these changes
+
+Search, Deleted keys, Watch:
+    search.py            the search in keys and values
+    deleted.py           the deleted keys in the history
+    replay.py            the deletions between two revisions
+    events.py            the stream of the watch page
+
+Transaction, v2 keys:
+    transaction.py       the builder's transactions
+    transaction_code.py  the same transactions as etcdctl, Python and Go
+    v2_keys.py           keys and directories of the v2 API
+    v2_client.py         the requests and errors of that API
+
+Leases, Locks:
+    leases.py            leases and their keys
+    locks.py             the queues of locks and elections
+
+Members, Raft, Charts, Users:
+    members.py           the members and their status
+    upkeep.py            membership, compaction, defragmentation, alarms, snapshots
+    raft.py              what Raft does on all members, as one stream
+    raft_events.py       the events of that stream
+    simulator.py         a run of the simulator, as the same events
+    charts.py            the stream of points for the charts
+    readings.py          rates and durations from samples or from /metrics
+    users.py             users, roles and permissions
 """
 
 from typing import Final

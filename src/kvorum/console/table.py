@@ -38,43 +38,55 @@ CallHandler: TypeAlias = Callable[[PageCall], Awaitable[Answer] | AsyncGenerator
 FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
 
 READS: Final[dict[str, CallHandler]] = {
+    # Keys
     "list": keys.list_branch,
     "revision_span": keys.revision_span,
+    "get": keys.get,
+    "readable": keys.readable,
+    "changes": changes.follow,
+    "history": history.list_versions,
+    "revision_at": revision_times.revision_at,
+    "check_yaml": values.check_yaml,
     "request_limits": bulk_plan.request_limits,
     "plan_delete": bulk_plan.plan_delete,
     "plan_copy": bulk_plan.plan_copy,
     "plan_import": bulk_plan.plan_import,
-    "get": keys.get,
-    "history": history.list_versions,
-    "check_yaml": values.check_yaml,
-    "transaction_code": transaction_code.write_code,
-    "readable": keys.readable,
-    "changes": changes.follow,
+    # Search, Deleted keys, Watch
     "search": search.search,
     "deleted": deleted.list_deleted,
     "events": events.follow,
-    "members": members.list_members,
-    "raft": raft.follow,
-    "simulate": simulator.simulate,
+    # Transaction, v2 keys
+    "transaction_code": transaction_code.write_code,
+    "v2_node": v2_keys.follow,
+    # Leases, Locks
     "leases": leases.follow,
     "preview_revoke": leases.preview,
     "locks": locks.follow,
+    # Members
+    "members": members.list_members,
+    # Raft, Charts
+    "raft": raft.follow,
+    "simulate": simulator.simulate,
+    "charts": charts.follow,
+    # Users
     "users": users.matrix,
     "check_access": users.check,
-    "revision_at": revision_times.revision_at,
-    "charts": charts.follow,
-    "v2_node": v2_keys.follow,
 }
 
 WRITES: Final[dict[str, CallHandler]] = {
+    # Keys
     "put": keys.put,
-    "transaction": transaction.run,
     "delete": keys.delete,
     "delete_batch": bulk_write.delete_batch,
     "copy_batch": bulk_write.copy_batch,
     "import_batch": bulk_write.import_batch,
+    # Transaction, v2 keys
+    "transaction": transaction.run,
     "v2_put": v2_keys.put,
     "v2_delete": v2_keys.delete,
+    # Leases, Locks
+    "revoke_lease": leases.revoke,
+    # Members
     "add_learner": upkeep.add_learner,
     "promote_member": upkeep.promote,
     "remove_member": upkeep.remove,
@@ -82,7 +94,7 @@ WRITES: Final[dict[str, CallHandler]] = {
     "compact": upkeep.compact,
     "defragment": upkeep.defragment,
     "disarm": upkeep.disarm,
-    "revoke_lease": leases.revoke,
+    # Users
     "add_user": users.add_user,
     "delete_user": users.delete_user,
     "change_password": users.change_password,
