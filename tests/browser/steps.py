@@ -31,6 +31,20 @@ def check_layout(page: Page) -> None:
     assert not page.locator("html, main, .detail-pane, dialog").evaluate_all(too_wide)
 
 
+def use_dark_phone(page: Page) -> None:
+    page.emulate_media(color_scheme="dark")
+    page.set_viewport_size({"width": 360, "height": 640})
+
+
+def check_layouts(page: Page) -> None:
+    """Check a dark phone, and then a light desktop."""
+    use_dark_phone(page)
+    check_layout(page)
+    page.emulate_media(color_scheme="light")
+    page.set_viewport_size({"width": 1280, "height": 800})
+    check_layout(page)
+
+
 def press(page: Page, *labels: str) -> None:
     """Press buttons. While a dialog is open, they are those of the dialog."""
     for label in labels:

@@ -5,7 +5,7 @@ from pathlib import Path
 from playwright.sync_api import Locator, Page, Route, expect
 
 from kvorum.client import EVERYTHING, Client, Put, prefix
-from tests.browser.steps import check_layout, log_in, press, row, rows, visit
+from tests.browser.steps import check_layout, log_in, press, row, rows, use_dark_phone, visit
 from tests.browser.test_past import go_to
 from tests.browser.test_tree import put_numbers
 from tests.client.root import enable_root
@@ -53,8 +53,7 @@ def test_the_keyboard_selects_what_is_deleted(page: Page, console: Console, clie
 def test_a_copy_writes_what_the_last_preview_has_shown(page: Page, console: Console, client: Client) -> None:
     before = {"a/1": "1", "a/2": "2", "a/x/3": "3", "a/x/4": "4", "b/1": "old"}
     client.txn(then=[Put(*item) for item in before.items()])
-    page.emulate_media(color_scheme="dark")
-    page.set_viewport_size({"width": 360, "height": 640})
+    use_dark_phone(page)
     visit(page, console)
     press(page, "Select")
     row(page, "a/").click()

@@ -6,7 +6,7 @@ from pathlib import Path
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.client import Client
-from tests.browser.steps import check_layout, log_in, open_page, press, visit
+from tests.browser.steps import check_layout, log_in, open_page, press, use_dark_phone, visit
 from tests.client.root import enable_root
 from tests.conftest import StartMember
 from tests.support import process
@@ -40,8 +40,7 @@ def test_a_user_reads_values_with_the_mouse_and_the_keyboard(page: Page, start_m
     size.get_by_role("slider").hover()
     expect(when).to_have_text(re.compile(r"\d\d:\d\d:\d\d"))
     check_layout(page)
-    page.emulate_media(color_scheme="dark")
-    page.set_viewport_size({"width": 360, "height": 700})
+    use_dark_phone(page)
     check_layout(page)
 
 

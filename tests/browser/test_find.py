@@ -7,8 +7,8 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.client import Client, prefix
-from tests.browser.steps import check_layout, log_in, open_page, press, value
-from tests.client.root import enable_root
+from tests.browser.steps import check_layout, log_in, open_page, press, use_dark_phone, value
+from tests.console.operating import enable_reader
 from tests.console.stores import put_keys
 from tests.support import process
 from tests.support.cluster import forming
@@ -162,14 +162,10 @@ def test_a_user_is_led_to_the_permitted_keys(page: Page, kvorum: Member) -> None
         for key in ("app/old", "app/new", "secret"):
             client.put(key, "found")
         client.delete("app/old")
-        client.roles.add("reader")
-        client.roles.grant("reader", prefix("app/"), "read")
-        client.users.add("ada", "secret")
-        client.users.grant("ada", "reader")
-    enable_root(kvorum.endpoint)
+    enable_reader(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
         page.goto(console.address)
-        log_in(page, "ada", "secret")
+        log_in(page, "ann", "secret")
         open_page(page, "Search")
         page.get_by_label("Text").fill("found")
         press(page, "Search")
@@ -192,6 +188,5 @@ def test_hostile_keys_are_text_and_fit(page: Page, console: Console, client: Cli
     expect(page.locator("td.hint").first).to_contain_text(SCRIPT)
     expect(page.locator("main img")).to_have_count(0)
     check_layout(page)
-    page.emulate_media(color_scheme="dark")
-    page.set_viewport_size({"width": 360, "height": 700})
+    use_dark_phone(page)
     check_layout(page)

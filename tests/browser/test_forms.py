@@ -9,7 +9,7 @@ import yaml
 from playwright.sync_api import Page, expect
 
 from kvorum.client import Client
-from tests.browser.steps import check_layout, editor, press, save, value, visit
+from tests.browser.steps import check_layout, editor, press, save, use_dark_phone, value, visit
 from tests.browser.test_modules import random_json, results
 from tests.support.console import Console
 from tests.support.waiting import wait_until
@@ -82,8 +82,7 @@ def test_a_pod_is_decoded_compared_and_copied_exactly(page: Page, console: Conso
     page.get_by_role("button", name="Version 1").click()
     expect(page.locator("del, ins")).to_have_text(["phase: Pending", "phase: Running"])
     check_layout(page)
-    page.emulate_media(color_scheme="dark")
-    page.set_viewport_size({"width": 360, "height": 700})
+    use_dark_phone(page)
     check_layout(page)
     client.put("pod", b"k8s:enc:aescbc:v1:<b>key1:\xff\x00")
     expect(page.locator("value-view")).to_contain_text(

@@ -11,7 +11,7 @@ from playwright.sync_api import Locator, Page, expect
 
 from kvorum.client import Client, CompactedError, Permission, prefix
 from kvorum.console import limits
-from tests.browser.steps import check_layout, log_in, open_page, press, visit
+from tests.browser.steps import check_layout, check_layouts, log_in, open_page, press, visit
 from tests.conftest import StartMember
 from tests.console.operating import CHEAP_PASSWORDS, enable_reader, grant, raise_alarm
 from tests.support import process
@@ -31,14 +31,6 @@ def confirm(page: Page, action: str, sentence: str = "") -> None:
     expect(page.locator("dialog")).to_contain_text(sentence or action)
     press(page, action)
     expect(page.locator("dialog, [aria-busy=true]")).to_have_count(0)
-
-
-def check_layouts(page: Page) -> None:
-    """Check a dark phone, and then a light desktop."""
-    for width in (360, 1280):
-        page.emulate_media(color_scheme="dark" if width == 360 else "light")
-        page.set_viewport_size({"width": width, "height": 800})
-        check_layout(page)
 
 
 def test_a_third_member_starts_with_the_shown_flags(page: Page, tmp_path: Path) -> None:

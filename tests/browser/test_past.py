@@ -3,7 +3,7 @@
 from playwright.sync_api import Page, expect
 
 from kvorum.client import Client, Delete, Put
-from tests.browser.steps import check_layout, press, row, rows, value, visit
+from tests.browser.steps import check_layout, press, row, rows, use_dark_phone, value, visit
 from tests.support.console import Console
 from tests.support.waiting import wait_until
 
@@ -56,8 +56,7 @@ def test_a_restore_replaces_only_the_value_that_was_shown(
 def test_compacted_and_future_revisions_are_explained(page: Page, console: Console, client: Client) -> None:
     first, second, third = (client.put(key, "").revision for key in "abc")
     client.compact(second)
-    page.emulate_media(color_scheme="dark")
-    page.set_viewport_size({"width": 360, "height": 640})
+    use_dark_phone(page)
     visit(page, console)
     go_to(page, third + 1)
     expect(page.get_by_text(f"It does not exist yet. The newest revision is {third}.")).to_be_visible()

@@ -6,7 +6,7 @@ from pathlib import Path
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.client import Client
-from tests.browser.steps import check_layout, log_in, open_page, press, visit
+from tests.browser.steps import check_layout, log_in, open_page, press, use_dark_phone, visit
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.cluster import forming
@@ -112,8 +112,7 @@ def test_a_planted_bug_is_followed_backwards(page: Page, console: Console) -> No
     expect(page.locator(".link.cut")).to_have_count(4)
     notes(page, "is killed").first.click()
     expect(nodes(page, "down")).to_have_count(1)
-    page.emulate_media(color_scheme="dark")
-    page.set_viewport_size({"width": 360, "height": 740})
+    use_dark_phone(page)
     check_layout(page)
     press(page, "Step back")
     expect(nodes(page, "down")).to_have_count(0)

@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
 from kvorum.client import EVERYTHING, Client, prefix
-from tests.browser.steps import check_layout, log_in, open_page, press, value, visit
+from tests.browser.steps import check_layout, log_in, open_page, press, use_dark_phone, value, visit
 from tests.client.root import enable_root
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
@@ -61,8 +61,7 @@ def test_both_branches_run_and_show_their_results(page: Page, console: Console, 
         expect(page.locator(".result td.code")).to_have_text([SCRIPT, SCRIPT, "job\\xff", "00 fe"])
         expect(page.locator("dialog")).to_have_count(0)
         check_layout(page)
-        page.emulate_media(color_scheme="dark")
-        page.set_viewport_size({"width": 360, "height": 700})
+        use_dark_phone(page)
         check_layout(page)
         open_page(page, "Keys")
         open_page(page, "Transaction")

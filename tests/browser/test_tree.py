@@ -6,13 +6,9 @@ from playwright.sync_api import Page, expect
 
 from kvorum.client import Client, Delete, Put, prefix
 from tests.browser.steps import row, rows, value, visit
+from tests.console.stores import put_keys
 from tests.support.console import Console
 from tests.support.process import Member
-
-
-def put_numbers(client: Client, start: str, count: int) -> None:
-    for first in range(0, count, 100):
-        client.txn(then=[Put(f"{start}{number:04}", "") for number in range(first, min(first + 100, count))])
 
 
 def test_branches_open_and_follow_the_store(page: Page, console: Console, client: Client) -> None:
@@ -45,7 +41,7 @@ def test_a_key_with_very_many_separators_opens_only_some(
 def test_a_wide_branch_has_only_the_rows_near_the_visible_ones(
     page: Page, console: Console, client: Client
 ) -> None:
-    put_numbers(client, "", 1050)
+    put_keys(client, "", 1050)
     visit(page, console)
     expect(rows(page)).to_have_count(201)
     for last in range(199, 1000, 200):
@@ -63,8 +59,8 @@ def test_a_wide_branch_has_only_the_rows_near_the_visible_ones(
 
 
 def test_a_branch_above_the_visible_rows_lists_no_more(page: Page, console: Console, client: Client) -> None:
-    put_numbers(client, "a/", 300)
-    put_numbers(client, "b", 40)
+    put_keys(client, "a/", 300)
+    put_keys(client, "b", 40)
     visit(page, console)
     row(page, "a/").click()
     expect(rows(page)).to_have_count(242)
@@ -75,11 +71,11 @@ def test_a_branch_above_the_visible_rows_lists_no_more(page: Page, console: Cons
 
 def test_the_tree_is_right_after_too_many_changes(page: Page, console: Console, client: Client) -> None:
     client.put("last", "old")
-    put_numbers(client, "jobs/", 1000)
+    put_keys(client, "jobs/", 1000)
     visit(page, console, "last")
     client.delete(prefix("jobs/0"))
     expect(page.get_by_role("status")).to_contain_text("Many changes")
-    put_numbers(client, "jobs/", 7)
+    put_keys(client, "jobs/", 7)
     client.put("last", "new")
     expect(rows(page)).to_have_text(["jobs/7", "last"])
     expect(value(page)).to_have_text("new")

@@ -2,7 +2,7 @@
 
 from playwright.sync_api import Page, expect
 
-from tests.browser.steps import check_layout, editor, open_page, press, value, visit
+from tests.browser.steps import check_layout, editor, open_page, press, use_dark_phone, value, visit
 from tests.support.console import Console, ServedConsole, console_of
 from tests.support.process import Member
 from tests.support.v2_keys import enable_v2_users, v2_get, v2_set
@@ -91,8 +91,7 @@ def test_a_directory_has_pages_and_a_filter_and_is_live(page: Page, member: Memb
         expect(names).to_have_text(["200", "201", SCRIPT])
         expect(page.locator("[data-ends]")).not_to_have_text(page.locator("[data-ends]").inner_text())
         check_layout(page)
-        page.emulate_media(color_scheme="dark")
-        page.set_viewport_size({"width": 360, "height": 700})
+        use_dark_phone(page)
         check_layout(page)
         page.get_by_label("Filter by name").fill("img")
         page.keyboard.press("Enter")

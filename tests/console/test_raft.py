@@ -3,7 +3,7 @@
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,7 @@ from kvorum.server.raft_trace import MAX_STREAMS
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.cluster import forming
-from tests.support.console import Console
+from tests.support.console import Console, has_ended
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
@@ -100,12 +100,6 @@ def test_both_calls_need_a_login_but_no_permission(kvorum: Member) -> None:
                 assert list(run)[-1]["events"][-1]["verdict"]["checker"] == "election-safety"
             assert list(messages)[-1]["error"] == "login"
         assert console.call("simulate", login=login, seed=7, bug="x --help")["error"] == "invalid"
-
-
-def has_ended(child: psutil.Process) -> bool:
-    with suppress(psutil.NoSuchProcess):
-        return child.status() == psutil.STATUS_ZOMBIE
-    return True
 
 
 def test_one_simulator_runs_and_ends_with_its_call_or_its_console(kvorum: Member) -> None:

@@ -20,7 +20,7 @@ from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.cluster import forming
-from tests.support.console import RefusedCallError, ServedConsole, console_of
+from tests.support.console import RefusedCallError, ServedConsole, console_of, has_ended
 from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.waiting import wait_until
@@ -42,13 +42,6 @@ def console_processes(parent: int) -> list[psutil.Process]:
 def folder_of(child: psutil.Process) -> Path:
     """Return the folder with the sockets of a console's process."""
     return next(Path(word).parent for word in child.cmdline() if word.endswith("/member"))
-
-
-def has_ended(child: psutil.Process) -> bool:
-    try:
-        return child.status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
 
 
 def test_only_browsers_are_led_to_the_console(kvorum: Member) -> None:

@@ -10,6 +10,8 @@ from itertools import takewhile
 from typing import Any, Final, final
 from urllib.parse import urlsplit
 
+import psutil
+
 from tests.support import process
 
 _ANSWER_SECONDS: Final = 60.0
@@ -101,3 +103,10 @@ class Console(ServedConsole):
         """End the process with a signal, and return its stderr."""
         self.process.send_signal(number)
         return self.process.communicate(timeout=_ANSWER_SECONDS)[1]
+
+
+def has_ended(child: psutil.Process) -> bool:
+    try:
+        return child.status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
