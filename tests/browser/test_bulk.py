@@ -7,8 +7,8 @@ from playwright.sync_api import Locator, Page, Route, expect
 from kvorum.client import EVERYTHING, Client, Put, prefix
 from tests.browser.steps import check_layout, log_in, press, row, rows, use_dark_phone, visit
 from tests.browser.test_past import go_to
-from tests.browser.test_tree import put_numbers
 from tests.client.root import enable_root
+from tests.console.stores import put_keys
 from tests.console.test_bulk import store
 from tests.support.console import Console
 from tests.support.process import Member
@@ -78,7 +78,7 @@ def test_a_stop_and_a_conflict_are_reported_exactly(page: Page, console: Console
         press(page, "Stop")
         route.continue_()
 
-    put_numbers(client, "a/", 150)
+    put_keys(client, "a/", 150)
     visit(page, console)
     preview_rename(page)
     page.route("**/copy_batch", stop_meanwhile, times=1)
@@ -97,7 +97,7 @@ def test_a_lost_answer_is_reported_as_unknown(page: Page, console: Console, clie
         route.fetch()
         route.abort()
 
-    put_numbers(client, "a/", 150)
+    put_keys(client, "a/", 150)
     visit(page, console)
     preview_rename(page)
     page.route("**/copy_batch", lose_answer)
@@ -108,7 +108,7 @@ def test_a_lost_answer_is_reported_as_unknown(page: Page, console: Console, clie
 
 def test_the_report_stays_when_the_login_ends(page: Page, kvorum: Member) -> None:
     with Client(kvorum.endpoint) as client:
-        put_numbers(client, "a/", 150)
+        put_keys(client, "a/", 150)
     enable_root(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
         page.goto(console.address)
@@ -122,7 +122,7 @@ def test_the_report_stays_when_the_login_ends(page: Page, kvorum: Member) -> Non
 
 
 def test_an_export_of_the_past_restores_all_bytes(page: Page, console: Console, client: Client) -> None:
-    put_numbers(client, "many/", 4200)
+    put_keys(client, "many/", 4200)
     with client.lease(600) as lease:
         client.put(bytes(range(256)), bytes(range(256)) * 4000, lease=lease)
         before = client.range(EVERYTHING)
