@@ -70,7 +70,13 @@ def test_a_terminal_gets_the_address(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("flags", "on_loopback", "elsewhere"),
-    [((), 200, 404), (("--console",), 200, 200), (("--console=false",), 404, 404)],
+    [
+        ((), 200, 404),
+        (("--console",), 200, 200),
+        (("--console=false",), 404, 404),
+        (("--enable-grpc-gateway=false",), 404, 404),
+        (("--enable-grpc-gateway=false", "--console"), 200, 200),
+    ],
 )
 def test_the_flag_decides(flags: tuple[str, ...], on_loopback: int, elsewhere: int, tmp_path: Path) -> None:
     """A Unix socket stands for the other listeners, because tests open no port to the network."""

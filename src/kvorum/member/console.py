@@ -34,7 +34,11 @@ _CONNECTION_HEADERS: Final = ("connection", "content-length", "date", "transfer-
 
 @final
 class MemberConsole:
-    """The routes of the console. Without ``--console``, only listeners on loopback answer them."""
+    """The routes of the console.
+
+    Without ``--console``, only listeners on loopback answer them, and only if they have the JSON gateway. A
+    port of ``--listen-client-http-urls`` has no other way to the keys, so it may lack all protection.
+    """
 
     def __init__(self, config: Config, ports: Ports, tls: TlsInfo, log: Logger) -> None:
         self._ports: Final = ports
@@ -42,7 +46,8 @@ class MemberConsole:
         self._urls: Final = [
             url
             for url in ports.http_urls
-            if not url.is_unix and (self._is_everywhere or is_loopback(url.host))
+            if not url.is_unix
+            and (self._is_everywhere or (config.enable_grpc_gateway and is_loopback(url.host)))
         ]
         self._process: Final = _ConsoleProcess(_arguments(config, tls), ports, log)
         self._client: Final = PeerClient(keep_alive=False)
