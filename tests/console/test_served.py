@@ -7,7 +7,9 @@ import socket
 import subprocess
 import urllib.request
 from collections.abc import Callable
-from contextlib import ExitStack, chdir
+from contextlib import ExitStack, chdir, closing
+from functools import partial
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Final
 
@@ -126,6 +128,28 @@ def test_it_works_on_a_port_that_asks_for_certificates(tmp_path: Path) -> None:
         context = authority.context(authority.issue("browser"))
         with urllib.request.urlopen(f"{member.url}/console/api/put", PUT, context=context) as response:
             assert json.load(response) == {"revision": 2}
+
+
+def test_the_v2_user_of_a_certificate_cannot_become_a_guest(tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "certificates")
+    own, context = authority.issue("member"), authority.context(authority.issue("ada"))
+    files = (f"--cert-file={own.cert}", f"--key-file={own.key}", f"--trusted-ca-file={authority.path}")
+    flags = (*files, "--client-cert-auth", "--enable-v2")
+    with Member(process.kvorum(), tmp_path / "member.etcd", flags=flags, client_scheme="https") as member:
+
+        def send(method: str, path: str, **fields: object) -> int:
+            with closing(HTTPSConnection(console_of(member).authority, context=context)) as connection:
+                connection.request(method, path, json.dumps(fields))
+                return connection.getresponse().status
+
+        put = partial(send, "POST", "/console/api/v2_put", value="", modified=0)
+        assert put(key="/before") == 200
+        for user in ("root", "ada"):
+            send("PUT", f"/v2/auth/users/{user}", user=user, password="secret")
+        send("PUT", "/v2/auth/enable")  # guests may do everything
+        assert send("PUT", "/v2/keys/after") == 401
+        assert put(key="/after") == 403
+        assert put(key="/after", user="root", password="secret") == 200
 
 
 def test_it_reaches_the_other_members(tmp_path: Path) -> None:

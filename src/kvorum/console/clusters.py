@@ -16,15 +16,17 @@ class ShownCluster:
         name: What the pages call it.
         arguments: Endpoints with schemes, certificates and timeout.
         read_only: Whether the console refuses all changes.
+        v2_guest: Whether a call without a user of the v2 API has the role guest. False needs Kvorum.
 
     Raises:
         ValueError: An endpoint is malformed.
         OSError: A certificate cannot be read.
     """
 
-    def __init__(self, name: str, arguments: Arguments, *, read_only: bool) -> None:
+    def __init__(self, name: str, arguments: Arguments, *, read_only: bool, v2_guest: bool = True) -> None:
         self.name: Final = name
         self.read_only: Final = read_only
+        self.v2_guest: Final = v2_guest
         self.endpoints: Final = parse_endpoints(arguments["endpoints"])
         self.tls: Final = arguments.get("tls")
         self.logins: Final = Logins(arguments)

@@ -16,6 +16,8 @@ from kvorum.console.member_http import MemberResponse
 
 _NOT_FOUND, _COMPARE_FAILED, _NOT_A_FILE, _NOT_A_DIRECTORY, _EXISTS = 100, 101, 102, 104, 105
 """Error codes of the API."""
+_NO_USER: Final = "Authorization: Basic Og=="
+"""An empty name. Kvorum ignores it while users are off. Otherwise it gives the request no role."""
 
 
 @final
@@ -94,7 +96,7 @@ def path_of(key: bytes) -> str:
 
 def _authorization(call: PageCall) -> list[str]:
     if "user" not in call:
-        return []
+        return [] if call.cluster.v2_guest else [_NO_USER]
     user, password = call.text("user"), call.text("password")
     # etcd panics at an empty name, and takes one with a slash as the path of an ordinary key.
     if not user or "/" in user or ":" in user or len(user + password) > limits.V2_KEY_BYTES:

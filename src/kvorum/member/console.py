@@ -199,6 +199,8 @@ def _arguments(config: Config, tls: TlsInfo) -> list[str]:
     arguments = [f"--name={config.name}"]
     if config.console_read_only:
         arguments.append("--read-only")
+    if config.client_cert_auth:  # the v2 user of a certificate may have fewer permissions than a guest
+        arguments.append("--no-v2-guest")
     if any(url.secure for url in config.advertise_client_urls):
         arguments.append(f"--cacert={tls.trusted_ca_file}")
     return arguments

@@ -26,13 +26,15 @@ def main() -> None:
     parser.add_argument("--name")
     parser.add_argument("--cacert", help="for the other members; empty for the authorities of this machine")
     parser.add_argument("--read-only", action="store_true")
+    parser.add_argument("--no-v2-guest", dest="v2_guest", action="store_false")
     given = parser.parse_args()
     end_with_member(partial(shutil.rmtree, os.path.dirname(given.member), ignore_errors=True))
     _limit_memory()
     arguments: Arguments = {"endpoints": f"unix://{given.member}"}
     if given.cacert is not None:
         arguments["tls"] = Tls(given.cacert)
-    server = ConsoleServer([ShownCluster(given.name, arguments, read_only=given.read_only)], access_key=None)
+    cluster = ShownCluster(given.name, arguments, read_only=given.read_only, v2_guest=given.v2_guest)
+    server = ConsoleServer([cluster], access_key=None)
     asyncio.run(_serve(server, socket.socket(fileno=given.descriptor)))
 
 
