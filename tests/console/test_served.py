@@ -104,6 +104,12 @@ def test_other_pages_cannot_write(start_member: Callable[..., Member]) -> None:
             assert response.status == expected, headers
 
 
+def test_it_reaches_v2_keys_despite_a_whitelist_of_hosts(start_member: Callable[..., Member]) -> None:
+    console = console_of(start_member(process.kvorum(), flags=["--enable-v2", "--host-whitelist=127.0.0.1"]))
+    console.call("v2_put", key="/a", value="b", modified=0)
+    assert status(console, "/console/", {"Host": "localhost"}) == 421
+
+
 def test_it_has_only_the_rights_of_its_user(kvorum: Member) -> None:
     enable_root(kvorum.endpoint)
     console, value = console_of(kvorum), "\xff" * 1_000_000

@@ -127,6 +127,7 @@ class Ports:
         """Answer clients at a further Unix socket, without TLS. Raises ListenError."""
         listener = Listener(self._log, http1=self.http, http2=self.grpc)
         listener.bind([url])
+        self.access.private_socket = url.address
         listener.start()
         return listener
 

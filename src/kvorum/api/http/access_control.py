@@ -129,12 +129,14 @@ class AccessController:
         self._any_origin_head: Final = _cors_head(ANY)
         self.home_page: Callable[[HttpRequest], HttpResponse | None] = lambda _: None
         """May answer a browser that opens ``/``. Other clients get what the routes answer."""
+        self.private_socket = ""
+        """The path of the console's Unix socket. Requests there may have any ``Host``."""
 
     def __call__(self, request: HttpRequest) -> HttpResponse | None:
         """Return an error response if the request is refused, otherwise None. OPTIONS is answered here."""
         if not self._any_host and request.extra_info("ssl_object") is None:
             host = host_of(request.header("host") or "")
-            if host not in self._hosts:
+            if host not in self._hosts and not self._is_private(request):
                 return error_response(421, _unknown_host(host))
         if self._browsers is not None:
             refusal = self._browsers.refusal(request)
@@ -155,6 +157,9 @@ class AccessController:
         if request.method == "OPTIONS":
             return HttpResponse(200, b"", ())
         return None
+
+    def _is_private(self, request: HttpRequest) -> bool:
+        return bool(self.private_socket) and request.extra_info("sockname") == self.private_socket
 
 
 def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
