@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import shutil
 import socket
 import subprocess
 import urllib.request
@@ -184,6 +185,15 @@ def test_the_process_ends_with_the_member(end: Callable[[Member], object], kvoru
         folder = folder_of(child)
         end(kvorum)
     wait_until(lambda: has_ended(child) and not folder.exists(), "the end of the process")
+
+
+def test_it_starts_again_if_its_sockets_are_removed(kvorum: Member) -> None:
+    console = console_of(kvorum)
+    console.call("about")
+    (child,) = console_processes(kvorum.pid)
+    shutil.rmtree(folder_of(child))
+    assert console.call("get", key="a") == {"kv": None}
+    assert has_ended(child)
 
 
 def test_an_idle_process_ends(tmp_path: Path) -> None:

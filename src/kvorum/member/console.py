@@ -7,6 +7,7 @@ rights.
 """
 
 import asyncio
+import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, closing
 from tempfile import TemporaryDirectory
@@ -147,6 +148,7 @@ class _ConsoleProcess:
     async def url(self) -> Url:
         """Return where the process listens, and start it if necessary. Raises OSError."""
         async with self._starting:
+            self._end_if_unreachable()
             if self._url is None:
                 loop = asyncio.get_running_loop()
                 await self.wait_ended()
@@ -168,6 +170,11 @@ class _ConsoleProcess:
         """Wait until the process has ended, and its sockets are removed."""
         if self._task is not None:
             await asyncio.wait([self._task])
+
+    def _end_if_unreachable(self) -> None:
+        """Kill the process if a cleaner of temporary files has removed its socket."""
+        if self._url is not None and not os.path.exists(self._url.address):
+            self.end()
 
     async def _run(self) -> None:
         async with AsyncExitStack() as stack:
