@@ -152,6 +152,12 @@ def test_the_address_of_a_member_leads_to_its_console(page: Page, kvorum: Member
     expect(rows(page)).to_have_text(["colour"])
 
 
+def test_calls_to_a_member_leave_the_authorization_to_a_proxy(page: Page, member: Member) -> None:
+    with page.expect_request("**/api/about") as sent:
+        page.goto(member.url)
+    assert "authorization" not in sent.value.headers
+
+
 def test_the_theme_stays_when_the_cluster_changes(
     page: Page, member: Member, client: Client, etcd: Member, tmp_path: Path
 ) -> None:

@@ -100,7 +100,9 @@ export function failure(error) {
 }
 
 async function post(name, fields, signal) {
-  const headers = { Authorization: `Bearer ${localStorage.getItem(ACCESS_KEY)}` };
+  const key = localStorage.getItem(ACCESS_KEY);
+  // The header would replace the browser's password for a reverse proxy.
+  const headers = key ? { Authorization: `Bearer ${key}` } : {};
   if (sessionStorage.getItem(LOGIN)) headers["Console-Login"] = sessionStorage.getItem(LOGIN);
   const response = await fetch(`api/${name}${CLUSTER && "?cluster="}${encodeURIComponent(CLUSTER)}`, {
     method: "POST",
