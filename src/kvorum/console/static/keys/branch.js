@@ -42,12 +42,12 @@ export class Branch {
   #more = h(
     "li",
     {},
-    button(texts.showMore, () => this.#showMore(), { class: "row more" }),
+    button(texts.showMore, () => this.#showMore(), { class: "row more", tabindex: -1 }),
   );
   #earlier = h(
     "li",
     {},
-    button(texts.showEarlier, () => this.#showEarlier(), { class: "row more" }),
+    button(texts.showEarlier, () => this.#showEarlier(), { class: "row more", tabindex: -1 }),
   );
   list = h("ul", {}, h("li", { class: "loading" }, texts.loading));
   /** Whether the branch needs another listing. */
@@ -163,6 +163,7 @@ export class Branch {
     this.#tree.keepPosition(() =>
       fill(this.list, this.#starts.length > 1 && this.#earlier, items, next !== null && this.#more),
     );
+    this.#tree.keepTabStop();
   }
 
   #newRow(key, count) {
@@ -178,6 +179,7 @@ export class Branch {
         "aria-expanded": "false",
       });
     }
+    row.element.tabIndex = -1;
     row.item = h("li", {}, row.element);
     this.#tree.drawBox(row);
     return row;
@@ -196,6 +198,7 @@ export class Branch {
     row.branch = row.branch ? null : new Branch(this.#tree, key, this.#depth + 1);
     row.element.setAttribute("aria-expanded", String(row.branch !== null));
     fill(row.item, row.box, row.element, row.branch?.list);
+    this.#tree.keepTabStop();
     if (row.branch) this.#tree.load(row.branch);
   }
 

@@ -22,6 +22,7 @@ export class KeyTree extends Component {
   #ends;
   /** The row at which a range of selected rows begins. */
   #anchor = null;
+  #tabStop = null;
   /** The key that the page shows. */
   selected = "";
   /** The prefixes of branches that open when they first appear. */
@@ -40,6 +41,7 @@ export class KeyTree extends Component {
     });
     this.addEventListener("keydown", (event) => this.#move(event));
     this.addEventListener("keydown", (event) => this.#selectByKey(event));
+    this.addEventListener("focusin", ({ target }) => target.matches(".row") && this.keepTabStop(target));
   }
 
   start() {
@@ -134,6 +136,13 @@ export class KeyTree extends Component {
     if (visible?.isConnected) pane.scrollTop += top(visible) - before;
   }
 
+  /** Let Tab reach only one row, or else it would never leave a wide branch. The fallback is the first row. */
+  keepTabStop(row = this.#tabStop) {
+    this.#tabStop?.setAttribute("tabindex", -1);
+    this.#tabStop = this.contains(row) ? row : this.querySelector(".row");
+    this.#tabStop?.setAttribute("tabindex", 0);
+  }
+
   /** Show whether a row is selected. */
   drawBox(row) {
     if (!this.selection.isActive) {
@@ -181,8 +190,9 @@ export class KeyTree extends Component {
   }
 
   #emptyState() {
-    const advice = this.#root.prefix ? texts.noKeysBelowPrefix : texts.noKeysYet;
-    return emptyState(texts.noKeys, h("p", {}, this.revision ? texts.noKeysThen : advice));
+    if (this.revision) return emptyState(texts.noKeys, h("p", {}, texts.noKeysThen));
+    if (this.#root.prefix) return emptyState(texts.noKeys, h("p", {}, texts.noKeysBelowPrefix));
+    return emptyState(texts.noKeys, h("p", {}, texts.noKeysYet), h("code", { class: "code" }, texts.example));
   }
 
   /** Return links to the keys that the user may read. */

@@ -57,6 +57,7 @@ export class KeyView extends Component {
   #draw() {
     const kv = this.#kv;
     const editor = editorOf(this.#key);
+    const editorHadFocus = !editor && this.querySelector("key-editor:focus-within");
     const hasActions = Boolean(kv) && !editor && !this.#isReadOnly;
     redraw(
       this.#heading,
@@ -77,6 +78,7 @@ export class KeyView extends Component {
       editor ?? (kv ? [this.#value, this.#history] : kv === null && [this.#missing(), this.#history]),
     );
     if (kv !== undefined && !editor) this.#history.show(kv);
+    if (editorHadFocus) this.#heading.querySelector("[name=edit]")?.focus();
   }
 
   #missing() {

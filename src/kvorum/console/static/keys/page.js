@@ -62,6 +62,8 @@ export default class KeysPage extends Component {
     const revision = /^[1-9]\d{0,15}$/.test(wanted.revision) ? wanted.revision : "";
     const route = (this.#route = { ...wanted, revision });
     const differs = (...parts) => parts.some((part) => route[part] !== former[part]);
+    // A phone hides the pane without this class, and a hidden editor cannot take the focus.
+    this.classList.toggle("has-detail", route.page === "new" || route.key !== "");
     this.#banner.show(route);
     if (differs("prefix", "separator")) this.#showTree(route, new Set());
     else if (differs("revision")) this.#showTree(route, this.#tree.openPrefixes);
@@ -73,7 +75,6 @@ export default class KeysPage extends Component {
       );
     }
     this.#tree.select(route.key);
-    this.classList.toggle("has-detail", route.page === "new" || route.key !== "");
   }
 
   #detailOf({ page, key, prefix, revision }) {

@@ -77,7 +77,13 @@ export default class LeasesPage extends Component {
     return ({ leases, part }) => {
       fill(body, rows(leases));
       redraw(this.#pager, pagers([part]));
-      return part.total ? list : emptyState(texts.noLeases, h("p", {}, texts.whyNoLeases));
+      return part.total
+        ? list
+        : emptyState(
+            texts.noLeases,
+            h("p", {}, texts.whyNoLeases),
+            h("code", { class: "code" }, texts.example),
+          );
     };
   }
 

@@ -38,8 +38,13 @@ export function confirmWrite(
   const agree = button(action, write, { class: isDanger ? "primary danger" : "primary" });
   const cancel = button(texts.cancel, () => dialog.close());
   const problem = h("div");
-  // The key that has opened the dialog may still be down.
-  const onkeydown = (event) => event.repeat && event.key === "Enter" && event.preventDefault();
+  const onkeydown = (event) => {
+    if (event.key !== "Enter" || event.isComposing) return;
+    const confirms = !isDanger && event.target.matches("input");
+    // A key that repeats may be the one that has opened the dialog.
+    if (confirms || event.repeat) event.preventDefault();
+    if (confirms && !event.repeat) agree.click();
+  };
   const dialog = h(
     "dialog",
     { "aria-label": title, onkeydown, oncancel: (event) => cancel.disabled && event.preventDefault() },

@@ -29,7 +29,8 @@ export default class LocksPage extends Component {
     const draw = ({ queues, others, search: { examined, total } }) => [
       ...cards(queues),
       ...lists([others]),
-      !queues.length && emptyState(texts.noLocks, h("p", {}, texts.whyNoLocks)),
+      !queues.length &&
+        emptyState(texts.noLocks, h("p", {}, texts.whyNoLocks), h("code", { class: "code" }, texts.example)),
       examined < total && h("p", { class: "hint" }, texts.searching(examined, total)),
     ];
     const source = {

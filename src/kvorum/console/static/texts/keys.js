@@ -9,7 +9,8 @@ export const texts = {
   // The tree
   separator: "Separator",
   noKeys: "No keys",
-  noKeysYet: "Keys appear here when a client writes them. Try: kvorumctl put config/colour green",
+  noKeysYet: "Keys appear here when a client writes them. Try:",
+  example: "kvorumctl put app/colour red",
   noKeysBelowPrefix: "No key begins with this prefix.",
   noKeysThen: "There were no such keys at this revision.",
   showEarlier: "Show earlier rows",

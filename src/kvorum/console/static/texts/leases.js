@@ -23,7 +23,8 @@ export const texts = {
     too_many: "The lease has too many keys to list them.",
   },
   noLeases: "There are no leases",
-  whyNoLeases: "Leases appear here when clients get them. Try: kvorumctl lease grant 60",
+  whyNoLeases: "Leases appear here when clients get them. Try:",
+  example: "kvorumctl lease grant 60",
   noSuchLease: "This lease does not exist",
   whyNoSuchLease: "It has expired, it was revoked, or the ID is wrong.",
   whyDenied:
