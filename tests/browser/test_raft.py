@@ -9,8 +9,9 @@ from kvorum.client import Client
 from tests.browser.steps import check_layout, log_in, open_page, press, use_dark_phone, visit
 from tests.client.root import enable_root
 from tests.support import process
-from tests.support.cluster import forming
-from tests.support.console import Console
+from tests.support.certificates import Authority
+from tests.support.cluster import LOOSE, forming
+from tests.support.console import Console, console_of
 from tests.support.process import Member
 
 SIMULATOR_MS = 120_000
@@ -56,7 +57,7 @@ def test_an_election_is_shown_and_replayed(page: Page, tmp_path: Path) -> None:
 
 def test_a_learner_joins_and_leaves_a_mixed_cluster(page: Page, tmp_path: Path) -> None:
     with (
-        forming(tmp_path, [process.kvorum(), process.etcd()], ["--strict-reconfig-check=false"]) as cluster,
+        forming(tmp_path, [process.kvorum(), process.etcd()], LOOSE) as cluster,
         Console("--endpoints", cluster.members[0].endpoint) as console,
     ):
         visit(page, console)
@@ -68,6 +69,27 @@ def test_a_learner_joins_and_leaves_a_mixed_cluster(page: Page, tmp_path: Path) 
         cluster.remove(learner)
         expect(notes(page, "m3 is removed").first).to_be_visible()
         expect(page.locator(".ring .node")).to_have_count(2)
+
+
+def test_members_that_the_console_cannot_ask_are_not_shown_as_failed(page: Page, tmp_path: Path) -> None:
+    with forming(tmp_path, [process.kvorum()] * 2, LOOSE) as cluster:
+        (follower,) = cluster.followers()
+        with Console("--endpoints", follower.url, f"--cacert={Authority(tmp_path).path}") as console:
+            visit(page, console)
+            open_page(page, "Members")
+            expect(page.locator(".page-heading")).to_contain_text("The console cannot ask 1 voter")
+            expect(page.locator(".badge", has_text="Health unknown")).to_have_count(1)
+            open_page(page, "Raft")
+            expect(page.locator(".logs [data-role=unknown]")).to_contain_text(
+                "no URL that the console can use"
+            )
+            expect(page.locator(".stage")).to_contain_text(
+                "1 of 2 voters answers, and the state of 1 is unknown"
+            )
+            expect(page.locator(".stage h3")).to_contain_text(re.compile("follows|leads"))
+        page.goto(f"{console_of(cluster.join(process.kvorum(), learner=True)).address}#/raft")
+        expect(page.locator(".stage h3")).to_contain_text("follows")
+        expect(page.locator(".stage")).to_contain_text("the state of 2 is unknown")
 
 
 def test_a_single_member_with_a_hostile_name_and_a_login(page: Page, tmp_path: Path) -> None:

@@ -1,14 +1,18 @@
 """The members and their status."""
 
+import json
+import urllib.request
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from kvorum.client import Client
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.certificates import Authority
 from tests.support.cluster import LOOSE, forming
-from tests.support.console import Console
+from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
@@ -78,3 +82,46 @@ def test_a_console_with_certificates_calls_no_plain_url_but_its_endpoints(tmp_pa
         with Console("--endpoints", first.url, f"--cacert={Authority(tmp_path).path}") as console:
             found = wait_until(lambda: by_name(console).get(second.name), "the second name")
     assert found["problem"] == "it advertises no URL that the console can use"
+
+
+def test_a_member_is_asked_at_its_second_url(kvorum: Member, tmp_path: Path) -> None:
+    with forming(tmp_path, [process.kvorum()], LOOSE) as cluster:
+        second = cluster.announce(process.kvorum(), learner=True)
+        own_url = second.url.replace("127.0.0.1", "localhost")  # members sort their URLs
+        second.flags += (f"--advertise-client-urls={kvorum.url},{own_url}",)
+        second.start()
+        with Console("--endpoints", cluster.members[0].endpoint) as console:
+            wait_until(lambda: "status" in by_name(console).get(second.name, ()), "the second status")
+
+
+def test_without_a_quorum_there_is_no_leader_and_no_removal(tmp_path: Path) -> None:
+    """A learner never starts an election, so it reports its last leader for ever."""
+    with forming(tmp_path, [process.kvorum()] * 2, LOOSE) as cluster:
+        first, second = cluster.members
+        cluster.join(process.kvorum(), learner=True)
+        second.kill()
+        wait_until(lambda: (status := cluster.status(first)) and not status.leader, "the end of the term")
+        with Console("--endpoints", first.endpoint, "--command-timeout=1s") as console:
+            found = wait_until(lambda: "leader" in (answer := console.call("members")) and answer)
+            assert found["leader"] == "0"
+            with pytest.raises(RefusedCallError, match="503 unavailable: nothing was changed"):
+                console.call("remove_member", id=found["members"][1]["id"], voters=found["voters"])
+
+
+def test_a_member_that_demands_a_certificate_is_not_called_silent(tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "certificates")
+    own = authority.issue("member")
+    files = f"cert-file={own.cert}", f"key-file={own.key}", f"trusted-ca-file={authority.path}"
+    flags = [f"--{port}{file}" for port in ("", "peer-") for file in files]
+    programs = process.kvorum(), process.kvorum(), process.etcd()
+    with forming(tmp_path, programs, flags, credentials=authority.credentials(own)) as cluster:
+
+        def barred() -> list[str]:
+            url = f"{cluster.members[0].url}/console/api/members"
+            with urllib.request.urlopen(url, b"{}", context=authority.context(own)) as response:
+                members = json.loads(response.readline()).get("members", ())
+            return [one["name"] for one in members if one.get("is_barred") and "--cert" in one["problem"]]
+
+        wait_until(lambda: barred() == ["m2", "m3"], "both refusals")
+        cluster.members[1].kill()
+        wait_until(lambda: barred() == ["m3"], "one refusal")

@@ -206,6 +206,8 @@ POLL_SECONDS: Final = 1.0
 """The interval at which a stream asks about them. A countdown has whole seconds."""
 READS_AT_ONCE: Final = 4
 """Reads of one call about leases, locks or users that run together. Each answer may have ANSWER_BYTES."""
+CLIENT_URLS: Final = 3
+"""Advertised URLs at which the console asks one member. Each may take ``STATUS_SECONDS``."""
 PEER_URLS: Final = 16
 """Peer URLs of a new member. Most members have one."""
 LEASES: Final = 50

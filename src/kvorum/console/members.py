@@ -15,6 +15,10 @@ from kvorum.console.polling import changed_fields
 
 _ALARM: Final = re.compile(r"(?:memberID:(\d{1,20})\s+)?alarm:(NOSPACE|CORRUPT)")
 """An alarm among the errors of a status. The call that lists alarms would add an entry to the Raft log."""
+_TLS_ERROR: Final = re.compile(r"[ _]certificate\b(?![-.:]\w)")
+"""A refused certificate in the error of a connection. The name of a host may contain the word, too."""
+_NO_CERTIFICATE: Final = "the console needs certificates to ask it; use kvorum console --cacert --cert --key"
+_NO_URL: Final = "it advertises no URL that the console can use"
 
 
 @final
@@ -31,7 +35,7 @@ async def locate(call: PageCall) -> list[LocatedMember]:
     """Return the members in the order of their names. Raises EtcdError if no member lists them.
 
     The console asks the endpoints first, because they may be tunnels to members that it cannot reach in
-    another way. It asks each other member at the URL that the member advertises.
+    another way. It asks each other member at the URLs that the member advertises.
 
     A learner does not list the members. If only learners answer, the result has only them, with their IDs as
     names and without URLs.
@@ -54,7 +58,18 @@ async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
     try:
         return await client.maintenance.status(endpoint)
     except EtcdError as error:
-        return error.message.replace("no member answers", "it does not answer")
+        return problem_of(error)
+
+
+def problem_of(error: EtcdError) -> str:
+    """Return the text for the failure of a call to one member."""
+    summary = _NO_CERTIFICATE if _TLS_ERROR.search(error.message) else "it does not answer"
+    return error.message.replace("no member answers", summary)
+
+
+def is_barred(problem: str) -> bool:
+    """Return whether the console's own settings cause a problem, so that the member may be healthy."""
+    return problem.startswith((_NO_CERTIFICATE, _NO_URL))
 
 
 async def _find(
@@ -64,25 +79,31 @@ async def _find(
     for address, answer in answers.items():
         if isinstance(answer, Status) and answer.member_id == member.id:
             return LocatedMember(member, address.endpoint, answer)
-    for url in member.client_urls:
+    problems = []
+    for url in member.client_urls[: limits.CLIENT_URLS]:
         with suppress(ValueError):  # the client does not support this URL
             address = parse_address(url)
             if needs_tls and not address.secured:
                 continue  # the call has the user's token
             answer = answers.get(address) or await _ask(client, url)
             if isinstance(answer, str):
-                return LocatedMember(member, problem=answer)
-            if answer.member_id != member.id:
-                return LocatedMember(member, problem=f"another member answers at {url}")
-            return LocatedMember(member, address.endpoint, answer)
-    problem = "it advertises no URL that the console can use" if member.name else "it has not started yet"
-    return LocatedMember(member, problem=problem)
+                problems.append(answer)
+            elif answer.member_id != member.id:
+                problems.append(f"another member answers at {url}")
+            else:
+                return LocatedMember(member, address.endpoint, answer)
+    without_url = _NO_URL if member.name else "it has not started yet"
+    return LocatedMember(member, problem="; ".join(problems) or without_url)
 
 
 def leader_of(located: Iterable[LocatedMember]) -> int:
-    """Return the ID of the leader, or 0. A former leader that is cut off reports itself, with an old term."""
-    reports = [(one.status.raft_term, one.status.leader_id) for one in located if one.status]
-    return max((report for report in reports if report[1]), default=(0, 0))[1]
+    """Return the ID of the leader, or 0.
+
+    A former leader that is cut off reports itself, with an old term. A learner reports its last leader until
+    there is a new one.
+    """
+    statuses = [one.status for one in located if one.status and not one.status.is_learner]
+    return max(((one.raft_term, one.leader_id) for one in statuses if one.leader_id), default=(0, 0))[1]
 
 
 def voters_of(members: Iterable[ListedMember]) -> str:
@@ -120,7 +141,7 @@ def _described(found: LocatedMember) -> Answer:
         "peer_urls": member.peer_urls,
     }
     if status is None:
-        return described | {"problem": found.problem}
+        return described | {"problem": found.problem, "is_barred": is_barred(found.problem)}
     return described | {
         "status": {
             "is_leader": status.is_leader,

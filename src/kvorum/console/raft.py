@@ -15,7 +15,7 @@ from kvorum.client import AsyncClient, AuthenticationError, EtcdError, Status
 from kvorum.console import inspect, limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import LocatedMember, locate
+from kvorum.console.members import LocatedMember, is_barred, locate, problem_of
 from kvorum.console.raft_events import id_text, message_fields, state_fields
 from kvorum.errors import CANCELLED, RESOURCE_EXHAUSTED
 from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
@@ -115,7 +115,7 @@ def _update_feeds(
         if feed.task.done():
             feed.task.result()  # raises the fault
         # A member that is cut off has an old list. A member that was really removed stops.
-        if is_whole and member_id not in listed and not feed.is_up:
+        if is_whole and member_id not in listed and feed.condition != "up":
             feeds.pop(member_id).task.cancel()
 
 
@@ -130,7 +130,7 @@ class _Feed:
         self._last_at = 0.0
         self._state: Answer = {}
         self._needs_kvorum = False
-        self.is_up: bool | None = None
+        self.condition = ""
         self.task: Final = asyncio.create_task(self._run())
 
     @property
@@ -148,12 +148,14 @@ class _Feed:
             try:
                 problem = await self._read() if self._found.endpoint else self._found.problem
             except EtcdError as error:
-                problem = error.message.replace("no member answers", "it does not answer")
+                problem = problem_of(error)
             except TimeoutError:
                 problem = "it does not answer in time"
-            if problem and self.is_up is not False:
-                self.is_up = self._needs_kvorum = False  # another program may take its place
-                self._add(self._order.now(), condition="silent", problem=problem)
+            condition = "unknown" if is_barred(problem) else "silent"
+            if problem and self.condition != condition:
+                self.condition = condition
+                self._needs_kvorum = False  # another program may take its place
+                self._add(self._order.now(), condition=condition, problem=problem)
             await asyncio.sleep(limits.RAFT_STATUS_SECONDS)
 
     async def _read(self) -> str:
@@ -196,8 +198,8 @@ class _Feed:
         if state != self._state:
             self._state = state
             self._add(at, state=state)
-        if not self.is_up:
-            self.is_up = True
+        if self.condition != "up":
+            self.condition = "up"
             self._add(at, condition="up")
 
     def _add(self, at: float, **fields: object) -> None:

@@ -5,7 +5,8 @@ Each event has the time ``at`` in seconds, and one of these groups of fields:
     members                      the ID and the name of each member
     member, state                a RaftState (``proto/inspect.proto``), or as much as a status has
     member, sent                 a list of RaftMessage
-    member, condition, problem   "up" or "silent"; in the simulator also "down", "paused" and "stalled"
+    member, condition, problem   "up", "silent", or "unknown" if the console cannot ask; in the simulator
+                                 also "down", "paused" and "stalled"
     member, skipped, lost        how many events the member has left out
 
 Only the simulator has these:

@@ -3,7 +3,7 @@
 import hashlib
 from collections.abc import AsyncGenerator, Sequence
 
-from kvorum.client import CompactedError
+from kvorum.client import CompactedError, DeadlineExceededError, UnavailableError
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
@@ -44,8 +44,13 @@ async def _prepare_change(call: PageCall, member_id: int) -> str | None:
     A member that removes itself may stop before it answers. A follower of etcd 3.5.1 forwards a
     promotion without the user's token.
     """
-    located = await locate(call)
-    if voters_of(await call.client.members.list()) != call.text("voters"):
+    try:
+        located, members = await locate(call), await call.client.members.list()
+    except (UnavailableError, DeadlineExceededError) as error:
+        raise ConsoleError(
+            "unavailable", f"nothing was changed; this needs a quorum: {error.message}"
+        ) from None
+    if voters_of(members) != call.text("voters"):
         raise ConsoleError("outdated", "the voters have changed")
     others = [
         one for one in located if one.status and not one.member.is_learner and one.member.id != member_id
@@ -59,7 +64,7 @@ async def move_leader(call: PageCall) -> Answer:
     request = pb.MoveLeaderRequest(targetID=call.hex_id("id"))
     located = await locate(call)
     if not (leader_id := leader_of(located)):
-        raise ConsoleError("unavailable", "no member reports a leader")
+        raise ConsoleError("unavailable", "no voter reports a leader")
     endpoint = _endpoint_of(located, leader_id)
     await call.client.call("Maintenance/MoveLeader", request, pb.MoveLeaderResponse, endpoint=endpoint)
     return {}

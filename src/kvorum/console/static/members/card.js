@@ -33,12 +33,10 @@ export class MemberCard extends HTMLElement {
   show(member, cluster) {
     const { id, name, is_learner, status, problem } = (this.#member = member);
     const role = is_learner ? "learner" : id === cluster.leader ? "leader" : status && "follower";
-    const hasAlarm = cluster.alarms.some((alarm) => alarm.id === id);
-    const health = !status ? "silent" : hasAlarm || status.errors.length ? "bad" : "good";
     const peers = cluster.members.map(({ id, name, peer_urls }) => ({ id, name, peer_urls }));
     fill(
       this,
-      this.#headings([[nameOf(member), role, health]]),
+      this.#headings([[nameOf(member), role, healthOf(member, cluster)]]),
       this.#showFacts(facts(member, newest(cluster.members, "committed"))),
       name ? this.#problems(status?.errors ?? [problem]) : this.#flags([peers]),
       this.#run && fill(this.#bar, this.#buttons(possibleActions(member, cluster))),
@@ -55,6 +53,13 @@ export class MemberCard extends HTMLElement {
 }
 
 customElements.define("member-card", MemberCard);
+
+/** Return a key of `texts.health`. */
+function healthOf({ id, status, is_barred }, { alarms, voters, leader }) {
+  if (!status) return is_barred ? "unknown" : "silent";
+  const hasNoLeader = voters && leader === "0"; // a learner does not report that
+  return hasNoLeader || status.errors.length || alarms.some((alarm) => alarm.id === id) ? "bad" : "good";
+}
 
 function heading([name, role, health]) {
   return h(

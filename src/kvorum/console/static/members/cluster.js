@@ -12,10 +12,14 @@ export function nameOf(member) {
   return showText(member.name, 80) || texts.unnamed;
 }
 
-/** Return the number of voters, and of those that answer. */
+/** Return the number of voters, of those that answer, and of those that the console cannot ask. */
 export function votesOf(members) {
   const voters = members.filter(({ is_learner }) => !is_learner);
-  return { voters: voters.length, answering: voters.filter(({ status }) => status).length };
+  return {
+    voters: voters.length,
+    answering: voters.filter(({ status }) => status).length,
+    barred: voters.filter(({ is_barred }) => is_barred).length,
+  };
 }
 
 /** Return the highest value of a field of the statuses. */

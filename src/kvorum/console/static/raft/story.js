@@ -84,11 +84,19 @@ export function summary(world) {
   const find = (role) => running.find(({ state }) => state.role === role);
   const [leader, candidate] = [find("leader"), find("candidate")];
   const followed = running.find(({ state }) => state.leader && !isRunning(world.members.get(state.leader)));
+  // The console cannot ask some members, and a learner does not list the others.
+  const isUnknown = (id) => (world.members.get(id)?.condition ?? "unknown") === "unknown";
   let title = texts.noLeader;
   if (leader) title = texts.ledBy(leader.name, leader.state.term);
   else if (candidate) title = texts.election(candidate.state.term);
+  else if (followed && isUnknown(followed.state.leader))
+    title = texts.following(followed.name, nameOf(world, followed.state.leader), followed.state.term);
   else if (followed) title = texts.leaderAway(nameOf(world, followed.state.leader));
   const { voters, outgoing } = world.config;
+  if (!voters.length) return [title, ""];
   const count = running.filter(({ id }) => voters.includes(id)).length;
-  return [title, outgoing.length ? says.joint : texts.majority(count, voters.length)];
+  return [
+    title,
+    outgoing.length ? says.joint : texts.majority(count, voters.filter(isUnknown).length, voters.length),
+  ];
 }

@@ -5,7 +5,9 @@ import { bytes, counted, number, texts as common } from "./common.js";
 const quorum = (voters) => Math.floor(voters / 2) + 1;
 
 /** Say how many more voters may fail. */
-function reserve({ voters, answering }) {
+function reserve({ voters, answering, barred }) {
+  if (barred)
+    return `The console cannot ask ${counted(barred, "voter")}, so it cannot say how many may fail.`;
   const spare = answering - quorum(voters);
   if (spare < 0) return `The console reaches ${answering}, so writes may be impossible.`;
   if (spare === 0) return "The next failure of a voter stops all writes.";
@@ -18,13 +20,13 @@ export const texts = {
   ...common,
 
   ledBy: (name) => `The leader is ${name}`,
-  noLeader: "No member reports a leader",
+  noLeader: "No voter reports a leader",
   answering: (count, total) =>
     `${count} of ${counted(total, "member")} ${total === 1 ? "answers" : "answer"}.`,
   quorum: (votes) => `The quorum is ${needed(votes)}`,
   onlyLearners: "A learner does not list the other members. Connect the console to a voter to see them.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
-  health: { good: "Healthy", bad: "Unhealthy", silent: "No status" },
+  health: { good: "Healthy", bad: "Unhealthy", silent: "No status", unknown: "Health unknown" },
   unnamed: "New member",
   id: "ID",
   clientUrls: "Client URLs",

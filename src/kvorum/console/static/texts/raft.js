@@ -133,10 +133,12 @@ export const texts = {
   },
   ledBy: (name, term) => `${name} leads term ${term}`,
   election: (term) => `Election for term ${term}`,
+  following: (name, leader, term) => `${name} follows ${leader} in term ${term}`,
   leaderAway: (name) => `The leader ${name} does not answer`,
   noLeader: "No leader",
-  majority: (count, total) =>
-    `${count} of ${counted(total, "voter")} ${count === 1 ? "answers" : "answer"}. A majority is ${Math.floor(total / 2) + 1}.`,
+  majority: (count, unknown, total) =>
+    `${count} of ${counted(total, "voter")} ${count === 1 ? "answers" : "answer"}` +
+    `${unknown ? `, and the state of ${unknown} is unknown` : ""}. A majority is ${Math.floor(total / 2) + 1}.`,
   alone: "A single member is its own majority, and sends no messages. The simulator shows larger clusters.",
   sampled: "The cluster is busy: appends, reads and heartbeats are a sample, and each log may be 0.1 s old.",
   untraced: (names) =>
