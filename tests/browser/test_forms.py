@@ -164,3 +164,9 @@ def test_yaml_is_coloured_checked_and_formatted(page: Page, console: Console, cl
     expect(editor(page)).to_have_value(tidy)
     save(page)
     assert client.range("config")[0].text == tidy.replace("\n", "\r\n")
+
+
+def test_indentation_does_not_multiply_a_large_value(page: Page, console: Console) -> None:
+    lists = "[" + ("[" * 38 + "]" * 38 + ",") * 5000 + "1]"
+    assert results(page, console, "values/json.js", "(text) => m.indentJson(text) === text", [lists])[0]
+    assert not decoded(page, console, [stored(b"X", field(9, b"a\n" * 200_000))])[0]

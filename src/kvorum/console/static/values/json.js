@@ -2,6 +2,8 @@
 
 /** Deeper values stay as they are. Their indentation would be much larger than the value. */
 const MAX_DEPTH = 40;
+/** The same for values that need more spaces. A megabyte of brackets would need 40 million. */
+const MAX_SPACES = 8_000_000;
 const STRUCTURE = /["{}[\],:]|\s+/g;
 const SPACE = /[ \t\r\n]*/y;
 const IN_STRING = /[^"\\\0-\x1f]+|\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
@@ -24,8 +26,13 @@ export function indentJson(text) {
   const parts = [];
   let depth = 0;
   let isFirst = false;
-  const newLine = () => parts.push("\n", "  ".repeat(depth));
+  let spaces = 0;
+  const newLine = () => {
+    parts.push("\n", "  ".repeat(depth));
+    spaces += 2 * depth;
+  };
   for (const token of tokens(text)) {
+    if (spaces > MAX_SPACES) return text;
     const closes = token === "}" || token === "]";
     if (closes) depth--;
     if (closes !== isFirst) newLine(); // an empty object or array stays on one line

@@ -11,6 +11,8 @@ const MAGIC = "k8s\0";
 const MAX_DEPTH = 16;
 /** An object with more fields is not decoded. A pod has some hundreds. */
 const MAX_FIELDS = 100_000;
+/** The same for the lines of its texts. Each line is indented. */
+const MAX_LINES = 100_000;
 /** The first second of the year 10,000. */
 const END_OF_TIME = 253_402_300_800n;
 
@@ -41,7 +43,7 @@ const SIMPLE = {
 
 /** Return an object as YAML, or null if the value is not a complete object. */
 export function kubernetesYaml(value) {
-  if (!value.startsWith(MAGIC)) return null;
+  if (!value.startsWith(MAGIC) || value.split("\n", MAX_LINES).length === MAX_LINES) return null;
   return unlessInvalid(() => {
     const [, type, body] = parts(value.slice(MAGIC.length), 4);
     const [, apiVersion, kind] = parts(type, 2).map((part) => toText(asBytes(part)));
