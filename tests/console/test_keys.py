@@ -1,13 +1,17 @@
 """The calls about keys: the tree, values, history and writes."""
 
+import asyncio
 import random
 from collections import Counter
 from collections.abc import Iterable
+from typing import Any
 
 import pytest
 
-from kvorum.client import EVERYTHING, Client, Put
+from kvorum.client import EVERYTHING, AsyncClient, Client, KeyValues, Put
 from kvorum.console import limits
+from kvorum.console.calls import Answer, CallArguments
+from kvorum.console.keys import list_branch
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.streams import metric
@@ -124,3 +128,24 @@ def test_branches_of_a_middle_size_are_read_together(kvorum: Member) -> None:
         parts = listings(console, b"", b"/")
     assert [count for part in parts for _, count in part] == [250] * 40
     assert 0 < metric(kvorum.url, _RANGE_CALLS) < 40
+
+
+def test_a_branch_that_is_deleted_during_a_listing_keeps_its_older_count(
+    member: Member, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The page removes a row only after a change that is newer than its count."""
+    put_all(client, (b"a/%d" % number for number in range(limits.ROWS + 1)))
+    before, read = client.range("a").revision, AsyncClient.range
+
+    async def read_and_delete(*arguments: Any, **options: Any) -> KeyValues:
+        found = await read(*arguments, **options)
+        client.delete(EVERYTHING)
+        return found
+
+    async def listing() -> Answer:
+        call: Any = CallArguments({"prefix": "", "separator": "/"})
+        async with AsyncClient(member.endpoint) as call.client:
+            return await list_branch(call)
+
+    monkeypatch.setattr(AsyncClient, "range", read_and_delete)
+    assert asyncio.run(listing())["rows"] == [{"key": b"a/", "count": limits.ROWS, "revision": before}]

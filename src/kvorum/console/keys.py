@@ -48,7 +48,8 @@ async def list_branch(call: PageCall) -> Answer:
         for row in found:
             if row is found[-1] and "count" in row and page.more:  # the branch may continue after the page
                 counted = await _read_keys(call.client, prefix(row["key"]), 1, as_of)
-                row |= {"count": counted.total, "revision": counted.revision}
+                if counted.total:  # otherwise the page removes the row when it gets the deletions
+                    row |= {"count": counted.total, "revision": counted.revision}
             rows.append(row)
             size += len(row["key"])
             if len(rows) == limits.ROWS or size >= limits.PAGE_BYTES:
