@@ -1,5 +1,6 @@
 """The pages Search, Deleted keys and Watch."""
 
+import shutil
 from pathlib import Path
 from urllib.parse import quote
 
@@ -12,8 +13,9 @@ from tests.console.operating import enable_reader
 from tests.console.stores import put_keys
 from tests.support import process
 from tests.support.cluster import forming
-from tests.support.console import Console
+from tests.support.console import Console, console_of
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 
 SCRIPT = "<img src=x onerror=alert(1)>"
 
@@ -52,20 +54,21 @@ def test_a_search_marks_its_hits_and_links_to_them(page: Page, console: Console,
     expect(value(page)).to_contain_text("grün")
 
 
-def test_a_search_stops_and_continues(page: Page, console: Console, client: Client, member: Member) -> None:
+def test_a_search_stops_and_continues(page: Page, client: Client, member: Member) -> None:
     names = put_keys(client, "k", 250)
-    go(page, console, "search?text=k&prefix=k")
-    expect(page.get_by_role("status")).to_contain_text("200 hits in 200 of 250 keys")
-    member.pause()
-    try:
-        press(page, "Continue", "Stop")
-    finally:
-        member.resume()
-    client.compact(client.put("other", "").revision)
-    press(page, "Continue")
-    expect(keys(page)).to_have_text(names)
-    expect(page.get_by_role("status")).to_contain_text("250 hits in 250 keys")
-    expect(page.get_by_role("alert")).to_contain_text("The search has continued at a newer one")
+    with Console("--endpoints", member.endpoint, "--command-timeout=5m") as console:
+        go(page, console, "search?text=k&prefix=k")
+        expect(page.get_by_role("status")).to_contain_text("200 hits in 200 of 250 keys")
+        member.pause()
+        try:
+            press(page, "Continue", "Stop")
+        finally:
+            member.resume()
+        client.compact(client.put("other", "").revision)
+        press(page, "Continue")
+        expect(keys(page)).to_have_text(names)
+        expect(page.get_by_role("status")).to_contain_text("250 hits in 250 keys")
+        expect(page.get_by_role("alert")).to_contain_text("The search has continued at a newer one")
 
 
 def test_a_restore_is_exact_and_replaces_nothing(page: Page, console: Console, client: Client) -> None:
@@ -190,3 +193,41 @@ def test_hostile_keys_are_text_and_fit(page: Page, console: Console, client: Cli
     check_layout(page)
     use_dark_phone(page)
     check_layout(page)
+
+
+def test_a_replay_follows_a_store_that_has_gone_back(page: Page, kvorum: Member) -> None:
+    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+        client.put("lost", "")
+        go(page, console, "watch?from=1")
+        expect(keys(page)).to_have_text(["lost"])
+        press(page, "Pause")
+        kvorum.kill()
+        shutil.rmtree(kvorum.data_dir)
+        kvorum.start()
+        press(page, "Resume")
+        expect(page.locator("tr.note")).to_be_visible()
+        with Client(kvorum.endpoint) as later:
+            later.put("new", "")
+        expect(keys(page)).to_have_text(["new", "lost"])
+
+
+@pytest.mark.parametrize("name", ["keys", "watch"])
+def test_a_page_is_not_live_while_its_member_hangs(page: Page, kvorum: Member, name: str) -> None:
+    """The member relays the stream, so no error arrives."""
+    page.clock.install()
+    page.goto(f"{console_of(kvorum).address}#/{name}")
+    status = page.get_by_role("status")
+    expect(status).to_have_text("Live")
+
+    def is_stopped() -> bool:
+        page.clock.fast_forward(15_000)
+        return "Not live" in status.inner_text()
+
+    kvorum.pause()
+    try:
+        wait_until(is_stopped, "the status")
+    finally:
+        kvorum.resume()
+    with Client(kvorum.endpoint) as client:
+        client.put("a", "")
+    expect(status).to_have_text("Live")

@@ -339,3 +339,18 @@ def test_the_search_for_deleted_versions_can_be_stopped(page: Page, kvorum: Memb
         press(page, "Look for deleted versions", "Stop", "Look for deleted versions")
         kvorum.resume()
         expect(page.locator("key-history .name")).to_have_text(["blue", "red"])
+
+
+def test_the_history_has_a_key_that_existed_between_two_reads(
+    page: Page, console: Console, client: Client
+) -> None:
+    client.compact(client.put("brief", "first").revision)
+    visit(page, console, "brief")
+    client.delete("brief")
+    expect(page.get_by_role("button", name="Version 1")).to_be_visible()
+    expect(page.locator("key-history li")).to_contain_text(["Deleted", "first"])
+    page.route("**/api/get", lambda route: route.continue_())  # a read now waits until the test uses the page
+    client.put("brief", "second")
+    client.delete("brief")
+    expect(page.locator("key-history li")).to_contain_text(["Deleted", "second", "Deleted", "first"])
+    page.unroute_all(behavior="wait")

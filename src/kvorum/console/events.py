@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final, final
 
-from kvorum.client import AsyncClient, AsyncWatch, EtcdError, Event, prefix
+from kvorum.client import AsyncWatch, EtcdError, Event, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.changes import kind_of
@@ -28,11 +28,12 @@ from kvorum.golang import MAX_INT64
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the events below ``prefix`` that come ``after`` a revision. 0 is now.
 
-    A ``replay`` begins at any age, and ends instead of taking samples.
+    A ``replay`` begins at any age, and ends instead of taking samples. It may also begin in the future,
+    unless the page ``has_events`` of it.
     """
     client, keys, is_replay = call.client, prefix(call.data("prefix")), call.flag("replay")
     after = call.revision("after", 0)
-    if after and (gap := await _gap_at_start(client, keys.start, after, is_replay)):
+    if after and (gap := await _gap_at_start(call, keys.start, after)):
         yield gap
         after = gap["after"]
     start, allowance, reason = after and min(after + 1, MAX_INT64), limits.EVENT_BURST, ""
@@ -61,10 +62,11 @@ async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
         await asyncio.sleep(limits.BUSY_SECONDS)
 
 
-async def _gap_at_start(client: AsyncClient, key: bytes, after: int, is_replay: bool) -> Answer | None:
+async def _gap_at_start(call: PageCall, key: bytes, after: int) -> Answer | None:
     """Return the message for a stream that cannot continue after a revision."""
+    client, is_replay = call.client, call.flag("replay")
     now = await current_revision(client, key)
-    if not is_replay and now < after:
+    if now < after and (not is_replay or call.flag("has_events")):
         return {"gap": "restored", "after": now}
     if not is_replay and now - after > limits.CATCH_UP_REVISIONS:
         return {"gap": "behind", "first": after + 1, "after": now}

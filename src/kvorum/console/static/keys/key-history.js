@@ -50,6 +50,11 @@ export class KeyHistory extends Component {
     if (!this.#chosen) this.#update();
   }
 
+  /** Read the changes of a missing key. It may be missing again at the next `show`. */
+  showChange() {
+    if (this.#current === null && !this.#chosen) this.#update();
+  }
+
   /** Read the versions after the first row. Each read has the whole value, so known rows are kept. */
   async #readNewer() {
     const former = this.#history;

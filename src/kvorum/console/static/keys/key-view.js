@@ -41,6 +41,12 @@ export class KeyView extends Component {
     this.#load();
   }
 
+  /** Read the key again, because it has changed. */
+  showChange() {
+    this.refresh();
+    this.#history.showChange();
+  }
+
   async #load() {
     const read = ++this.#reads;
     try {

@@ -24,7 +24,7 @@ export default class KeysPage extends Component {
   #banner = new PastBanner();
   #tools = h("div", { class: "bar tools" });
   #selection = h("div");
-  #status = new LiveStatus();
+  #status = new LiveStatus({ hasSignsOfLife: true });
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
 
@@ -133,7 +133,8 @@ export default class KeysPage extends Component {
     if (changes) this.#status.show("live");
     if (changes) this.#tree.apply(changes);
     else this.#tree.refreshBefore(since, this.#status.dataset.state === "busy");
-    if (!changes || changes.some(({ key }) => key === this.#route.key)) view?.refresh();
+    if (!changes) view?.refresh();
+    else if (changes.some(({ key }) => key === this.#route.key)) view?.showChange();
   }
 }
 

@@ -98,6 +98,7 @@ export const texts = {
     stopped: "Not live",
     paused: "Paused",
   },
+  silent: "the console does not answer",
 
   /** The advice for each kind of error (calls.py). */
   errors: {

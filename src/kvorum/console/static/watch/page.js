@@ -10,7 +10,7 @@ import { EventList } from "./event-list.js";
 export default class WatchPage extends Component {
   #prefix = codeInput({ placeholder: texts.allKeys });
   #from = revisionInput(texts.now);
-  #status = new LiveStatus();
+  #status = new LiveStatus({ hasSignsOfLife: true });
   #pauseButton = button(texts.pause, () => (this.#running ? this.#pause() : this.#resume()));
   #problem = h("div");
   #list = new EventList(this.#pauseButton);
@@ -72,6 +72,7 @@ export default class WatchPage extends Component {
 
   #receive(message) {
     this.#fields.after = message.after;
+    this.#fields.has_events ||= message.events?.length > 0;
     this.#list.add(message);
     if (message.gap) return;
     if (message.busy && this.#fields.replay) return this.#pause(texts.moreFollow);
