@@ -10,6 +10,7 @@ The process:
     clusters.py          a cluster that the console shows
     calls.py             the JSON of calls, answers and errors
     logins.py            one client for each user that has logged in
+    tickets.py           tickets, with which a write runs at most once
     limits.py            the bounds, with their reasons
     static/              the pages: ES modules that the browser runs as they are; app.js is the first
 
@@ -62,5 +63,6 @@ from typing import Final
 
 ROOT: Final = "/console/"
 LOGIN_HEADER: Final = "Console-Login"
+TICKET_HEADER: Final = "Console-Ticket"
 HOST_HEADER: Final = "X-Forwarded-Host"
 """The browser's ``Host`` in a request that a member has relayed."""

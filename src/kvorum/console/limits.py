@@ -7,6 +7,8 @@ CONNECTIONS: Final = 256
 """Open connections. A browser needs six at most. Each connection runs one call at a time."""
 CALL_BYTES: Final = 32 * 1024 * 1024
 """The JSON of one call. One byte of a value takes up to six there, and members accept 1.5 MiB by default."""
+TICKETS: Final = 10_000
+"""Unused tickets for writes, about 1 MB. A page uses its ticket at once."""
 LOGINS: Final = 32
 """Users that are logged in. Each has its own connections to the members. A further login ends the oldest."""
 LOGIN_SECONDS: Final = 12 * 3600.0

@@ -19,9 +19,10 @@ from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
 from kvorum.client import EtcdError
-from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, limits, table
+from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits, table
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
+from kvorum.console.tickets import WriteTickets
 from kvorum.logging import Logger
 from kvorum.rpc.http1 import HttpServer
 from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
@@ -56,7 +57,9 @@ class ConsoleServer:
         self._clusters: Final = {cluster.name: cluster for cluster in clusters}
         self.access_key: Final = access_key
         self.http: Final = HttpServer(Logger([_Stderr()]), gate=self._check)
+        self._tickets: Final = WriteTickets()
         self._add_files()
+        self._add_call("ticket", self._issue_ticket)
         self._add_call("clusters", self._names)
         self._add_call("about", self._about)
         self._add_call("login", self._log_in)
@@ -86,6 +89,8 @@ class ConsoleServer:
     def _add_call(self, name: str, handler: _Handler, *, writes: bool = False) -> None:
         async def answer(request: HttpRequest) -> HttpResponse:
             try:
+                if ticket := request.header(TICKET_HEADER):
+                    self._tickets.use(ticket)
                 if writes and self._cluster(request).read_only:
                     raise ConsoleError("read_only", "the console is read-only")
                 result = await handler(request)
@@ -126,6 +131,9 @@ class ConsoleServer:
         user = cluster.logins.find(request.header(LOGIN_HEADER))
         body, request.body = request.body, b""  # a stream would keep it for hours
         return PageCall(decode(body), cluster, user)
+
+    async def _issue_ticket(self, request: HttpRequest) -> Answer:
+        return {"ticket": self._tickets.issue()}
 
     async def _names(self, request: HttpRequest) -> Answer:
         return {"clusters": list(self._clusters)}

@@ -15,7 +15,7 @@ from typing import Final, final
 
 from kvorum.api.http.access_control import is_loopback
 from kvorum.config import Config
-from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, limits
+from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
 from kvorum.logging import Logger
 from kvorum.member.ports import Ports
 from kvorum.peer.client import PeerClient, Response
@@ -27,7 +27,12 @@ from kvorum.tls.info import TlsInfo
 from kvorum.urls import Url, join_host_port
 
 _TO_CONSOLE: Final = HttpResponse(302, b"", (("Location", ROOT),))
-_REQUEST_HEADERS: Final = {"Host": HOST_HEADER, "Origin": "Origin", LOGIN_HEADER: LOGIN_HEADER}
+_REQUEST_HEADERS: Final = {
+    "Host": HOST_HEADER,
+    "Origin": "Origin",
+    LOGIN_HEADER: LOGIN_HEADER,
+    TICKET_HEADER: TICKET_HEADER,
+}
 """The headers that the process gets, with their names there."""
 _CONNECTION_HEADERS: Final = ("connection", "content-length", "date", "transfer-encoding")
 """The headers of an answer that the browser does not get."""

@@ -1,6 +1,6 @@
 // What a user can do with selected keys. `selected` is a sorted list, as selection.py reads it.
 
-import { call, failure, fetchFile, stream } from "../lib/api.js";
+import { callOnce, failure, fetchFile, stream } from "../lib/api.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
 import { button, checkbox, codeInput, field, fill, h, openDialog, saveFile } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
@@ -8,7 +8,7 @@ import { ChangeDialog, problemBox } from "./dialog.js";
 
 export function deleteKeys(selected, ondone) {
   const read = (limits, signal) => stream("plan_delete", { ...limits, selected }, signal);
-  new ChangeDialog({ kind: "delete", read, write: (items) => call("delete_batch", { items }) }, ondone);
+  new ChangeDialog({ kind: "delete", read, write: (items) => callOnce("delete_batch", { items }) }, ondone);
 }
 
 /** Copy or rename keys, as `kind` says. The user replaces the branch that has them all. */
@@ -35,7 +35,7 @@ export function copyKeys(kind, selected, separator, ondone) {
   const hasTarget = ({ key, is_branch }) => is_branch && names.target.startsWith(key);
   const notes = () => (selected.some(hasTarget) ? [texts.isInside] : []);
   new ChangeDialog(
-    { kind, inputs, notes, read, write: (items) => call("copy_batch", { ...names, items }) },
+    { kind, inputs, notes, read, write: (items) => callOnce("copy_batch", { ...names, items }) },
     ondone,
   );
   target.select();

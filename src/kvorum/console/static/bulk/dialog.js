@@ -2,7 +2,7 @@
 
 import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
-import { button, errorBox, fill, h, warning } from "../lib/dom.js";
+import { button, errorBox, fill, h, onFirstClick, warning } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
 import { Plan } from "./plan.js";
 
@@ -32,7 +32,10 @@ export class ChangeDialog {
   #content = h("div", { class: "stack" });
   #summary = h("div", { class: "stack", "aria-live": "polite" });
   #buttons = h("div", { class: "bar" });
-  #leave = button(texts.cancel, () => this.#stopOrClose());
+  #leave = button(
+    texts.cancel,
+    onFirstClick(() => this.#stopOrClose()),
+  );
   #dialog;
 
   /** Open the dialog. `ondone` is called after the last transaction. */
@@ -118,8 +121,7 @@ export class ChangeDialog {
     const count = plan.batches.length;
     const summary = count === 1 ? h("p", {}, texts.oneTransaction) : warning(texts.manyTransactions(count));
     const look = this.#change.kind === "delete" ? "primary danger" : "primary";
-    // The second click of a double click on Preview must not agree.
-    const agree = ({ detail }) => detail < 2 && this.#write();
+    const agree = onFirstClick(() => this.#write());
     this.#show(summary, texts.cancel, button(this.#words.action(plan.keys), agree, { class: look }));
   }
 
@@ -174,9 +176,8 @@ export class ChangeDialog {
     const problem =
       error && problemBox(isUncertain ? { kind: "unknown_outcome", message: error.message } : error);
     const needsPreview = isUncertain || error?.kind === "conflict";
-    const next = needsPreview
-      ? button(texts.previewAgain, () => this.#preview())
-      : button(texts.continue, () => this.#write());
+    const proceed = onFirstClick(() => (needsPreview ? this.#preview() : this.#write()));
+    const next = button(needsPreview ? texts.previewAgain : texts.continue, proceed);
     this.#show([...lines, ...parts, problem], texts.close, next);
   }
 }

@@ -1,6 +1,6 @@
 // Imports a file in the format of `etcdctl get -w json`.
 
-import { call, CallError, stream } from "../lib/api.js";
+import { CallError, callOnce, stream } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { checkbox, field, h } from "../lib/dom.js";
 import { texts } from "../texts/bulk.js";
@@ -25,7 +25,7 @@ export function importKeys() {
       yield* stream("plan_import", { ...limits, items, overwrites: overwrites.checked }, signal);
   }
   const withValue = (item) => ({ ...item, value: file.values.get(item.key) });
-  const write = (items) => call("import_batch", { items: items.map(withValue) });
+  const write = (items) => callOnce("import_batch", { items: items.map(withValue) });
   new ChangeDialog({ kind: "import", inputs, read, write, notes: () => file.notes });
 }
 

@@ -1,5 +1,7 @@
 // Calls to the console's process. calls.py describes their JSON.
 
+import { texts } from "../texts/common.js";
+
 const ACCESS_KEY = "kvorum-access-key";
 /** The name of the chosen cluster, or empty for the first one. Another choice loads the page again. */
 export const CLUSTER = new URLSearchParams(location.search).get("cluster") ?? "";
@@ -45,12 +47,18 @@ export async function logOut() {
 }
 
 /** Return the answer to a call. Throws a CallError, or the reason of the signal. */
-export async function call(name, fields = {}, signal = undefined) {
+export async function call(name, fields = {}, signal = undefined, ticket = "") {
   try {
-    return checked(await (await post(name, fields, signal)).json());
+    return checked(await (await post(name, fields, signal, ticket)).json());
   } catch (error) {
     throw explained(error, signal);
   }
+}
+
+/** Do the same for a write. It runs at most once, also if the browser sends it again (tickets.py). */
+export async function callOnce(name, fields) {
+  const agreed = { ...fields }; // a dialog may change them during the wait
+  return call(name, agreed, undefined, (await call("ticket")).ticket);
 }
 
 /** Yield the messages of a stream. Throws as `call` does, also if the connection ends too early. */
@@ -80,7 +88,6 @@ export async function* stream(name, fields, signal) {
 export async function fetchFile(name, fields, onprogress, signal) {
   try {
     const response = await post(name, fields, signal);
-    if (!response.ok) checked(await response.json());
     let size = 0;
     const transform = (piece, output) => {
       onprogress((size += piece.length));
@@ -99,20 +106,26 @@ export function failure(error) {
   throw error;
 }
 
-async function post(name, fields, signal) {
+async function post(name, fields, signal, ticket = "") {
   const key = localStorage.getItem(ACCESS_KEY);
   // The header would replace the browser's password for a reverse proxy.
   const headers = key ? { Authorization: `Bearer ${key}` } : {};
   if (sessionStorage.getItem(LOGIN)) headers["Console-Login"] = sessionStorage.getItem(LOGIN);
+  if (ticket) headers["Console-Ticket"] = ticket;
   const response = await fetch(`api/${name}${CLUSTER && "?cluster="}${encodeURIComponent(CLUSTER)}`, {
     method: "POST",
     headers,
     body: JSON.stringify(fields),
     signal,
   });
-  if (!response.ok && !response.headers.get("Content-Type")?.includes("json"))
-    throw new CallError("invalid", await response.text());
-  return response;
+  if (response.ok) return response;
+  const refusal = await response
+    .clone()
+    .json()
+    .catch(() => null);
+  if (Object.hasOwn(texts.errors, refusal?.error)) checked(refusal);
+  // The answer is from the member or a proxy. A proxy may have passed the call on.
+  throw new CallError(response.status >= 500 ? "offline" : "invalid", await response.text());
 }
 
 function checked(answer) {

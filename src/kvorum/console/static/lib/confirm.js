@@ -1,8 +1,8 @@
 // The dialog before each write.
 
-import { call, failure } from "./api.js";
+import { callOnce, failure } from "./api.js";
 import { showShortKey } from "./bytes.js";
-import { button, errorBox, fill, h } from "./dom.js";
+import { button, errorBox, fill, h, onFirstClick } from "./dom.js";
 import { texts } from "../texts/common.js";
 
 /**
@@ -22,7 +22,7 @@ export function confirmWrite(
     if (![...dialog.querySelectorAll("input")].every((input) => input.reportValidity())) return;
     [agree.disabled, cancel.disabled, agree.textContent] = [true, true, texts.waiting];
     fill(problem);
-    const sent = call(name, typeof fields === "function" ? fields() : fields);
+    const sent = callOnce(name, typeof fields === "function" ? fields() : fields);
     const error = await sent.then(onanswer).then(() => null, failure);
     if (!error || error.kind === "conflict") outcome = error ? "conflict" : "written";
     [agree.disabled, cancel.disabled, agree.textContent] = [outcome !== "cancelled", false, action];
@@ -35,7 +35,7 @@ export function confirmWrite(
     cancel.textContent = texts.close;
     cancel.focus();
   };
-  const agree = button(action, write, { class: isDanger ? "primary danger" : "primary" });
+  const agree = button(action, onFirstClick(write), { class: isDanger ? "primary danger" : "primary" });
   const cancel = button(texts.cancel, () => dialog.close());
   const problem = h("div");
   const onkeydown = (event) => {

@@ -45,6 +45,11 @@ export function button(label, onclick, attributes = {}) {
   return h("button", { type: "button", onclick, ...attributes }, label);
 }
 
+/** Return a listener that ignores the second click of a double click, which may have hit a new button. */
+export function onFirstClick(handle) {
+  return ({ detail }) => detail < 2 && handle();
+}
+
 /** Return buttons of which one is pressed. `choices` are keys of `labels`. */
 export function toggle(name, labels, choices, chosen, onchoose) {
   const buttons = choices.map((choice) =>
