@@ -64,6 +64,7 @@ def test_the_pages_explain_an_empty_store_on_a_phone(page: Page, kvorum: Member)
         ("v2 keys", "This directory is empty"),
         ("Leases", "kvorumctl lease"),
         ("Locks", "kvorumctl lock"),
+        ("Members", "The cluster has one member"),
         ("Users", "No users"),
     ):
         open_page(page, name)

@@ -110,7 +110,7 @@ def test_all_pages_are_accessible_and_fit(
     check_layout(page)
     press(page, "Cancel", "Cancel")
     page.get_by_role("link", name="Members").click()
-    expect(page.get_by_text("1 of 1 member answers")).to_be_visible()
+    expect(page.get_by_text("The cluster has one member")).to_be_visible()
     check_layout(page)
 
 

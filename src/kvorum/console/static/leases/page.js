@@ -100,7 +100,7 @@ export default class LeasesPage extends Component {
         "td",
         { class: "keys" },
         first,
-        count > 1 && h("span", { class: "hint" }, ` ${texts.andMore(count - 1)}`),
+        count > 1 && [" ", h("span", { class: "hint" }, texts.andMore(count - 1))],
       ),
       this.#mayWrite && h("td", {}, this.#revokeButton(id)),
     );

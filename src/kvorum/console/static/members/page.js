@@ -85,6 +85,7 @@ customElements.define("members-page", MembersPage);
 function summary({ members, leader, voters }) {
   if (!voters) return [texts.pages.members, texts.onlyLearners];
   const leading = members.find(({ id }) => id === leader);
+  if (leading && members.length === 1) return [texts.pages.members, texts.alone];
   const answering = texts.answering(members.filter(({ status }) => status).length, members.length);
   return [
     leading ? texts.ledBy(nameOf(leading)) : texts.noLeader,

@@ -77,7 +77,7 @@ export const texts = {
   export: "Export",
   exportTitle: "Export keys",
   fileName: (revision) => `keys-${revision}.json`,
-  exported: (count, revision, size) => `Exported ${keys(count)} as of revision ${revision}, ${bytes(size)}.`,
+  exported: (count, revision, size) => `Exported ${keys(count)} as of revision ${revision} (${bytes(size)}).`,
   aboutExport: "The file has the format of etcdctl get -w json. Import reads it.",
   file: "File from Export, or from etcdctl get -w json",
   fileTooLarge: (most) => `the file is larger than ${bytes(most)}`,

@@ -24,6 +24,7 @@ export const texts = {
   answering: (count, total) =>
     `${count} of ${counted(total, "member")} ${total === 1 ? "answers" : "answer"}.`,
   quorum: (votes) => `The quorum is ${needed(votes)}`,
+  alone: "The cluster has one member. It needs three to continue after a failure.",
   onlyLearners: "A learner does not list the other members. Connect the console to a voter to see them.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
   health: { good: "Healthy", bad: "Unhealthy", silent: "No status", unknown: "Health unknown" },
