@@ -4,7 +4,7 @@ Each request has its own connection. It is never repeated, and redirects are not
 """
 
 import asyncio
-import os
+import sys
 from collections.abc import Sequence
 from typing import Final, final
 
@@ -80,9 +80,9 @@ async def _connect(address: Address, tls: Tls | None) -> tuple[asyncio.StreamRea
         name = (tls or Tls()).server_name or address.host or "localhost"
     if not address.path:
         return await asyncio.open_connection(address.host, address.port, ssl=context, server_hostname=name)
-    if os.name == "nt":
-        raise OSError("asyncio has no Unix sockets on Windows")
-    return await asyncio.open_unix_connection(address.path, ssl=context, server_hostname=name)
+    if sys.platform != "win32":
+        return await asyncio.open_unix_connection(address.path, ssl=context, server_hostname=name)
+    raise OSError("asyncio has no Unix sockets on Windows")
 
 
 async def _read(reader: asyncio.StreamReader) -> MemberResponse:

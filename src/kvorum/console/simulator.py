@@ -66,8 +66,7 @@ async def _run(arguments: list[str], lines: asyncio.Queue[bytes]) -> None:
                 *command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, limit=limits.SIMULATOR_LINE_BYTES
             )
             try:
-                niceness = os.getpriority(os.PRIO_PROCESS, 0) + limits.SIMULATOR_NICENESS
-                os.setpriority(os.PRIO_PROCESS, child.pid, niceness)
+                _lower_priority(child)
                 await _read(child, lines)
             finally:
                 await _end(child)
@@ -75,6 +74,12 @@ async def _run(arguments: list[str], lines: asyncio.Queue[bytes]) -> None:
         raise ConsoleError("simulator", problem) from None
     except OSError as error:
         raise ConsoleError("simulator", f"the simulator cannot start: {error.strerror}") from None
+
+
+def _lower_priority(child: Process) -> None:
+    if sys.platform != "win32":
+        niceness = os.getpriority(os.PRIO_PROCESS, 0) + limits.SIMULATOR_NICENESS
+        os.setpriority(os.PRIO_PROCESS, child.pid, niceness)
 
 
 async def _read(child: Process, lines: asyncio.Queue[bytes]) -> None:
