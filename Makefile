@@ -70,6 +70,9 @@ LONG += $(addprefix tests/, config/test_optional_packages.py e2e/test_lifecycle.
 	embed/test_ephemeral.py embed/test_member.py http/test_dashboards.py membership/test_like_etcd.py \
 	peer/test_requests.py server/test_gofail.py tls/test_start.py v2/store/test_dump.py v2/test_examples.py \
 	v2/test_python_etcd.py wal/test_failpoint.py)
+# Fifth: the pages of the console other than that of keys.
+LONG += $(filter-out $(patsubst %,tests/console/test_%.py,access changes command keys served), \
+	$(wildcard tests/console/test_*.py))
 
 test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; two to six minutes on two cores
 	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)

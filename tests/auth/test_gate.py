@@ -56,7 +56,7 @@ REQUESTS: Final[dict[str, Message]] = {
 STREAMS: Final = frozenset(
     {
         "/etcdserverpb.KV/RangeStream", "/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive",
-        "/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe",
+        "/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe", "/kvorumpb.Inspect/TraceRaft",
     }
 )  # fmt: skip
 
