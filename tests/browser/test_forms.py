@@ -170,3 +170,14 @@ def test_indentation_does_not_multiply_a_large_value(page: Page, console: Consol
     lists = "[" + ("[" * 38 + "]" * 38 + ",") * 5000 + "1]"
     assert results(page, console, "values/json.js", "(text) => m.indentJson(text) === text", [lists])[0]
     assert not decoded(page, console, [stored(b"X", field(9, b"a\n" * 200_000))])[0]
+
+
+def test_an_object_with_very_many_damaged_fields_is_not_decoded(page: Page, console: Console) -> None:
+    for damaged in (b"\x08\x01", field(9, b"\xff")):
+        few, many = decoded(page, console, [stored(b"Pod", damaged * count) for count in (1000, 99_000)])
+        assert (bool(few), bool(many)) == (True, False)
+
+
+def test_a_replacement_character_is_text_only_if_it_is_stored(page: Page, console: Console) -> None:
+    values = ["\xef\xbf\xbd", "\xef\xbf", "\xe0\xef\xbf\xbd", "\xed\xa0\x80"]
+    assert results(page, console, "lib/bytes.js", "m.toText", values) == ["\ufffd", None, None, None]

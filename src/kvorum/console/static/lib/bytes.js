@@ -1,7 +1,7 @@
 // Keys and values are "bytes": strings with one character for each byte.
 // This module converts them to what people read and type, and back, without changing a byte.
 
-const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const encoder = new TextEncoder();
 /** One character of UTF-8, or else one byte. */
 const CHARACTER = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^]/g;
@@ -21,12 +21,11 @@ export function fromText(text) {
   return Array.from(encoder.encode(text), (byte) => String.fromCharCode(byte)).join("");
 }
 
+/** Return the text of UTF-8, or null. A fatal decoder would throw, which is slow for many small pieces. */
 function decode(bytes) {
-  try {
-    return decoder.decode(toArray(bytes));
-  } catch {
-    return null;
-  }
+  const text = decoder.decode(toArray(bytes));
+  // The decoder adds U+FFFD for each error.
+  return text.split("\ufffd").length === bytes.split("\xef\xbf\xbd").length ? text : null;
 }
 
 /** Return the text of a value, or null if it is not UTF-8 or has control characters. */

@@ -13,6 +13,8 @@ const MAX_DEPTH = 16;
 const MAX_FIELDS = 100_000;
 /** The same for the lines of its texts. Each line is indented. */
 const MAX_LINES = 100_000;
+/** A field that cannot be read counts as this many, because its exception takes that much longer. */
+const FAILURE_FIELDS = 20;
 /** The first second of the year 10,000. */
 const END_OF_TIME = 253_402_300_800n;
 
@@ -91,11 +93,18 @@ function message(bytes, fields, budget, depth = 0) {
   for (const [number, content] of wireFields(asBytes(bytes))) {
     if (--budget.fields < 0) throw new WireError();
     const field = fields?.get(number);
-    if (field && unlessInvalid(() => addField(object, field, content, budget))) continue;
+    if (field && attempt(budget, () => addField(object, field, content, budget))) continue;
     memberOf(unknown, number, []).push(guess(content, budget, depth + 1));
   }
   for (const [number, values] of unknown) object.set(number, values.length > 1 ? values : values[0]);
   return object;
+}
+
+/** Return the result of `read`, or null after a WireError, which the budget pays for. */
+function attempt(budget, read) {
+  const result = unlessInvalid(read);
+  if (result === null) budget.fields -= FAILURE_FIELDS;
+  return result;
 }
 
 /** Add a known field to an object, and return the object. */
@@ -120,7 +129,7 @@ function guess(content, budget, depth) {
   if (typeof content === "bigint") return content;
   const text = toText(content);
   if (text !== null && !text.startsWith("\n")) return text; // this byte is also the tag of the field 1
-  const inner = depth < MAX_DEPTH ? unlessInvalid(() => message(content, null, budget, depth)) : null;
+  const inner = depth < MAX_DEPTH ? attempt(budget, () => message(content, null, budget, depth)) : null;
   return inner ?? text ?? binary(content);
 }
 
