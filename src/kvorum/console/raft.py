@@ -1,7 +1,9 @@
 """The stream of the page of Raft: the events of all members, in the order of the console's clock.
 
-Each message has ``events`` (``raft_events.py``), and the time ``until`` which they are complete. No call
-needs a leader. Once the members are found, the stream also outlasts the failure of all endpoints.
+Each message has ``events`` (``raft_events.py``), and the time ``until`` which they are complete. Times count
+from ``began``, in seconds since 1970.
+
+No call needs a leader. Once the members are found, the stream also outlasts the failure of all endpoints.
 """
 
 import asyncio
@@ -24,11 +26,11 @@ from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the messages for the page."""
     located = await locate(call)
-    order = EventOrder()
+    order, began = EventOrder(), time.time()
     following = asyncio.create_task(_follow_members(call, located, order))
     try:
         while not following.done():
-            yield order.take(order.now() - limits.RAFT_ORDER_SECONDS)
+            yield order.take(order.now() - limits.RAFT_ORDER_SECONDS) | {"began": began}
             await asyncio.sleep(limits.RAFT_MESSAGE_SECONDS)
         following.result()
     finally:

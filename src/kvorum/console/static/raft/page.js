@@ -54,9 +54,9 @@ class LiveRaft extends Component {
     this.#origin = null;
   }
 
-  #receive({ events, until }) {
+  #receive({ events, until, began }) {
     const recording = this.#recording;
-    this.#origin ??= Math.max(Date.now() / 1000 - until, recording.end);
+    this.#origin ??= Math.max(began, recording.end);
     for (const event of events) recording.add({ ...event, at: this.#origin + event.at });
     recording.end = this.#origin + until;
     recording.trim();

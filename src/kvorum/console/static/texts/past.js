@@ -2,7 +2,7 @@
 
 import { texts as keys } from "./keys.js";
 
-const moment = (time) => new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "medium" });
+const moment = (time) => new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "long" });
 
 export const texts = {
   ...keys,
