@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.client import EVERYTHING, AsyncClient, Client, KeyValues, Put
+from kvorum.client import EVERYTHING, AsyncClient, Client, KeyRange, KeyValues, Put
 from kvorum.console import limits
 from kvorum.console.calls import Answer, CallArguments
 from kvorum.console.keys import list_branch
@@ -37,6 +37,13 @@ def listings(console: Console, prefix: bytes, separator: bytes) -> list[list[Row
         found.append([(row["key"].encode("latin-1"), row.get("count")) for row in page["rows"]])
         start = page["next"]
     return found
+
+
+async def list_root(member: Member) -> Answer:
+    """Return the first listing, made in this process."""
+    call: Any = CallArguments({"prefix": "", "separator": "/"})
+    async with AsyncClient(member.endpoint) as call.client:
+        return await list_branch(call)
 
 
 def model(keys: Iterable[bytes], prefix: bytes, separator: bytes) -> list[Row]:
@@ -142,10 +149,27 @@ def test_a_branch_that_is_deleted_during_a_listing_keeps_its_older_count(
         client.delete(EVERYTHING)
         return found
 
-    async def listing() -> Answer:
-        call: Any = CallArguments({"prefix": "", "separator": "/"})
-        async with AsyncClient(member.endpoint) as call.client:
-            return await list_branch(call)
-
     monkeypatch.setattr(AsyncClient, "range", read_and_delete)
-    assert asyncio.run(listing())["rows"] == [{"key": b"a/", "count": limits.ROWS, "revision": before}]
+    assert asyncio.run(list_root(member))["rows"] == [
+        {"key": b"a/", "count": limits.ROWS, "revision": before}
+    ]
+
+
+def test_only_the_first_read_between_large_branches_counts_all_keys(
+    member: Member, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [b"a%02d/" % number for number in range(30)]
+    put_all(client, (b"%b%d" % (name, number) for name in names for number in range(10)))
+    open_ended, read = [], AsyncClient.range
+
+    async def noted_read(self: AsyncClient, keys: KeyRange, **options: Any) -> KeyValues:
+        found = await read(self, keys, **options)
+        if found and keys.end == EVERYTHING.end:
+            open_ended.append(keys)
+        return found
+
+    monkeypatch.setattr(AsyncClient, "range", noted_read)
+    monkeypatch.setattr(limits, "SMALL_BRANCH_KEYS", 10)
+    monkeypatch.setattr(limits, "PAGE_SECONDS", 600)
+    assert [row["key"] for row in asyncio.run(list_root(member))["rows"]] == names
+    assert len(open_ended) == 1

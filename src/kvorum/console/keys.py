@@ -41,8 +41,12 @@ async def list_branch(call: PageCall) -> Answer:
     rows: list[Answer] = []
     size = revision = 0
     while True:
-        end, limit = _next_read(rows, start, keys.end)
+        end, limit = _next_read(rows, start, branch)
         page = await _read_keys(call.client, KeyRange(start, end), limit, as_of)
+        if (
+            not revision and start != keys.start
+        ):  # the page has rows, and each further call repeats this count
+            deadline = time.monotonic() + limits.PAGE_SECONDS
         revision = revision or page.revision
         found = _rows(page, len(branch), separator)
         for row in found:
@@ -66,18 +70,20 @@ async def list_branch(call: PageCall) -> Answer:
         start = after
 
 
-def _next_read(rows: list[Answer], start: bytes, end: bytes) -> tuple[bytes, int]:
+def _next_read(rows: list[Answer], start: bytes, branch: bytes) -> tuple[bytes, int]:
     """Return the end and the limit of the read that follows some rows.
 
     etcd counts the whole range for each read, and each large branch needs a read. So the range after such
-    a branch has only the keys that begin like the last two rows.
+    a branch has only the keys that begin like the last two rows. After these keys, it widens by single bytes.
     """
+    end = prefix(branch).end
     if not rows:
         return end, limits.ROWS
     if rows[-1].get("count", 1) < limits.SMALL_BRANCH_KEYS:
         return end, limits.MANY_KEYS_PER_READ
     shared: bytes = commonprefix([row["key"] for row in rows[-2:]])  # noqa: RUF071 (keys, not paths)
-    return prefix(shared).end if start.startswith(shared) else end, limits.KEYS_AFTER_LARGE_BRANCH
+    wider = (shared[: max(len(shared) - cut, len(branch))] for cut in range(limits.WIDENINGS + 1))
+    return prefix(next(filter(start.startswith, wider), branch)).end, limits.KEYS_AFTER_LARGE_BRANCH
 
 
 async def _read_keys(client: AsyncClient, keys: KeyRange, limit: int, revision: int) -> KeyValues:

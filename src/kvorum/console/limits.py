@@ -44,6 +44,8 @@ SMALL_BRANCH_KEYS: Final = 1000
 """The size of such a branch. It is cheaper to count a larger one than to read its keys."""
 KEYS_AFTER_LARGE_BRANCH: Final = 8
 """Keys in a read that follows a larger branch. The next row is probably such a branch, too."""
+WIDENINGS: Final = 3
+"""How often the range of such a read grows by one byte before it has all further keys. Each may be empty."""
 LONG_KEYS_PER_READ: Final = 8
 """Keys in a read if the answer with more keys is too large."""
 PAGE_BYTES: Final = 1024 * 1024
