@@ -211,12 +211,12 @@ def test_a_replay_follows_a_store_that_has_gone_back(page: Page, kvorum: Member)
         expect(keys(page)).to_have_text(["new", "lost"])
 
 
-@pytest.mark.parametrize("name", ["keys", "watch"])
+@pytest.mark.parametrize("name", ["keys", "locks", "raft"])
 def test_a_page_is_not_live_while_its_member_hangs(page: Page, kvorum: Member, name: str) -> None:
     """The member relays the stream, so no error arrives."""
     page.clock.install()
     page.goto(f"{console_of(kvorum).address}#/{name}")
-    status = page.get_by_role("status")
+    status = page.locator("live-status")
     expect(status).to_have_text("Live")
 
     def is_stopped() -> bool:
@@ -228,6 +228,4 @@ def test_a_page_is_not_live_while_its_member_hangs(page: Page, kvorum: Member, n
         wait_until(is_stopped, "the status")
     finally:
         kvorum.resume()
-    with Client(kvorum.endpoint) as client:
-        client.put("a", "")
     expect(status).to_have_text("Live")

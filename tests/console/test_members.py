@@ -119,7 +119,7 @@ def test_a_member_that_demands_a_certificate_is_not_called_silent(tmp_path: Path
         def barred() -> list[str]:
             url = f"{cluster.members[0].url}/console/api/members"
             with urllib.request.urlopen(url, b"{}", context=authority.context(own)) as response:
-                members = json.loads(response.readline()).get("members", ())
+                members = json.loads(next(filter(bytes.strip, response))).get("members", ())
             return [one["name"] for one in members if one.get("is_barred") and "--cert" in one["problem"]]
 
         wait_until(lambda: barred() == ["m2", "m3"], "both refusals")

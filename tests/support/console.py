@@ -57,7 +57,9 @@ class ServedConsole:
             if response.status != 200:
                 refusal = json.load(response)
                 raise RefusedCallError(f"{response.status} {refusal['error']}: {refusal['message']}")
-            yield takewhile(lambda message: message is not None, map(json.loads, response))
+            yield takewhile(
+                lambda message: message is not None, map(json.loads, filter(bytes.strip, response))
+            )
 
     def log_in(self, user: str, password: str) -> str:
         """Return the ID of a new login."""

@@ -9,6 +9,7 @@ The process:
     table.py             the name and the function of each call
     clusters.py          a cluster that the console shows
     calls.py             the JSON of calls, answers and errors
+    streams.py           the lines of a stream, with signs of life
     logins.py            one client for each user that has logged in
     tickets.py           tickets, with which a write runs at most once
     limits.py            the bounds, with their reasons

@@ -4,6 +4,7 @@ Keys and values are strings with one character for each byte (Latin-1), so any b
 hexadecimal strings, because a number of JavaScript has only 53 bits.
 
 A stream has one line of JSON for each message. Its last line is an error, or ``null`` if it is complete.
+An empty line is a sign of life.
 """
 
 import json

@@ -3,7 +3,7 @@
 Each message is one line of JSON:
 
     {"since": 7}           a watch has begun. The page reads again what it has read before revision 7
-    {"changes": [...]}     keys that were created, changed or deleted; empty as a sign of life
+    {"changes": [...]}     keys that were created, changed or deleted; empty after a quiet time
     {"busy": true}         there are too many changes. Another watch begins after a pause
     {"error": ...}         the last message; the page opens a new stream
 """

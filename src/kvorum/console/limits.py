@@ -77,6 +77,8 @@ LONGEST_BUSY_SECONDS: Final = 6.0
 QUIET_SECONDS: Final = 5.0
 """Time without changes after which a read confirms that the cluster serves. A watch alone would wait for a
 member without a limit, and the page would still say that it is live."""
+SIGN_OF_LIFE_SECONDS: Final = 5.0
+"""The longest silence of any stream. A console that hangs sends no error, so pages notice only silence."""
 
 # --- scans --------------------------------------------------------------------------------------------------
 SLICE_KEYS: Final = 1000

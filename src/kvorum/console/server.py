@@ -19,7 +19,7 @@ from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
 from kvorum.client import EtcdError
-from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits, table
+from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits, streams, table
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.console.tickets import WriteTickets
@@ -163,7 +163,8 @@ class ConsoleServer:
     ) -> Answer | HttpResponse:
         result = handler(self._call(request))
         if isinstance(result, AsyncGenerator):
-            return HttpResponse(200, _lines(result, writes), (("Content-Type", "application/x-ndjson"),))
+            lines = streams.lines(result, writes=writes)
+            return HttpResponse(200, lines, (("Content-Type", "application/x-ndjson"),))
         return await result
 
     async def _send_file(self, handler: table.FileHandler, request: HttpRequest) -> HttpResponse:
@@ -198,18 +199,6 @@ def _static_files(folder: Traversable, path: str) -> Iterator[tuple[str, HttpRes
             yield from _static_files(file, f"{path}{file.name}/")
         elif kind := _TYPES.get(PurePath(file.name).suffix):
             yield path + file.name, HttpResponse(200, file.read_bytes(), (("Content-Type", kind),))
-
-
-async def _lines(messages: AsyncGenerator[Answer, None], writes: bool) -> AsyncGenerator[bytes, None]:
-    async with aclosing(messages):
-        try:
-            async for message in messages:
-                yield encode(message)
-            yield b"null\n"
-        except ConsoleError as error:
-            yield encode(error.answer)
-        except EtcdError as error:
-            yield encode(console_error(error, writes=writes).answer)
 
 
 def _json(status: int, answer: Answer) -> HttpResponse:

@@ -24,7 +24,7 @@ export default class KeysPage extends Component {
   #banner = new PastBanner();
   #tools = h("div", { class: "bar tools" });
   #selection = h("div");
-  #status = new LiveStatus({ hasSignsOfLife: true });
+  #status = new LiveStatus();
   #prefix = this.#routeInput("prefix", { type: "search", placeholder: texts.allKeys });
   #separator = this.#routeInput("separator", { size: 2 });
 

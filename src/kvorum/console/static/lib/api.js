@@ -6,6 +6,8 @@ const ACCESS_KEY = "kvorum-access-key";
 /** The name of the chosen cluster, or empty for the first one. Another choice loads the page again. */
 export const CLUSTER = new URLSearchParams(location.search).get("cluster") ?? "";
 const LOGIN = `kvorum-login${CLUSTER}`;
+/** The silence after which a stream has failed: three times SIGN_OF_LIFE_SECONDS of limits.py. */
+const SILENT_MS = 15_000;
 
 /** A failed call. `kind` is a key of `texts.errors`. */
 export class CallError extends Error {
@@ -61,19 +63,19 @@ export async function callOnce(name, fields) {
   return call(name, agreed, undefined, (await call("ticket")).ticket);
 }
 
-/** Yield the messages of a stream. Throws as `call` does, also if the connection ends too early. */
+/** Yield the messages of a stream. Throws as `call` does, also if it ends too early or is silent. */
 export async function* stream(name, fields, signal) {
   let reader;
   try {
     reader = (await post(name, fields, signal)).body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";
-    for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+    for (let piece = await readInTime(reader); !piece.done; piece = await readInTime(reader)) {
       const lines = (rest + piece.value).split("\n");
       rest = lines.pop();
       for (const line of lines) {
         if (line === "null") return;
         signal?.throwIfAborted();
-        yield checked(JSON.parse(line));
+        if (line) yield checked(JSON.parse(line));
       }
     }
     throw new Error("the stream has ended");
@@ -84,7 +86,15 @@ export async function* stream(name, fields, signal) {
   }
 }
 
-/** Return a file as a Blob. `onprogress` gets the number of bytes so far. Throws as `stream` does. */
+function readInTime(reader) {
+  let timer;
+  const silence = new Promise((_, reject) => {
+    timer = setTimeout(() => reject(new CallError("offline", texts.silent)), SILENT_MS);
+  });
+  return Promise.race([reader.read(), silence]).finally(() => clearTimeout(timer));
+}
+
+/** Return a file as a Blob. `onprogress` gets the number of bytes so far. Throws as `call` does. */
 export async function fetchFile(name, fields, onprogress, signal) {
   try {
     const response = await post(name, fields, signal);

@@ -6,20 +6,9 @@ import { sleep, whileVisible } from "./schedule.js";
 
 /** The pause after a stream has ended. */
 const RETRY_MS = 3000;
-/** The silence after which a page is not live: three times QUIET_SECONDS of limits.py. */
-const SILENT_MS = 15_000;
 
 /** A line that says whether the page is live. */
 export class LiveStatus extends HTMLElement {
-  #hasSignsOfLife;
-  #silence;
-
-  /** `hasSignsOfLife` is for a stream that also has messages while nothing changes. */
-  constructor({ hasSignsOfLife = false } = {}) {
-    super();
-    this.#hasSignsOfLife = hasSignsOfLife;
-  }
-
   /** Show a key of `texts.states`. */
   show(state, reason = "") {
     const text = texts.states[state] + (reason && `: ${reason}`);
@@ -27,9 +16,6 @@ export class LiveStatus extends HTMLElement {
     this.dataset.state = state;
     // A screen reader announces each assignment.
     if (this.textContent !== text) this.textContent = text;
-    clearTimeout(this.#silence);
-    if (this.#hasSignsOfLife && (state === "live" || state === "busy"))
-      this.#silence = setTimeout(() => this.show("stopped", texts.silent), SILENT_MS);
   }
 }
 

@@ -10,7 +10,7 @@ import { EventList } from "./event-list.js";
 export default class WatchPage extends Component {
   #prefix = codeInput({ placeholder: texts.allKeys });
   #from = revisionInput(texts.now);
-  #status = new LiveStatus({ hasSignsOfLife: true });
+  #status = new LiveStatus();
   #pauseButton = button(texts.pause, () => (this.#running ? this.#pause() : this.#resume()));
   #problem = h("div");
   #list = new EventList(this.#pauseButton);
