@@ -8,9 +8,9 @@ import socket
 import subprocess
 import urllib.request
 from collections.abc import Callable
-from contextlib import ExitStack, chdir, closing
+from contextlib import ExitStack, chdir, closing, suppress
 from functools import partial
-from http.client import HTTPSConnection
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +19,7 @@ import pytest
 
 from kvorum.client import Client
 from kvorum.console import limits
+from kvorum.limits import HTTP1_BUFFERED_BYTES
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
@@ -214,6 +215,29 @@ def test_open_requests_are_bounded(kvorum: Member) -> None:
         assert status(console, "/console/") == 503
         client.put("a", "b")
     wait_until(lambda: status(console, "/console/") == 200, "room for a request")
+
+
+def test_large_calls_do_not_displace_the_request_of_another_client(kvorum: Member) -> None:
+    console = console_of(kvorum)
+    console.call("about")
+    (child,) = console_processes(kvorum.pid)
+    with ExitStack() as stack:
+
+        def begin(path: str, size: int) -> HTTPConnection:
+            connection = stack.enter_context(closing(HTTPConnection(console.authority, timeout=60)))
+            connection.request("POST", path, headers={"Content-Length": str(size)})
+            return connection
+
+        child.suspend()
+        stack.callback(child.resume)
+        other = begin("/v3/maintenance/status", 2)
+        for _ in range(HTTP1_BUFFERED_BYTES // limits.CALL_BYTES + 2):
+            call = begin("/console/api/get", limits.CALL_BYTES)
+            call.sock.settimeout(0.2)
+            with suppress(TimeoutError):
+                call.send(bytes(limits.CALL_BYTES))
+        other.send(b"{}")
+        assert other.getresponse().status == 200
 
 
 def test_a_failed_start_is_explained(tmp_path: Path) -> None:

@@ -17,8 +17,6 @@ LOGIN_SECONDS: Final = 12 * 3600.0
 # --- the console of a member --------------------------------------------------------------------------------
 RELAYED_REQUESTS: Final = 64
 """Open requests, for about twenty visible pages. Each takes a further descriptor of the member."""
-RELAYED_PIECE_BYTES: Final = 256 * 1024
-"""The part of a request that the member copies at a time."""
 IDLE_SECONDS: Final = 30 * 60.0
 """Time without a request after which the process ends, and its logins with it."""
 RESTART_SECONDS: Final = 1.0

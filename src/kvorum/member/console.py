@@ -16,6 +16,7 @@ from typing import Final, final
 from kvorum.api.http.access_control import is_loopback
 from kvorum.config import Config
 from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
+from kvorum.limits import HTTP1_REQUEST_SECONDS
 from kvorum.logging import Logger
 from kvorum.member.ports import Ports
 from kvorum.peer.client import PeerClient, Response
@@ -72,7 +73,7 @@ class MemberConsole:
     def install(self) -> None:
         """Register the routes."""
         http = self._ports.http
-        http.route("*", ROOT, self._relay, max_body_bytes=limits.CALL_BYTES, long_poll=True)
+        http.route("*", ROOT, self._relay, max_body_bytes=limits.CALL_BYTES, long_poll=True, stream_body=True)
         http.route("*", ROOT.rstrip("/"), lambda request: self._redirect(request) or NOT_FOUND)
         self._ports.access.home_page = self._redirect
         self._ports.connection_limit.add(lambda: self._open_requests)
@@ -123,11 +124,9 @@ class MemberConsole:
     async def _ask(self, url: Url, request: HttpRequest) -> Response:
         found = ((name, request.header(given)) for given, name in _REQUEST_HEADERS.items())
         headers = [(name, value) for name, value in found if value is not None]
-        target, body = request.target.decode("latin-1"), request.body
+        target = request.target.decode("latin-1")
         request.free_content()
-        return await self._client.open(
-            request.method, url, target, headers=headers, body=_pieces(body), size=len(body)
-        )
+        return await self._client.open(request.method, url, target, headers=headers, body=_pieces(request))
 
     def _count_requests(self, more: int) -> None:
         self._open_requests += more
@@ -218,9 +217,17 @@ def _arguments(config: Config, tls: TlsInfo) -> list[str]:
     return arguments
 
 
-async def _pieces(body: bytes) -> AsyncIterator[bytes]:
-    for at in range(0, len(body), limits.RELAYED_PIECE_BYTES):
-        yield body[at : at + limits.RELAYED_PIECE_BYTES]
+async def _pieces(request: HttpRequest) -> AsyncIterator[bytes]:
+    """Yield a body as it arrives. A few whole ones would push other requests out of the port's buffers."""
+    keep_alive, request.keep_alive = request.keep_alive, False  # after an early answer, the rest is not read
+    while piece := await _next_piece(request):
+        yield piece
+    request.keep_alive = keep_alive
+
+
+async def _next_piece(request: HttpRequest) -> bytes:
+    async with asyncio.timeout(HTTP1_REQUEST_SECONDS):  # the server sets no time for the body of a long poll
+        return await request.read()
 
 
 async def _pass_on(answer: Response, request: HttpRequest) -> None:
