@@ -172,3 +172,16 @@ def test_the_theme_stays_when_the_cluster_changes(
         expect(rows(page)).to_have_text(["colour"])
         expect(page.locator("html")).to_have_css("color-scheme", "dark")
         check_layout(page)
+
+
+def test_a_link_with_an_access_key_does_not_hide_its_cluster(
+    page: Page, member: Member, tmp_path: Path
+) -> None:
+    path = tmp_path / "clusters.toml"
+    path.write_text("".join(f'[{name}]\nendpoints = "{member.endpoint}"\n' for name in ("test", "shop")))
+    with Console(f"--clusters={path}") as console:
+        page.goto(console.address.replace("#", "?cluster=shop#"))
+        expect(page).to_have_title("Keys · shop · Kvorum")
+        assert page.url.endswith("?cluster=shop")
+        page.get_by_label("Cluster").select_option("test")
+        expect(page).to_have_title("Keys · test · Kvorum")

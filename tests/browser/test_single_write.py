@@ -11,9 +11,10 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from kvorum.client import Client, prefix
-from tests.browser.steps import press, visit
+from tests.browser.steps import log_in, press, row, visit
 from tests.browser.test_bulk import groups, preview_rename
 from tests.browser.test_transaction import build_put
+from tests.client.root import enable_root
 from tests.console.stores import put_keys
 from tests.console.test_served import console_processes
 from tests.support.console import Console, ServedConsole, console_of
@@ -121,3 +122,33 @@ def test_a_double_click_does_not_stop_a_rename(page: Page, console: Console, cli
     )
     press(page, "Close")
     assert client.count(prefix("b/")) == 150
+
+
+def test_a_held_enter_does_not_close_the_report(page: Page, console: Console, client: Client) -> None:
+    put_keys(client, "a/", 150)
+    visit(page, console)
+    preview_rename(page)
+    page.get_by_role("button", name="Rename 150 keys").focus()
+    page.keyboard.down("Enter")
+    expect(page.get_by_role("button", name="Close")).to_be_focused()
+    page.keyboard.down("Enter")  # the key repeats
+    assert page.locator("dialog").is_visible()
+
+
+def test_the_end_of_a_login_does_not_hide_an_open_outcome(page: Page, kvorum: Member) -> None:
+    with Client(kvorum.endpoint) as client:
+        client.put("colour", "green")
+    enable_root(kvorum.endpoint)
+    page.goto(kvorum.url)
+    log_in(page, "root", "secret")
+    row(page, "colour").click()
+    page.route("**/api/delete", lambda route: route.abort())
+    press(page, "Delete", "Delete")
+    notice = page.get_by_text("the change may have happened")
+    expect(notice).to_be_visible()
+    console_processes(kvorum.pid)[0].kill()
+    expect(page.get_by_label("Password")).to_be_visible()
+    assert notice.is_visible()
+    press(page, "Close")
+    log_in(page, "root", "secret")
+    expect(row(page, "colour")).to_be_visible()

@@ -64,7 +64,7 @@ async function load(name) {
 
 function showInstead(content) {
   about = null;
-  document.querySelector("dialog")?.close();
+  document.querySelector("dialog:not(.uncertain)")?.close();
   drawSidebar(clusters, null);
   fill(main, h("div", { class: "alone" }, content));
 }

@@ -59,6 +59,8 @@ export class ChangeDialog {
       class: "bulk",
       "aria-label": this.#words.title,
       onclose,
+      // A held Enter would also press the next buttons: Stop, and then Close.
+      onkeydown: (event) => event.key === "Enter" && event.repeat && event.preventDefault(),
       oncancel: only(() => this.#stopOrClose()),
     };
     this.#dialog = h("dialog", attributes, h("h2", {}, this.#words.title), form);

@@ -95,7 +95,7 @@ export class PastBanner extends Component {
       h(
         "p",
         { class: "gap" },
-        h("strong", {}, texts.asOf(revision, Number(this.#route.time))),
+        h("strong", {}, texts.asOf(revision, new Date(Number(this.#route.time)).getTime())),
         " ",
         span && words(span),
       ),

@@ -27,7 +27,7 @@ export const refusals = new EventTarget();
 export async function takeAccessKey() {
   const [, key] = /^#access=([\w-]+)$/.exec(location.hash) ?? [];
   if (!key) return;
-  history.replaceState(null, "", location.pathname);
+  history.replaceState(null, "", location.pathname + location.search);
   if (key === localStorage.getItem(ACCESS_KEY)) return;
   const check = fetch("api/about", { method: "POST", headers: { Authorization: `Bearer ${key}` } });
   if (!(await check.catch(() => null))?.ok) return;

@@ -31,6 +31,7 @@ export function confirmWrite(
     const isUncertain = ["offline", "uncertain"].includes(error.kind);
     const kind = !isUncertain ? error.kind : isRepeatable ? "uncertain" : "unknown_outcome";
     agree.disabled ||= kind === "unknown_outcome";
+    dialog.classList.toggle("uncertain", isUncertain); // it then stays open if the login ends
     fill(problem, errorBox({ kind, message: error.message }));
     cancel.textContent = texts.close;
     cancel.focus();
