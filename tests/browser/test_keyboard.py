@@ -3,7 +3,7 @@
 from playwright.sync_api import Page, expect
 
 from kvorum.client import Client
-from tests.browser.steps import editor, open_page, press, row, use_dark_phone, value, visit
+from tests.browser.steps import editor, open_page, press, row, save, use_dark_phone, value, visit
 from tests.console.stores import put_keys
 from tests.support.console import Console, console_of
 from tests.support.process import Member
@@ -38,6 +38,19 @@ def test_the_focus_returns_from_the_editor(page: Page, console: Console, client:
     page.keyboard.press("Enter")
     expect(value(page)).to_have_text("blue")
     expect(page.get_by_role("button", name="Edit")).to_be_focused()
+
+
+def test_the_focus_returns_from_a_new_key(page: Page, console: Console, client: Client) -> None:
+    visit(page, console)
+    new = page.get_by_role("link", name="New key")
+    new.press("Enter")
+    press(page, "Cancel")
+    expect(new).to_be_focused()
+    new.press("Enter")
+    page.get_by_label("Key", exact=True).fill("colour")
+    save(page)
+    expect(page.get_by_role("button", name="Edit")).to_be_focused()
+    assert client.get("colour")
 
 
 def test_the_name_of_a_new_key_has_the_focus_on_a_phone(page: Page, console: Console) -> None:

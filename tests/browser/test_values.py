@@ -29,6 +29,7 @@ def test_json_is_indented_but_copied_as_stored(page: Page, console: Console, cli
     visit(page, console, "limits")
     indented = '{\n  "id": 12345678901234567890,\n  "id": 1.0,\n  "é": [\n    "\\"]",\n    {}\n  ]\n}'
     assert value(page).text_content() == indented
+    page.clock.pause_at("2100-01-01")  # the label would return after a moment
     press(page, "Copy")
     expect(page.get_by_role("button", name="Copied")).to_be_visible()
     assert page.evaluate("navigator.clipboard.readText()") == text
@@ -176,7 +177,10 @@ def test_a_deleted_key_can_be_restored(page: Page, console: Console, client: Cli
 
 
 def test_a_write_cannot_be_cancelled_while_it_runs(page: Page, kvorum: Member) -> None:
-    with Client(kvorum.endpoint) as client, Console("--endpoints", kvorum.endpoint) as console:
+    with (
+        Client(kvorum.endpoint) as client,
+        Console("--endpoints", kvorum.endpoint, "--command-timeout=5m") as console,
+    ):
         client.put("colour", "green")
         visit(page, console, "colour")
         press(page, "Edit")
@@ -189,6 +193,17 @@ def test_a_write_cannot_be_cancelled_while_it_runs(page: Page, kvorum: Member) -
         expect(page.locator("dialog")).to_be_visible()
         kvorum.resume()
         expect(value(page)).to_have_text("red")
+
+
+def test_a_change_of_the_key_does_not_lose_a_click(page: Page, console: Console, client: Client) -> None:
+    client.put("colour", "green")
+    visit(page, console, "colour")
+    page.get_by_role("button", name="Edit").hover()
+    page.mouse.down()
+    client.put("colour", "blue")
+    expect(value(page)).to_have_text("blue")
+    page.mouse.up()
+    expect(editor(page)).to_have_value("blue")
 
 
 def test_holding_enter_does_not_confirm(page: Page, console: Console, client: Client) -> None:

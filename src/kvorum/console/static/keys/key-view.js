@@ -4,7 +4,7 @@ import { call, failure } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
 import { confirmWrite } from "../lib/confirm.js";
 import { diffView } from "../values/diff-view.js";
-import { button, Component, emptyState, errorBox, fact, fill, h, redraw, warning } from "../lib/dom.js";
+import { button, Component, emptyState, errorBox, fact, fill, h, warning } from "../lib/dom.js";
 import { editorOf, openEditor } from "./key-editor.js";
 import { KeyHistory } from "./key-history.js";
 import { link } from "../lib/router.js";
@@ -21,7 +21,12 @@ export class KeyView extends Component {
   #lastSeen = null;
   #error = null;
   #reads = 0;
+  #wantsFocus = false;
   #heading = h("div", { class: "bar heading" });
+  // The buttons stay, because a new one would lose a click that has begun.
+  #editButton = button(texts.edit, () => this.#edit());
+  #deleteButton = button(texts.delete, () => this.#delete(), { class: "danger" });
+  #deletion;
   #value;
   #history;
 
@@ -47,6 +52,11 @@ export class KeyView extends Component {
     this.#history.showChange();
   }
 
+  /** Give the focus to the first action when the key is drawn, unless another control has it by then. */
+  focus() {
+    this.#wantsFocus = true;
+  }
+
   async #load() {
     const read = ++this.#reads;
     try {
@@ -63,13 +73,12 @@ export class KeyView extends Component {
   #draw() {
     const kv = this.#kv;
     const editor = editorOf(this.#key);
-    const editorHadFocus = !editor && this.querySelector("key-editor:focus-within");
+    if (!editor && this.querySelector("key-editor:focus-within")) this.focus();
     const hasActions = Boolean(kv) && !editor && !this.#isReadOnly;
-    redraw(
+    fill(
       this.#heading,
       h("h2", { class: "code" }, showShortKey(this.#key, 1000)),
-      hasActions && button(texts.edit, () => this.#edit(), { name: "edit" }),
-      hasActions && button(texts.delete, () => this.#delete(), { name: "delete", class: "danger" }),
+      hasActions && [this.#editButton, this.#deleteButton],
     );
     if (kv) this.#value.show(kv.value);
     fill(
@@ -84,13 +93,14 @@ export class KeyView extends Component {
       editor ?? (kv ? [this.#value, this.#history] : kv === null && [this.#missing(), this.#history]),
     );
     if (kv !== undefined && !editor) this.#history.show(kv);
-    if (editorHadFocus) this.#heading.querySelector("[name=edit]")?.focus();
+    if (this.#wantsFocus && document.activeElement === document.body) this.#editButton.focus();
+    this.#wantsFocus = false;
   }
 
   #missing() {
     if (!this.#lastSeen) return emptyState(texts.noSuchKey, h("p", {}, texts.whyNoSuchKey));
     const restore = !this.#isReadOnly && button(texts.restoreLast, () => this.#restore(this.#lastSeen));
-    return emptyState(texts.wasDeleted, restore);
+    return (this.#deletion ??= emptyState(texts.wasDeleted, restore));
   }
 
   #edit() {

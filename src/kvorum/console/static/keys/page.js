@@ -67,14 +67,15 @@ export default class KeysPage extends Component {
     this.#banner.show(route);
     if (differs("prefix", "separator")) this.#showTree(route, new Set());
     else if (differs("revision")) this.#showTree(route, this.#tree.openPrefixes);
-    if (differs("key", "page", "revision")) {
-      fill(
-        this.#detail,
-        link({ page: "keys", key: "" }, { class: "back" }, texts.back),
-        this.#detailOf(route),
-      );
-    }
+    if (differs("key", "page", "revision")) this.#showDetail(route);
     this.#tree.select(route.key);
+  }
+
+  #showDetail(route) {
+    const editorHadFocus = this.#detail.querySelector("key-editor:focus-within");
+    const detail = this.#detailOf(route);
+    fill(this.#detail, link({ page: "keys", key: "" }, { class: "back" }, texts.back), detail);
+    if (editorHadFocus && route.page !== "new") (route.key ? detail : this.#newKey.firstChild)?.focus();
   }
 
   #detailOf({ page, key, prefix, revision }) {
