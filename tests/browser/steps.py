@@ -47,9 +47,8 @@ def check_layouts(page: Page) -> None:
 
 def press(page: Page, *labels: str) -> None:
     """Press buttons. While a dialog is open, they are those of the dialog."""
+    within = page.locator("dialog[open], body:not(:has(dialog))")  # a closed one is removed a moment later
     for label in labels:
-        expect(page.locator("dialog:not([open])")).to_have_count(0)  # a closed one is removed a moment later
-        within = page.locator("dialog") if page.locator("dialog").count() else page
         within.get_by_role("button", name=label, exact=True).click()
 
 

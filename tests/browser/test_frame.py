@@ -68,7 +68,7 @@ def test_the_page_recovers_after_a_restart_of_the_member(page: Page, kvorum: Mem
         expect(page.get_by_role("status")).to_have_text("Live")
         console.stop(signal.SIGTERM)
         row(page, "back").click()
-        expect(page.get_by_role("alert")).to_contain_text("The console does not answer")
+        expect(page.locator("key-view").get_by_role("alert")).to_contain_text("The console does not answer")
 
 
 def test_the_members_show_a_new_leader(page: Page, tmp_path: Path) -> None:

@@ -129,7 +129,7 @@ def test_counts_follow_the_store_without_a_new_listing(page: Page, console: Cons
     page.on("request", lambda request: calls.append(request.url))
     client.txn(then=[Put("a/2", ""), Put("a/3/x", ""), Put("a/1", "again"), Delete("b/1")])
     expect(rows(page)).to_have_text(["a/3", "b/1"])
-    assert not calls
+    assert not [url for url in calls if "/api/" in url]  # the browser loads the icon at any time
     client.delete("b/2")
     expect(rows(page)).to_have_text(["a/3"])
 

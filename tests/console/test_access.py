@@ -26,7 +26,7 @@ PUT: Final = json.dumps({"key": "a", "value": "b", "mod_revision": 0}).encode()
 @pytest.fixture(scope="module")
 def alone() -> Iterator[Console]:
     """A console without a cluster."""
-    with Console("--endpoints=127.0.0.1:1", "--command-timeout=200ms") as started:
+    with Console("--endpoints=127.0.0.1:1", "--command-timeout=2s") as started:
         yield started
 
 
