@@ -9,6 +9,8 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.client.root import enable_root
 
 CHEAP_PASSWORDS: Final = ("--bcrypt-cost=4",)
+STEADY: Final = ("--election-timeout=3000",)
+"""Flags of a cluster whose leader must stay on a busy machine."""
 
 
 def until(messages: Iterator[Any], field: str, holds: Callable[[Any], object]) -> Any:
