@@ -9,9 +9,11 @@ from typing import Any
 import pytest
 
 from kvorum.client import EVERYTHING, AsyncClient, Client, KeyRange, KeyValues, Put
+from kvorum.client.errors import error_of
 from kvorum.console import limits
-from kvorum.console.calls import Answer, CallArguments
+from kvorum.console.calls import Answer, CallArguments, console_error
 from kvorum.console.keys import list_branch
+from kvorum.errors import UNKNOWN
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.streams import metric
@@ -173,3 +175,9 @@ def test_only_the_first_read_between_large_branches_counts_all_keys(
     monkeypatch.setattr(limits, "PAGE_SECONDS", 600)
     assert [row["key"] for row in asyncio.run(list_root(member))["rows"]] == names
     assert len(open_ended) == 1
+
+
+def test_a_write_with_an_unknown_error_may_have_happened() -> None:
+    error = error_of(UNKNOWN, "raft: stopped")
+    kinds = [console_error(error, writes=writes).answer["error"] for writes in (True, False)]
+    assert kinds == ["uncertain", "refused"]

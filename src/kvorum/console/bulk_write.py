@@ -23,7 +23,6 @@ from kvorum.client import (
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError, console_error
 from kvorum.console.clusters import PageCall
-from kvorum.errors import CANCELLED, INTERNAL, UNKNOWN
 from kvorum.golang import MAX_INT64
 
 _CHANGED: Final = "a key has changed since the preview"
@@ -90,12 +89,6 @@ async def import_batch(call: PageCall) -> Answer:
 
 
 async def _write(call: PageCall, unchanged: Sequence[Comparison], writes: Sequence[Operation]) -> TxnResult:
-    try:
-        written = await call.client.txn(when=unchanged, then=writes)
-    except EtcdError as error:
-        if error.code in (CANCELLED, INTERNAL, UNKNOWN):  # these do not prove that it was refused
-            raise ConsoleError("uncertain", error.message) from None
-        raise
-    if not written:
+    if not (written := await call.client.txn(when=unchanged, then=writes)):
         raise ConsoleError("conflict", _CHANGED)
     return written

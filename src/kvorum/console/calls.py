@@ -21,6 +21,7 @@ from kvorum.client import (
     UnavailableError,
 )
 from kvorum.client.channel import is_from_learner
+from kvorum.errors import CANCELLED, INTERNAL, UNKNOWN
 from kvorum.golang import MAX_INT64
 
 Answer: TypeAlias = dict[str, Any]
@@ -70,7 +71,8 @@ def console_error(error: EtcdError, *, writes: bool = False) -> ConsoleError:
     was_not_sent = isinstance(error, UnavailableError) and (
         error.unprocessed or is_from_learner(error.message)
     )
-    if writes and kind == "unavailable" and not was_not_sent:
+    is_unexplained = kind == "refused" and error.code in (CANCELLED, INTERNAL, UNKNOWN)
+    if writes and (is_unexplained or (kind == "unavailable" and not was_not_sent)):
         kind = "uncertain"
     return ConsoleError(kind, error.message)
 
