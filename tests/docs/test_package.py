@@ -123,7 +123,7 @@ def test_the_wheel_holds_the_whole_package(wheel: Path) -> None:
     data = {
         str(path.relative_to(package))
         for path in (package / "kvorum").rglob("*")
-        if path.suffix in (".py", ".pyi", ".proto", ".typed") or path.parent.name == "static"
+        if path.suffix in (".py", ".pyi", ".proto", ".typed") or ("static" in path.parts and path.is_file())
     }
     assert {"kvorum/py.typed", "kvorum/proto/rpc.proto", "kvorum/proto/rpc_pb2.pyi"} <= data
     missing = data - names
