@@ -82,7 +82,7 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, e
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
 test-compiled: TESTS := $(addprefix tests/, raft wal mvcc apply proto rpc http gateway server watch \
-	cluster/test_failures.py docs/test_pages.py::test_the_simulator_as_a_teacher)
+	cluster/test_failures.py console/test_served.py docs/test_pages.py::test_the_simulator_as_a_teacher)
 test-compiled: dist/compiled $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
 	rm -rf dist/unpacked
 	$(BIN)/python -m zipfile -e dist/compiled/*.whl dist/unpacked
