@@ -47,7 +47,7 @@ def take_for_documents(page: Page, address: str, cluster: Cluster) -> None:
     election.wait_for()
     press(page, "Pause")
     election.click()
-    page.keyboard.press("ArrowRight")  # its first messages
+    page.keyboard.press("ArrowRight")  # the next message
     page.wait_for_timeout(SETTLE_MS)
     page.screenshot(path=ROOT / "docs" / "images" / "raft.png")
 
