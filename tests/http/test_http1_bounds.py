@@ -346,6 +346,20 @@ def test_requests_behind_a_long_poll_are_bounded(handlers: Handlers, large: byte
         assert_serves(server)
 
 
+def test_streamed_bodies_behind_a_long_poll_are_bounded(handlers: Handlers) -> None:
+    """Each body is complete before its handler begins, and only both together exceed the limit."""
+    streamed = b"POST /unread HTTP/1.1\r\nContent-Length: 10000\r\n%b\r\n%b" % (HOST, bytes(10_000))
+
+    def install(http: HttpServer) -> None:
+        handlers.install(http)
+        http.route("POST", "/unread", handlers.forever, stream_body=True)
+
+    with serving(install, buffered_bytes=20_000) as server, server.connect() as client:
+        client.sendall(b"GET /poll HTTP/1.1\r\n%b\r\n%b" % (HOST, streamed * 2))
+        assert read_all(client) == b""
+        server.wait_until(lambda: server.http.buffered_bytes == 0)
+
+
 @pytest.mark.parametrize("path", [b"/body", b"/unread"])
 def test_a_body_in_tiny_chunks_needs_no_more_memory(handlers: Handlers, path: bytes) -> None:
     """The limits count its bytes. An object for each chunk would need 28 times as much."""

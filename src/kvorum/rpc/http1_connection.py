@@ -239,6 +239,12 @@ class HttpConnection(asyncio.Protocol):
         self._queue.append(request)
         self._hold(request.size)
 
+    def count_queued_body(self, size: int) -> None:
+        """Count the complete streamed body of the newest request, if that waits behind another one."""
+        if len(self._queue) > 1 or (self._queue and self._current is not None):
+            self._queue[-1].size += size
+            self._hold(size)
+
     @property
     def has_enough_queued(self) -> bool:
         """Whether enough pipelined requests are queued."""

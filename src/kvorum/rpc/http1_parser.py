@@ -37,6 +37,9 @@ class ParserOwner(Exchange, Protocol):
     def enqueue(self, request: HttpRequest) -> None:
         """Queue a request, which is answered in its turn."""
 
+    def count_queued_body(self, size: int) -> None:
+        """Count the complete streamed body of the newest request, if that waits behind another one."""
+
     @property
     def has_enough_queued(self) -> bool:
         """Whether enough pipelined requests are queued."""
@@ -244,6 +247,7 @@ class RequestParser:
         if self._buffered:
             self._release_buffered()
         if self._reader is not None:
+            self._owner.count_queued_body(self._reader.held)
             self._reader.end()
             self._reader = None
         else:
