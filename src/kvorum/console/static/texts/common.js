@@ -119,8 +119,8 @@ export const texts = {
     refused: "The cluster has refused the call.",
     simulator: "The simulator has no result. python -m kvorum.sim runs a seed without the console's limits.",
     unavailable: "The cluster does not answer. Check the endpoints, and look at the members.",
-    uncertain: "There was no answer, but the change may have happened. It is safe to try again.",
+    uncertain: "There was no confirmation, but the change may have happened. It is safe to try again.",
     unknown_outcome:
-      "There was no answer, but the change may have happened. Check that before you try again.",
+      "There was no confirmation, but the change may have happened. Check that before you try again.",
   },
 };
