@@ -106,7 +106,7 @@ def report(member: Member, page: Page, names: Sequence[str], seconds: float, rou
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--seconds", type=float, default=5, help="length of a window")
+    parser.add_argument("--seconds", type=float, default=3, help="length of a window")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", nargs="*", choices=LIVE_PAGES, default=LIVE_PAGES)
     given = parser.parse_args()
