@@ -178,6 +178,6 @@ def test_only_the_first_read_between_large_branches_counts_all_keys(
 
 
 def test_a_write_with_an_unknown_error_may_have_happened() -> None:
-    error = error_of(UNKNOWN, "raft: stopped")
+    error = error_of(UNKNOWN, "an error of a proxy")
     kinds = [console_error(error, writes=writes).answer["error"] for writes in (True, False)]
     assert kinds == ["uncertain", "refused"]
