@@ -75,10 +75,11 @@ LONG += $(filter-out $(patsubst %,tests/console/test_%.py,access changes command
 	$(wildcard tests/console/test_*.py))
 
 test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; two to six minutes on two cores
-	$(PYTEST) --ignore tests/test_tidy.py $(LONG:%=--ignore %)
+	$(PYTEST) -m 'not slow and not long' --ignore tests/test_tidy.py $(LONG:%=--ignore %)
 
 test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; five to fifteen minutes
 	$(PYTEST) $(LONG)
+	$(PYTEST) -m 'long and not slow' $(LONG:%=--ignore %)
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
 test-compiled: TESTS := $(addprefix tests/, raft wal mvcc apply proto rpc http gateway server watch \

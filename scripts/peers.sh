@@ -38,7 +38,9 @@ etcd etcd-server
 etcdctl etcd-client
 git git
 h2load nghttp2-client
+haproxy haproxy
 java default-jdk-headless
+nginx nginx-light
 node nodejs
 npm npm
 wrk wrk
