@@ -23,7 +23,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command after ``$ ``, and the output below it."""
+    """A command after ``$ ``, and the output below it. A final backslash continues the command."""
 
     text: str
     output: str
@@ -51,6 +51,9 @@ def commands(block: Block) -> list[Command]:
     for number, line in enumerate(block.text.splitlines(keepends=True), block.line):
         if line.startswith("$ "):
             found.append(Command(line[2:].rstrip("\n"), "", number))
+        elif found and found[-1].text.endswith("\\"):
+            last = found.pop()
+            found.append(Command(f"{last.text}\n{line.rstrip()}", "", last.line))
         else:
             assert found, f"line {number}: a console block begins with a command"
             last = found.pop()

@@ -45,7 +45,9 @@ def variables(port: int, peer_port: int, home: Path) -> dict[str, str]:
     }
 
 
-def outputs(commands: Sequence[str], directory: Path, extra: Mapping[str, str]) -> list[str]:
+def outputs(
+    commands: Sequence[str], directory: Path, extra: Mapping[str, str], seconds: float = RUN_SECONDS
+) -> list[str]:
     """Run the commands in one shell. Return what each one printed to stdout and stderr."""
     for name in _PEERS.findall("\n".join(commands)):
         peers.program(name)
@@ -62,11 +64,11 @@ def outputs(commands: Sequence[str], directory: Path, extra: Mapping[str, str]) 
         start_new_session=True,
     ) as process:
         try:
-            printed, _ = process.communicate(timeout=RUN_SECONDS)
+            printed, _ = process.communicate(timeout=seconds)
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)  # this kills only the session that was started above
             printed, _ = process.communicate()
-            raise AssertionError(f"not done in {RUN_SECONDS:g} s: {printed.decode()}") from None
+            raise AssertionError(f"not done in {seconds:g} s: {printed.decode()}") from None
     found = _ABOUT_JOBS.sub("", printed.decode()).split(f"{_MARK}\n")
     assert len(found) == len(commands) + 1, f"the shell ended early: {printed.decode()}"
     return found[:-1]
