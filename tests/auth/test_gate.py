@@ -63,7 +63,7 @@ STREAMS: Final = frozenset(
 
 @pytest.fixture(scope="module")
 def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
-    with running_inside(tmp_path_factory.mktemp("gate") / "d", ("--bcrypt-cost=4",)) as running:
+    with running_inside(tmp_path_factory.mktemp("gate") / "d", ("--bcrypt-cost=4", "--enable-v2")) as running:
         yield running
 
 

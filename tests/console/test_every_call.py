@@ -1,5 +1,6 @@
 """Each call of the table, with valid fields: strangers get no data, and neither they nor reads change any."""
 
+import asyncio
 import json
 import urllib.request
 from base64 import b64encode
@@ -11,6 +12,8 @@ import pytest
 
 from kvorum.client import EVERYTHING, Client, prefix
 from kvorum.console import LOGIN_HEADER, table
+from kvorum.console.clusters import ShownCluster
+from kvorum.console.server import ConsoleServer
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS, grant
 from tests.support import process
@@ -142,6 +145,19 @@ def test_a_stranger_gets_no_data_and_changes_nothing(
 
 def test_the_simulator_needs_a_login(guarded: Member) -> None:
     assert console_of(guarded).call("simulate", seed=1, bug="")["error"] == "login"
+
+
+def test_the_simulator_does_not_run_while_the_member_cannot_check_the_caller(tmp_path) -> None:
+    async def simulate():
+        cluster = ShownCluster("away", {"endpoints": f"unix://{tmp_path}/none"}, read_only=False)
+        console = ConsoleServer([cluster], access_key=None)
+        async with await asyncio.get_running_loop().create_server(console.http.protocol, "127.0.0.1") as port:
+            served = ServedConsole(f"http://127.0.0.1:{port.sockets[0].getsockname()[1]}")
+            answer = await asyncio.to_thread(served.call, "simulate", seed=1, bug="")
+            await console.close()
+            return answer
+
+    assert asyncio.run(simulate()).get("error") == "unavailable"
 
 
 def test_root_changes_nothing_on_a_read_only_console(guarded: Member, fields: dict[str, Any]) -> None:

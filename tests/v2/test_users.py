@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.api.http.v3_users import basic_auth
 from kvorum.server.passwords import PasswordHasher
-from kvorum.v2.api.credentials import V2Passwords, basic_auth
+from kvorum.v2.api.credentials import V2Passwords
 from kvorum.v2.api.go_json import error_text, first_value
 from kvorum.v2.api.responses import MessageError
 from kvorum.v2.api.users import GUEST_ROLE, ROOT_ROLE, Permissions, Role, User, with_roles_json

@@ -3,31 +3,26 @@
 A new member receives all data of both APIs. So a change requires the role root. The two APIs have separate
 users. If authentication is enabled for v3, the client must be root there. Otherwise, if it is enabled for v2,
 the client must be root there. v2's root is never enough while authentication is enabled for v3. The reason:
-until authentication is enabled for v2, any client may enable it, and so become root there.
+with ``--enable-v2``, any client may enable authentication for v2, and so become root there.
 """
 
 from typing import Any, Final, final
 
-from kvorum.api.gate import Gate
-from kvorum.auth.identity import Identity
-from kvorum.errors import ERR_AUTH_FAILED, ERR_PERMISSION_DENIED, EtcdError
+from kvorum.api.http.v3_users import V3Users
+from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
 from kvorum.logging import Logger
 from kvorum.rpc.grpc import UnaryCall
 from kvorum.rpc.http1_types import HttpRequest
-from kvorum.server.passwords import PasswordHasher
-from kvorum.v2.api.credentials import UpToDate, V2Access, basic_auth
+from kvorum.v2.api.credentials import UpToDate, V2Access
 
 
 @final
 class MembershipAccess:
     """Checks calls and requests that change the cluster's members."""
 
-    def __init__(
-        self, gate: Gate, v2: V2Access, passwords: PasswordHasher, up_to_date: UpToDate, log: Logger
-    ) -> None:
-        self._gate: Final = gate
+    def __init__(self, v3: V3Users, v2: V2Access, up_to_date: UpToDate, log: Logger) -> None:
+        self._v3: Final = v3
         self._v2: Final = v2
-        self._passwords: Final = passwords
         self.catch_up: Final = up_to_date
         self._log: Final = log
 
@@ -38,13 +33,13 @@ class MembershipAccess:
         a certificate.
         """
         if not self._has_users_of_v3():
-            is_root_of_v2 = await self._v2.is_root(request)
+            is_root_of_v2 = await self._v2.is_root_of_v2(request)
             if not self._has_users_of_v3():  # they may have been enabled while the password was checked
                 return is_root_of_v2
         try:
-            await self.catch_up()  # a token may be from an entry that this member has not applied
-            user = await self._identify(request)
-            refused = self._gate.users.refuses_admin(user)
+            await self.catch_up()  # a follower may have outdated users
+            user = await self._v3.identify(request)
+            refused = self._v3.store.refuses_admin(user)
         except EtcdError as error:
             refused = error.with_traceback(None)
         if refused is None:
@@ -53,7 +48,7 @@ class MembershipAccess:
         return False
 
     def _has_users_of_v3(self) -> bool:
-        return self._gate.users.enabled
+        return self._v3.store.enabled
 
     async def check_call(self, call: UnaryCall) -> None:
         """Refuse a gRPC call that changes members if v2's users decide, and the client is not root there.
@@ -63,39 +58,15 @@ class MembershipAccess:
         Raises:
             EtcdError: ERR_PERMISSION_DENIED.
         """
-        if self._gate.users.enabled or not self._v2.enabled:
+        if self._v3.store.enabled or not self._v2.enabled:
             return
-        if not await self._v2.is_root(CallCredentials(call)):
+        if not await self._v2.is_root_of_v2(CallCredentials(call)):
             self._log.warn(
                 "refused to change members: users of the v2 API are enabled, and the call shows none with the"
                 " role root by Basic auth; /v2/members takes it as well",
                 {"method": call.method, "remote-addr": call.peer},
             )
             raise ERR_PERMISSION_DENIED
-
-    async def _identify(self, request: HttpRequest) -> Identity:
-        """Return the v3 user of a request. Raises EtcdError."""
-        shown = basic_auth(request.header("authorization") or "")
-        if shown is None:
-            fields = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in request.headers]
-            return self._gate.identify(fields, request, request.peer)
-        return await self._log_in(*shown, request.peer)
-
-    async def _log_in(self, name: str, password: str, peer: str) -> Identity:
-        """Return the v3 user with this name and password. Raises EtcdError."""
-        users = self._gate.users
-        try:
-            stored = users.user(name)
-        except UnicodeEncodeError:
-            raise ERR_AUTH_FAILED from None
-        if stored is None or stored.options.no_password:
-            raise ERR_AUTH_FAILED
-        user = Identity(name, users.revision)
-        raw = password.encode("utf-8", "surrogateescape")
-        if not await self._passwords.match(raw, stored.password, name, peer):
-            raise ERR_AUTH_FAILED
-        self._gate.check_current(user)  # the password may have changed while it was checked
-        return user
 
 
 @final

@@ -40,8 +40,11 @@ class ShownCluster:
 class PageCall(CallArguments):
     """The fields of a call, its cluster, and the client that has the permissions of its user."""
 
-    def __init__(self, fields: object, cluster: ShownCluster, user: UserClient) -> None:
+    def __init__(
+        self, fields: object, cluster: ShownCluster, user: UserClient, *, has_access_key: bool
+    ) -> None:
         super().__init__(fields)
+        self.has_access_key: Final = has_access_key
         self.cluster: Final = cluster
         self.user: Final = user
         self.client: Final = user.client

@@ -130,7 +130,7 @@ class ConsoleServer:
         cluster = self._cluster(request)
         user = cluster.logins.find(request.header(LOGIN_HEADER))
         body, request.body = request.body, b""  # a stream would keep it for hours
-        return PageCall(decode(body), cluster, user)
+        return PageCall(decode(body), cluster, user, has_access_key=self.access_key is not None)
 
     async def _issue_ticket(self, request: HttpRequest) -> Answer:
         return {"ticket": self._tickets.issue()}

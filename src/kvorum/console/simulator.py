@@ -49,8 +49,9 @@ def _unknown_bug() -> ConsoleError:
 
 
 async def _check_login(call: PageCall) -> None:
-    """Raise EtcdError if the cluster demands a login. The simulator also works without a cluster."""
-    with suppress(PermissionDeniedError, UnavailableError, DeadlineExceededError):
+    """Raise EtcdError unless the cluster admits the caller. The access key is enough while it is away."""
+    unreachable = (UnavailableError, DeadlineExceededError) if call.has_access_key else ()
+    with suppress(PermissionDeniedError, *unreachable):
         await call.client.with_timeout(limits.STATUS_SECONDS).count(b"\0", serializable=True)
 
 

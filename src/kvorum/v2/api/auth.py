@@ -95,7 +95,7 @@ class AuthHandlers:
         try:
             self._credentials.check_complete()
             if not (reading_is_free and request.method == "GET") and not await self._access.is_root(request):
-                return NOT_AUTHORISED.response()
+                return MessageError(NOT_AUTHORISED.status, self._access.refusal).response()
             if request.method != "GET":
                 await self._confirm(request)
             return await operation(request, name)
@@ -106,7 +106,7 @@ class AuthHandlers:
         """Check the permission again. A follower that is behind may have outdated users."""
         await self._credentials.catch_up()
         if not await self._access.is_root(request):
-            raise MessageError(NOT_AUTHORISED.status, NOT_AUTHORISED.message)
+            raise MessageError(NOT_AUTHORISED.status, self._access.refusal)
 
     async def _in_steps(self, request: HttpRequest, begin: Callable[[], Iterator[str]]) -> HttpResponse:
         """Return a response with the pieces of JSON from ``begin``. Other requests run between them."""

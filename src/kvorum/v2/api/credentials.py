@@ -8,19 +8,19 @@ authentication is off, that costs one lookup in the tree. Source: etcd 3.4.23 ``
 
 import asyncio
 import json
-from base64 import b64decode
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import lru_cache
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, final
 
 from kvorum import limits
 from kvorum.api.gate import COMMON_NAME
+from kvorum.api.http.v3_users import V3Users, basic_auth
 from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import EtcdError
 from kvorum.logging import Logger
 from kvorum.rpc.http1_types import HttpRequest
 from kvorum.server.passwords import PasswordHasher
-from kvorum.v2.api.responses import MessageError
+from kvorum.v2.api.responses import NOT_AUTHORISED, MessageError
 from kvorum.v2.api.users import GUEST, GUEST_ROLE, ROOT, ROOT_ROLE, Role, User, auth_error
 from kvorum.v2.server import V2Server
 from kvorum.v2.store.errors import KEY_NOT_FOUND, NODE_EXIST, TEST_FAILED, V2Error
@@ -36,6 +36,10 @@ _ROLES_PER_TURN: Final = 4
 """Roles that one request parses in a turn of the loop. The largest take 2 ms each."""
 _UPDATE_ATTEMPTS: Final = 100
 """Each round of concurrent updates of one user or role has one that succeeds."""
+_NEEDS_V3_ROOT: Final = (
+    ": the users of v3 are enabled, so the v2 API needs a v3 user with the role root. To admit others, enable"
+    " the users of v2 as that user, or start the members with --enable-v2"
+)
 
 T = TypeVar("T")
 UpToDate: TypeAlias = Callable[[], Awaitable[None]]
@@ -360,19 +364,50 @@ class HasCredentials(Protocol):
 
 @final
 class V2Access:
-    """Checks permissions: of a user if the request has a password or certificate, otherwise of a guest."""
+    """Checks permissions: of a user if the request has a password or certificate, otherwise of a guest.
 
-    def __init__(self, credentials: Credentials, log: Logger) -> None:
+    While only the users of ``v3`` are enabled, it admits only their root. An operator who comes from etcd 3.6
+    or later does not expect a second API. ``v3`` is None if the operator has asked for this one.
+    """
+
+    def __init__(self, credentials: Credentials, v3: V3Users | None, log: Logger) -> None:
         self._credentials: Final = credentials
+        self._v3: Final = v3
         self._log: Final = log
 
     @property
     def enabled(self) -> bool:
-        """Whether authentication is enabled. If not, all requests are allowed."""
+        """Whether the users of v2 are enabled."""
         return self._credentials.enabled
 
-    async def is_root(self, request: HasCredentials) -> bool:
-        """Return whether the request comes from a user with the role root."""
+    def is_open(self) -> bool:
+        """Return whether all requests are allowed."""
+        return not self._credentials.enabled and (self._v3 is None or not self._v3.store.enabled)
+
+    @property
+    def refusal(self) -> str:
+        """The text for a request without permission."""
+        return NOT_AUTHORISED.message + ("" if self.enabled or self.is_open() else _NEEDS_V3_ROOT)
+
+    async def is_root(self, request: HttpRequest) -> bool:
+        """Return whether the request may administer the users of v2."""
+        if self.enabled:
+            return await self.is_root_of_v2(request)
+        return self.is_open() or (await self._check_of_v3_root(request))()
+
+    async def _check_of_v3_root(self, request: HttpRequest) -> Callable[[], bool]:
+        v3 = self._v3
+        if v3 is None:
+            return self.is_open
+        try:
+            user = await v3.identify(request)
+        except EtcdError as error:
+            self._log.warn("refused a v2 request", {"error": error.message, "remote-addr": request.peer})
+            return self.is_open
+        return lambda: not self.enabled and v3.store.refuses_admin(user) is None
+
+    async def is_root_of_v2(self, request: HasCredentials) -> bool:
+        """Return whether the users of v2 are off, or the request comes from one with the role root."""
         if not self.enabled:
             return True
         user = await self._user(request)
@@ -393,6 +428,8 @@ class V2Access:
 
         Returns a function that returns whether the user has permission at the time of its call.
         """
+        if not self.enabled:
+            return await self._check_of_v3_root(request)
         write = request.method not in _READ
         user = await self._user(request)
         is_guest = user is None and not request.header("authorization")
@@ -454,20 +491,6 @@ class V2Access:
             return self._credentials.user(name) if name else None
         except (MessageError, ValueError):
             return None
-
-
-def basic_auth(header: str) -> tuple[str, str] | None:
-    """Return name and password of an Authorization header (Go's ``Request.BasicAuth``), or None."""
-    if header[:6].lower() != "basic ":
-        return None
-    try:
-        decoded = b64decode(
-            header[6:].encode("latin-1").replace(b"\r", b"").replace(b"\n", b""), validate=True
-        )
-    except ValueError:
-        return None
-    name, colon, password = decoded.decode("utf-8", "surrogateescape").partition(":")
-    return (name, password) if colon else None
 
 
 OPERATION_ERRORS: Final = (MessageError, V2Error, EtcdError)

@@ -6,6 +6,7 @@ from typing import Final, final
 
 from kvorum import limits
 from kvorum.api.gate import Gate
+from kvorum.api.http.v3_users import V3Users
 from kvorum.api.membership_access import MembershipAccess
 from kvorum.logging import Logger
 from kvorum.rpc.http1 import HttpServer
@@ -35,12 +36,16 @@ class V2Api:
         peers: PeerStats,
         passwords: PasswordHasher,
         gate: Gate,
+        *,
+        is_explicit: bool = False,
     ) -> None:
+        """``is_explicit``: ``--enable-v2`` is given, so the users of v3 do not guard this API."""
         v2 = node.v2
         responses = V2Responses(node, node.cluster.id)
         credentials = Credentials(v2, node.catch_up, V2Passwords(passwords), log)
-        access = V2Access(credentials, log)
-        self.membership: Final = MembershipAccess(gate, access, passwords, node.catch_up, log)
+        v3 = V3Users(gate, passwords, node.catch_up)
+        access = V2Access(credentials, None if is_explicit else v3, log)
+        self.membership: Final = MembershipAccess(v3, access, node.catch_up, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, call_soon, log))
         self._keys: Final = KeysHandler(keys, responses, access, node.linearizable_read, time.time_ns)

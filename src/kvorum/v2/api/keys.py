@@ -119,9 +119,9 @@ class KeysHandler:
     def _run(
         self, request: HttpRequest, parsed: V2Request, no_value: bool
     ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
-        if self._access.enabled:
+        if not self._access.is_open():
             return self._checked(request, parsed, no_value)
-        return self._keys.run(request, parsed, no_value, lambda: not self._access.enabled)
+        return self._keys.run(request, parsed, no_value, self._access.is_open)
 
     async def _after_quorum(self, request: HttpRequest, parsed: V2Request) -> HttpResponse | None:
         """Catch up, then read locally. Permissions and the size of a directory may change meanwhile."""
@@ -138,6 +138,6 @@ class KeysHandler:
         key = request.path[len(PREFIX) :]
         is_allowed = await self._access.check_of_key(request, key, recursive=parsed.recursive)
         if not is_allowed():
-            return self._responses.outcome(request, _REFUSED)
+            return self._responses.outcome(request, V2Error(UNAUTHORIZED, self._access.refusal))
         answer = self._keys.run(request, parsed, no_value, is_allowed)
         return await answer if isinstance(answer, Coroutine) else answer
