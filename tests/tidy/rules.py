@@ -90,7 +90,7 @@ PACKAGES: Final = {
         "rpc", "peer", "tls", "metrics", "watch", "config", "discovery", "api", "client",
     ),
     "cli": _package("command lines, whatever the commands do"),
-    "client": _package("a library for other programs, on the HTTP/2 of rpc", "rpc"),
+    "client": _package("a library for other programs, on the HTTP/2 of rpc", "rpc", "tls"),
     "console": _package("web pages for any cluster, which it reaches as a client", "client", "rpc", "config"),
     "embed": _package("members and clients for other programs", "client", "config", "member"),
     "testing": _package("the pytest plugin", "client", "embed", "member"),
