@@ -357,7 +357,10 @@ class Member:
         v2: V2Api | None = None
         if config.enable_v2:
             peers, call_soon = self._transport.connections.metrics, asyncio.get_running_loop().call_soon
-            v2 = V2Api(node, self.log, config.name, call_soon, peers, self._passwords, gate)
+            explicit = config.is_given("enable-v2")
+            v2 = V2Api(
+                node, self.log, config.name, call_soon, peers, self._passwords, gate, is_explicit=explicit
+            )
             v2.install(http, config.max_request_bytes)
         self._streams = install_services(
             grpc,
