@@ -517,7 +517,7 @@ def test_keys_are_checked_before_anything_runs(authority: Authority, tmp_path: P
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMIGjMF8GCSqGSIb3\n-----END ENCRYPTED PRIVATE KEY-----\n"
     )
     pair = authority.issue("encrypted")
-    with pytest.raises(Exception, match="failed to parse private key"):
+    with pytest.raises(Exception, match=r"key\.pem: the key is encrypted"):
         ServerTls.load(TlsInfo(cert_file=str(pair.cert), key_file=str(encrypted)), Logger([]))
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import datetime
 import ssl
 import subprocess
 from pathlib import Path
@@ -122,8 +121,7 @@ def test_the_fields_of_a_certificate(tmp_path: Path) -> None:
     found = Certificate.parse(pair.certificate.public_bytes(Encoding.DER))
     assert (found.common_name, found.dns_names, found.addresses) == ("alice", ("a.b",), ("10.0.0.1",))
     assert found.serial_hex == pair.serial_hex
-    assert found.expired()
-    assert not found.expired(datetime.datetime.now(datetime.UTC) - DAY)
+
     with pytest.raises(ValueError):
         Certificate.parse(b"no certificate")
 

@@ -89,6 +89,16 @@ MISTAKES = {
     "no years": ["--auto-tls", "--self-signed-cert-validity=0"],
     "no years for peers": [*SERVED, "--peer-auto-tls", "--self-signed-cert-validity=0"],
 }
+FILES = {
+    "another key": "other-key.pem", "two certificates": "server.pem", "two keys": "server-key.pem",
+    "nothing in the certificate": "empty", "nothing in the key": "empty",
+    "something else in the certificate": "odd", "something else in the key": "odd",
+}  # fmt: skip
+"""The file that Kvorum names before etcd's text."""
+
+
+def with_file(mistake: str, said: dict[str, Any]) -> dict[str, Any]:
+    return said | {"error": f"{FILES[mistake]}: {said['error']}"} if mistake in FILES else said
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
@@ -106,14 +116,16 @@ def test_configuration_errors_are_those_of_etcd(
     with pytest.raises((SecurityError, ListenError)) as refusal:
         Security(config, Logger([]))
     error = str(refusal.value).replace("0.1:1", "0.1:CLIENT").replace("0.1:2", "0.1:PEER")
-    assert {"msg": getattr(refusal.value, "message", "discovery failed"), "error": error} == said
+    message = getattr(refusal.value, "message", "discovery failed")
+    assert {"msg": message, "error": error} == with_file(mistake, said)
 
 
 @pytest.mark.parametrize("mistake", ["no certificate", "another key", "no years"])
 def test_a_member_exits_as_etcd_does(mistake: str, directory: Path, tmp_path: Path) -> None:
     flags = MISTAKES[mistake]
     ours = end_of(process.kvorum(), flags, directory, tmp_path / "kvorum")
-    assert ours == end_of(process.etcd(), flags, directory, tmp_path / "etcd")
+    status, said = end_of(process.etcd(), flags, directory, tmp_path / "etcd")
+    assert ours == (status, with_file(mistake, said))
     assert not (tmp_path / "kvorum" / "member").exists(), "nothing was begun"
 
 

@@ -45,9 +45,8 @@ def parse_address(endpoint: str) -> Address:
     """
     scheme, separator, rest = endpoint.strip().partition("://")
     if not separator:
-        scheme, rest = (
-            ("unix", endpoint.strip()[5:]) if endpoint.startswith("unix:") else ("", endpoint.strip())
-        )
+        is_socket = endpoint.startswith(("unix:", "unixs:"))
+        scheme, _, rest = endpoint.strip().partition(":") if is_socket else ("", "", endpoint.strip())
     scheme = scheme.lower()
     if scheme not in ("", "http", "https", "unix", "unixs"):
         raise ValueError(f"endpoint {endpoint!r}: the scheme must be http, https, unix or unixs")

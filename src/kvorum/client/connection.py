@@ -18,7 +18,7 @@ from kvorum.client.limits import (
     KEEPALIVE_SECONDS,
     KEEPALIVE_TIMEOUT_SECONDS,
 )
-from kvorum.client.security import context_of
+from kvorum.client.security import context_of, server_name_of
 from kvorum.rpc.frames import encode_fields
 
 _USER_AGENT: Final = "kvorum"
@@ -114,7 +114,7 @@ class MemberConnection(asyncio.Protocol):
                     context = await options.latest_context()
                 if address.secured and context is None:  # only a member that a call names uses TLS
                     context = context_of(None, [address])
-                name = None if context is None else options.server_name or address.host or "localhost"
+                name = None if context is None else options.server_name or server_name_of(address, context)
                 if address.path:
                     await loop.create_unix_connection(
                         lambda: connection, address.path, ssl=context, server_hostname=name

@@ -3,9 +3,10 @@
 import logging
 import os
 import ssl
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, NoReturn, final
+from typing import Final, NamedTuple, final
 
 from kvorum.changing_files import FileSource
 from kvorum.client.address import Address
@@ -39,23 +40,36 @@ def context_of(tls: Tls | None, addresses: Sequence[Address]) -> ssl.SSLContext 
     """
     if tls is None and not any(address.secured for address in addresses):
         return None
-    tls = tls or Tls()
-    for name in filter(None, (tls.ca, tls.cert, tls.key)):
-        if not os.access(name, os.R_OK):
-            open(name, "rb").close()  # raises an error that names the file, which OpenSSL does not
-    context = trusting(tls.ca)
-    if not tls.verify:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    if tls.cert:
-        context.load_cert_chain(tls.cert, tls.key or None, partial(_refuse_passphrase, tls.key or tls.cert))
-    context.set_alpn_protocols(["h2"])
+    return context_for(tls or Tls(), "h2")
+
+
+def context_for(tls: Tls, protocol: str) -> ssl.SSLContext:
+    """Return a context for ``h2`` or ``http/1.1`` that checks names and chains as members do.
+
+    Raises:
+        OSError: A file cannot be read, or is no certificate.
+    """
+    from kvorum.tls.contexts import client_context  # loaded late, so that clients without TLS start sooner
+    from kvorum.tls.info import TlsError, TlsInfo
+
+    ca, cert, key = (os.fspath(name or "") for name in (tls.ca, tls.cert, tls.key))
+    info = TlsInfo(cert, cert and (key or cert), trusted_ca_file=ca, self_signed=not tls.verify)
+    try:
+        context = client_context(info, protocol)
+    except TlsError as error:
+        raise error.__cause__ or ssl.SSLError(ssl.SSL_ERROR_SSL, str(error)) from None
+    if ca and not getattr(context, "authorities", True):
+        raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"{ca}: the file has no certificate in the PEM format")
+    if (key_log := os.environ.get("SSLKEYLOGFILE")) and not sys.flags.ignore_environment:
+        context.keylog_filename = key_log  # as in ssl.create_default_context
     return context
 
 
-def _refuse_passphrase(name: str) -> NoReturn:
-    """Raise an error for an encrypted key. OpenSSL would ask for the passphrase on the terminal."""
-    raise OSError(f"{name}: the key is encrypted; store it without a passphrase (openssl pkey)")
+def server_name_of(address: Address, context: ssl.SSLContext) -> str:
+    """Return the ``server_hostname`` for an endpoint. Only our own contexts know the form for a socket."""
+    if address.path and hasattr(context, "authorities"):
+        return f"/{os.path.basename(address.path)}"
+    return address.host or "localhost"
 
 
 def latest_context(tls: Tls, addresses: Sequence[Address]) -> Callable[[], Awaitable[ssl.SSLContext | None]]:
@@ -74,15 +88,5 @@ def _warn(error: Exception) -> None:
 
 
 def trusting(ca: str = "") -> ssl.SSLContext:
-    """Return a client's context that trusts the authorities in a file, or those of this machine.
-
-    Python 3.13 began to refuse certificates without a key identifier of their authority. Clients written in
-    Go accept them, and many clusters have such certificates. Also as in Go, an authority need not be a root,
-    and a common name is no host name.
-    """
-    context = ssl.create_default_context(cafile=ca or None)
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-    context.hostname_checks_common_name = False
-    context.options |= ssl.OP_NO_RENEGOTIATION
-    return context
+    """Return a context for HTTP/1.1 that trusts the authorities in a file, or those of this machine."""
+    return context_for(Tls(ca), "http/1.1")

@@ -12,7 +12,7 @@ import httptools
 
 from kvorum.client import Tls
 from kvorum.client.address import Address
-from kvorum.client.security import context_of
+from kvorum.client.security import context_of, server_name_of
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
 
@@ -77,7 +77,7 @@ async def _connect(address: Address, tls: Tls | None) -> tuple[asyncio.StreamRea
     context = name = None
     if address.secured is not False and (context := await asyncio.to_thread(context_of, tls, [address])):
         context.set_alpn_protocols(["http/1.1"])
-        name = (tls or Tls()).server_name or address.host or "localhost"
+        name = (tls or Tls()).server_name or server_name_of(address, context)
     if not address.path:
         return await asyncio.open_connection(address.host, address.port, ssl=context, server_hostname=name)
     if sys.platform != "win32":

@@ -18,7 +18,7 @@ from typing import Final
 from kvorum.cli.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
 from kvorum.cli.flag_types import BOOL, TEXT, Option, option
 from kvorum.cli.terminal import ProgressLine, coloured
-from kvorum.client.security import trusting
+from kvorum.client.security import Tls, context_for
 from kvorum.ctl.client import address_of
 from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
@@ -227,9 +227,10 @@ def _memory(session: Session, when: str) -> float:
     connection = HTTPConnection(address, timeout=settings.command_timeout.seconds)
     try:
         if scheme == "https" or (not scheme and settings.wants_tls):
-            context = trusting(settings.cacert)
-            if settings.cert:
-                context.load_cert_chain(settings.cert, settings.key)
+            verify = not settings.insecure_skip_tls_verify
+            context = context_for(
+                Tls(settings.cacert, settings.cert, settings.key, verify=verify), "http/1.1"
+            )
             connection = HTTPSConnection(address, timeout=connection.timeout, context=context)
         connection.request("GET", "/metrics")
         for line in connection.getresponse().read().splitlines():

@@ -262,8 +262,8 @@ def _tls_context(settings: Settings, addresses: tuple[Address, ...]) -> Any:
         verify = not settings.insecure_skip_tls_verify
         return context_of(Tls(settings.cacert, settings.cert, settings.key, verify=verify), addresses)
     except OSError as error:
-        problem = (error.strerror or str(error)).lower()
-        problem = f"open {error.filename}: {problem}" if error.filename else problem
+        problem = error.strerror or str(error)
+        problem = f"open {error.filename}: {problem.lower()}" if error.filename else problem
         raise CtlError(EXIT_BAD_ARGUMENTS, problem) from None
 
 
@@ -272,4 +272,5 @@ def address_of(endpoint: str) -> tuple[str, str]:
     scheme, separator, address = endpoint.partition("://")
     if separator:
         return scheme, address if scheme.startswith("unix") else address.rstrip("/")
-    return ("unix", endpoint[5:]) if endpoint.startswith("unix:") else ("", endpoint.rstrip("/"))
+    scheme, separator, path = endpoint.partition(":")
+    return (scheme, path) if separator and scheme in ("unix", "unixs") else ("", endpoint.rstrip("/"))

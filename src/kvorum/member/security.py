@@ -12,8 +12,8 @@ from kvorum.config import Config
 from kvorum.logging import Logger
 from kvorum.member.files import make_private
 from kvorum.rpc.sockets import ListenError
-from kvorum.tls.contexts import readable_by_others
 from kvorum.tls.dial import ClientTls
+from kvorum.tls.files import readable_by_others, unusable_certificates
 from kvorum.tls.handshake_queue import ServerTls
 from kvorum.tls.info import TlsError, TlsInfo
 from kvorum.tls.names import check_cipher_suites
@@ -95,7 +95,7 @@ class Security:
         try:
             if not info.empty:
                 self.peers = ServerTls.load(info, self._log, check_addresses=True)
-                self._warn_about_readable_keys(info)
+                self._warn_about_files(info)
             self.to_peers = ClientTls.load(info, self._log)
         except TlsError as error:
             raise SecurityError("discovery failed", error) from None
@@ -120,7 +120,7 @@ class Security:
         try:
             self.clients = ServerTls.load(info, self._log)
             self.scrapers = ServerTls.load(info, self._log, check_addresses=True)
-            self._warn_about_readable_keys(info)
+            self._warn_about_files(info)
         except TlsError as error:
             raise SecurityError("listener failed", error) from None
 
@@ -145,10 +145,16 @@ class Security:
                     {f"{kind}-url": str(url)},
                 )
 
-    def _warn_about_readable_keys(self, info: TlsInfo) -> None:
+    def _warn_about_files(self, info: TlsInfo) -> None:
         for path in sorted({info.key_file, info.client_key_file} - {""}):
             if readable_by_others(path):
                 self._log.warn("a private key is readable by all users of this machine", {"key-file": path})
+        for path in sorted({info.cert_file, info.trusted_ca_file} - {""}):
+            for number, reason in unusable_certificates(path).items():
+                self._log.warn(
+                    "a certificate cannot be used; issue it again, or remove it from the file",
+                    {"file": path, "certificate-number": number, "error": reason},
+                )
 
 
 def _require_certificate(info: TlsInfo, urls: Sequence[Url]) -> None:

@@ -9,8 +9,7 @@ connection comes from. It must not be revoked (``revocation.py``). Order and tex
 import socket
 import ssl
 from collections.abc import Sequence
-from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kvorum.golang import quote
 from kvorum.host_names import addresses, look_up
@@ -21,37 +20,22 @@ _DER: Final = 2
 """``_ssl.ENCODING_DER``."""
 
 
+def shown_chain(session: ssl.SSLObject | ssl.SSLSocket) -> list[bytes]:
+    """Return the certificates that a peer has sent so far as DER, its own first."""
+    inner = cast("Any", session)._sslobj  # the method is public since Python 3.13
+    return [one.public_bytes(_DER) for one in inner.get_unverified_chain() or ()]
+
+
 def shown_certificates(session: ssl.SSLObject) -> tuple[Certificate, ...]:
-    """Return the certificates that a peer has sent, its own first. Empty only if none was requested.
+    """Return the certificates of a peer that must have sent one, its own first.
 
     Raises:
         ValueError: a certificate cannot be parsed, or is missing.
     """
-    if session.context.verify_mode == ssl.CERT_NONE:
-        return ()
-    inner: Any = session
-    if not hasattr(inner, "get_unverified_chain"):  # public since Python 3.13
-        inner = inner._sslobj
-    chain = inner.get_unverified_chain() or ()
-    ders = [one if isinstance(one, bytes) else one.public_bytes(_DER) for one in chain]
     own = session.getpeercert(binary_form=True)
-    if not ders and own is not None:
-        ders = [own]
-    if not ders:
+    if own is None:
         raise ValueError("a certificate was requested, but the peer sent none")
-    return tuple(map(Certificate.parse, ders))
-
-
-def expired_during_session(session: ssl.SSLObject, certificates: tuple[Certificate, ...]) -> bool:
-    """Return whether a certificate of a resumed session has expired since the first handshake.
-
-    A certificate that had expired before was not part of the verified chain.
-    """
-    resumed = session.session if session.session_reused else None
-    if resumed is None:
-        return False
-    began = datetime.fromtimestamp(resumed.time, UTC)
-    return any(one.expired() and not one.expired(began) for one in certificates)
+    return tuple(map(Certificate.parse, shown_chain(session) or [own]))
 
 
 def name_refusal(info: TlsInfo, certificate: Certificate) -> str:

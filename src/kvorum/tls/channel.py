@@ -67,10 +67,12 @@ class Channel:
 
     __slots__ = (
         "_at", "_handshake_bytes", "_has_changed_cipher", "_incoming", "_is_established", "_missing",
-        "_outgoing", "_received", "_useful", "_useless", "ended", "has_more", "session",
+        "_outgoing", "_received", "_useful", "_useless", "context", "ended", "has_more", "session",
     )  # fmt: skip
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
+        self.context: Final = context
+        """It has the cache of sessions. The session itself may get another one (``verification.py``)."""
         self._incoming: Final = ssl.MemoryBIO()
         self._outgoing: Final = ssl.MemoryBIO()
         self.session: Final = context.wrap_bio(
@@ -235,7 +237,7 @@ class Channel:
         # A read during the handshake could parse certificates.
         if not self._is_established or session.version() == "TLSv1.3":
             return False
-        return session.context.session_stats()["number"] > MAX_CACHED_SESSIONS
+        return self.context.session_stats()["number"] > MAX_CACHED_SESSIONS
 
     def take_output(self) -> bytes:
         """Return the bytes to send now, possibly none."""

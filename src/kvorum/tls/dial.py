@@ -90,7 +90,7 @@ class ClientHandshake(asyncio.Protocol):
         step: Callable[[Channel, bytes], Coroutine[Any, Any, bool]],
     ) -> None:
         """Raises ValueError for an invalid server name. A dot at its end is ignored, as in Go."""
-        name = server_name.removesuffix(".")
+        name = server_name.removesuffix(".") if context.check_hostname else server_name
         self._info: Final = info
         self._channel: Final = Channel(context, server_side=False, server_name=name)
         self._run_step: Final = step
@@ -172,13 +172,13 @@ class ClientHandshake(asyncio.Protocol):
 
         With ``--peer-auto-tls`` no certificate is verified, and no name is checked, as in etcd.
         """
-        if not self._info.allowed_cns and not self._info.allowed_hostnames:
+        if self._info.self_signed or not (self._info.allowed_cns or self._info.allowed_hostnames):
             return ""
         try:
             shown = shown_certificates(self._channel.session)
         except ValueError:
             return "x509: malformed certificate"
-        return name_refusal(self._info, shown[0]) if shown else ""
+        return name_refusal(self._info, shown[0])
 
     def _fail(self, reason: str) -> None:
         if not self._done.done():

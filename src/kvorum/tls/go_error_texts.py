@@ -62,7 +62,9 @@ _VERIFICATION: Final = {
 def explain(error: BaseException, *, server_side: bool, hello: ClientHello | None = None) -> str:
     """Return one line for a failed handshake or session."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        text = f"x509: {_VERIFICATION.get(error.verify_code, error.verify_message)}"
+        text = error.verify_message
+        if not text.startswith("x509: "):  # OpenSSL has refused, not chains.py
+            text = f"x509: {_VERIFICATION.get(error.verify_code, text)}"
         return f"tls: failed to verify client certificate: {text}" if server_side else text
     if not isinstance(error, ssl.SSLError):
         return _connection_error(error)

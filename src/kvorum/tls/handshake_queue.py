@@ -30,12 +30,7 @@ from kvorum.changing_files import FileSource
 from kvorum.logging import Logger
 from kvorum.receive_queue import ReceiveQueue
 from kvorum.tls.certificate import Certificate
-from kvorum.tls.certificate_policy import (
-    address_refusal,
-    expired_during_session,
-    name_refusal,
-    shown_certificates,
-)
+from kvorum.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
 from kvorum.tls.channel import Channel
 from kvorum.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
 from kvorum.tls.contexts import ServerContext, check_pairs, server_context
@@ -315,7 +310,7 @@ class PendingHandshake(asyncio.Protocol):
         data, self._buffer = self._buffer, b""
         if self._transport is None or self._transport.is_closing():
             return
-        if self._channel.session.context.verify_mode == ssl.CERT_NONE:
+        if self._channel.context.verify_mode == ssl.CERT_NONE:
             self._finish_step(partial(self._channel.handshake, data))
         else:
             self._queue.step_in_thread(self._channel, data, self._finish_step)
@@ -392,14 +387,13 @@ class PendingHandshake(asyncio.Protocol):
         """Check the client's certificate. A check that needs DNS runs as a task."""
         tls = self._queue.tls
         try:
-            certificates = shown_certificates(channel.session)
+            has_asked = channel.context.verify_mode != ssl.CERT_NONE
+            certificates = shown_certificates(channel.session) if has_asked else ()
         except ValueError:
             self.refuse("x509: malformed certificate")
             return
         self._certificates = certificates
         refusal = name_refusal(tls.info, certificates[0]) if certificates else ""
-        if not refusal and certificates and expired_during_session(channel.session, certificates):
-            refusal = "tls: failed to verify client certificate: x509: certificate has expired"
         if refusal:
             self.refuse(refusal)
         elif certificates and tls.check_addresses and self._address != UNIX_CLIENT:
@@ -442,7 +436,7 @@ class PendingHandshake(asyncio.Protocol):
                 self.refuse(refusal)
                 return
         self._leave()
-        ssl_context = channel.session.context
+        ssl_context = channel.context
         known: dict[str, object] = {EXTRA_INFO: None}
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name

@@ -7,9 +7,10 @@ applies to every certificate. If a list cannot be read, all certificates are ref
 from typing import Final, final
 
 from kvorum.tls.certificate import Certificate
-from kvorum.tls.contexts import read_file
+from kvorum.tls.files import read_file
 from kvorum.tls.info import TlsError
 from kvorum.tls.lazy_x509 import x509
+from kvorum.tls.pem import blocks_of
 
 
 @final
@@ -41,6 +42,5 @@ class RevocationList:
 
 
 def _parse(data: bytes) -> frozenset[int]:
-    if data.lstrip().startswith(b"-----BEGIN X509 CRL"):
-        return frozenset(one.serial_number for one in x509.load_pem_x509_crl(data))
-    return frozenset(one.serial_number for one in x509.load_der_x509_crl(data))
+    der = next((block.der for block in blocks_of(data) if block.kind == "X509 CRL"), data)
+    return frozenset(one.serial_number for one in x509.load_der_x509_crl(der))

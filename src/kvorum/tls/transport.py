@@ -157,7 +157,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if name == "ssl_object":
             return session
         if name == "sslcontext":
-            return session.context
+            return self._channel.context
         if name == "peercert":
             return session.getpeercert()
         if name == "cipher":

@@ -13,11 +13,12 @@ from kvorum.client.limits import KEEPALIVE_SECONDS, KEEPALIVE_TIMEOUT_SECONDS
 from kvorum.duration import Duration
 from kvorum.flags import Value
 from kvorum.logging import Logger
-from kvorum.tls.contexts import check_pairs, client_context, read_file
+from kvorum.tls.certificate import Certificate
+from kvorum.tls.contexts import check_pairs, client_context
 from kvorum.tls.dial import ClientTls
+from kvorum.tls.files import read_certificates
 from kvorum.tls.handshake_queue import ServerTls
 from kvorum.tls.info import TlsError, TlsInfo
-from kvorum.tls.lazy_x509 import x509
 
 
 @final
@@ -104,9 +105,8 @@ def _refuse_common_name(path: str) -> None:
     Members would treat all of the proxy's clients as the user of that name.
     """
     try:
-        subject = x509.load_pem_x509_certificate(read_file(path)).subject
+        names = [Certificate.parse(der).common_name for der in read_certificates(path)[:1]]
     except ValueError as error:
         raise TlsError(f"{path}: {error}") from None
-    names = [str(name.value) for name in subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
     if any(names):
         raise TlsError(f"cert has non empty Common Name ({names[0]}): {path}")

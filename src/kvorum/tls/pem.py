@@ -1,0 +1,74 @@
+"""PEM files as people save them, and clean copies for OpenSSL, which is stricter. Format: RFC 7468.
+
+A file may have byte order marks, blank lines, indentation, any line ends, and text between its blocks. It may
+be UTF-16, as PowerShell writes it.
+"""
+
+import base64
+import codecs
+import os
+import re
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Final, NamedTuple, final
+
+_BLOCK: Final = re.compile(
+    rb"(?:^|(?<=-----))[ \t]*-----BEGIN ([A-Z0-9 #]+)-----((?:(?!-----).)*+)-----END \1-----",
+    re.MULTILINE | re.DOTALL,
+)
+_LINE_BYTES: Final = 64
+
+
+@final
+class Block(NamedTuple):
+    """One certificate, key or other part of a file."""
+
+    kind: str
+    der: bytes
+
+    @property
+    def text(self) -> bytes:
+        """The block as OpenSSL writes it."""
+        body = base64.b64encode(self.der).decode()
+        lines = (body[at : at + _LINE_BYTES] for at in range(0, len(body), _LINE_BYTES))
+        return "\n".join((f"-----BEGIN {self.kind}-----", *lines, f"-----END {self.kind}-----\n")).encode()
+
+
+def blocks_of(data: bytes) -> list[Block]:
+    """Return the blocks of a file. As in Go, one that is damaged or commented out is skipped."""
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        data = data.decode("utf-16", "replace").encode()
+    blocks = []
+    for kind, body in _BLOCK.findall(data.replace(codecs.BOM_UTF8, b"").replace(b"\r", b"\n")):
+        if b"Proc-Type: 4,ENCRYPTED" in body:
+            blocks.append(Block("ENCRYPTED PRIVATE KEY", b""))
+            continue
+        with suppress(ValueError):
+            blocks.append(Block(kind.decode(), base64.b64decode(b"".join(body.split()), validate=True)))
+    return blocks
+
+
+def text_of(blocks: Sequence[Block]) -> bytes:
+    """Return a clean file with these blocks."""
+    return b"".join(block.text for block in blocks)
+
+
+@contextmanager
+def as_file(data: bytes) -> Iterator[str]:
+    """Yield the path of a file with these bytes, because Python's ``ssl`` reads only files. Raises OSError.
+
+    On Linux the file is in memory. Elsewhere it is in a temporary directory that only this user may enter.
+    """
+    with ExitStack() as stack:
+        path = ""
+        if create := getattr(os, "memfd_create", None):
+            with suppress(OSError):
+                descriptor = create("pem")
+                stack.callback(os.close, descriptor)
+                path = f"/proc/self/fd/{descriptor}"
+        if not os.path.exists(path):
+            path = os.path.join(stack.enter_context(tempfile.TemporaryDirectory()), "pem")
+        with open(path, "wb") as file:
+            file.write(data)
+        yield path
