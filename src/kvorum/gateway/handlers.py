@@ -275,7 +275,7 @@ class JsonGateway:
             if failed is not None:
                 return error_response(*failed)
             is_answering = True
-            return HttpResponse(200, stream.answers(), _HEADERS)
+            return HttpResponse(200, stream.chunks(), _HEADERS)
         finally:
             if not is_answering:
                 stream.close()

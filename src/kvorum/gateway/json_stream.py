@@ -8,6 +8,7 @@ import asyncio
 import json
 from collections import deque
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import Final, Protocol, final
 
 from google.protobuf.descriptor import MethodDescriptor
@@ -90,6 +91,21 @@ class JsonStream:
         if self._messages or self._status is None or self._status[0] == errors.OK:
             return None
         return self._status
+
+    async def chunks(self) -> AsyncGenerator[bytes | deque[bytes], None]:
+        """Yield each line as one HTTP chunk, because clients such as etcd3gw parse chunk by chunk."""
+        line: deque[bytes] = deque()
+        async with aclosing(self.answers()) as pieces:
+            async for piece in pieces:
+                if not piece.endswith(b"\n"):
+                    line.append(piece)
+                    self._count_unsent(len(piece))
+                elif line:
+                    self._count_unsent(-sum(map(len, line)))
+                    line.append(piece)
+                    yield line  # the connection counts its pieces, and removes them
+                else:
+                    yield piece
 
     async def answers(self) -> AsyncGenerator[bytes, None]:
         """Yield the lines of the response. A long line is yielded in pieces."""

@@ -474,11 +474,14 @@ class HttpConnection(asyncio.Protocol):
         try:
             if request.method != "HEAD":
                 if isinstance(stream, deque):
-                    await self._send_large(request, stream)
+                    await self._send_large(request, stream, as_one_chunk=False)
                 else:
                     self._set_unwritten(response.held_bytes)
                     async for piece in stream:
-                        await self._send_piece(request, piece)
+                        if isinstance(piece, deque):
+                            await self._send_large(request, piece, as_one_chunk=True)
+                        else:
+                            await self._send_piece(wire.framed(request, piece))
                     self._set_unwritten(0)
                 self._write(wire.framed(request, b"", last=True))
         except Exception as error:
@@ -493,19 +496,21 @@ class HttpConnection(asyncio.Protocol):
         if not request.cancelled:
             self._completed(request)
 
-    async def _send_large(self, request: HttpRequest, pieces: deque[bytes]) -> None:
+    async def _send_large(self, request: HttpRequest, pieces: deque[bytes], *, as_one_chunk: bool) -> None:
         """Remove and send one piece in each turn of the event loop. The rest counts as not sent."""
+        if as_one_chunk:
+            wire.frame_pieces(request, pieces)
         self._unwritten = sum(map(len, pieces))
         while pieces:
             piece = pieces.popleft()
             self._unwritten -= len(piece)
             self._count_unsent()
-            await self._send_piece(request, piece)
+            await self._send_piece(piece if as_one_chunk else wire.framed(request, piece))
             await asyncio.sleep(0)
 
-    async def _send_piece(self, request: HttpRequest, piece: bytes) -> None:
+    async def _send_piece(self, piece: bytes) -> None:
         if piece:
-            self._write(wire.framed(request, piece))
+            self._write(piece)
             self._flush()
             await self._until_writable()
 

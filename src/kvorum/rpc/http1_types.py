@@ -19,7 +19,7 @@ TEXT_PLAIN: Final = ("Content-Type", "text/plain; charset=utf-8")
 APPLICATION_JSON: Final = ("Content-Type", "application/json")
 NO_SNIFF: Final = ("X-Content-Type-Options", "nosniff")
 
-Body: TypeAlias = bytes | deque[bytes] | AsyncIterator[bytes]
+Body: TypeAlias = bytes | deque[bytes] | AsyncIterator[bytes | deque[bytes]]
 Values: TypeAlias = dict[str, list[str]]
 ExtraInfo: TypeAlias = Callable[[str], Any]
 
@@ -65,8 +65,10 @@ class HttpResponse:
     """An answer: status, headers in the order in which they are sent, and a body.
 
     ``body`` is bytes, or an async iterator for a stream, whose pieces are sent at once as chunks. A very
-    large body is a deque of pieces. They are sent one by one as chunks, and removed from the deque. The
-    connection adds Date, Content-Length, Transfer-Encoding and Connection.
+    large body is a deque of pieces. They are sent one by one as chunks, and removed from the deque. A
+    stream may yield a deque, too, whose pieces form one chunk.
+
+    The connection adds Date, Content-Length, Transfer-Encoding and Connection.
 
     ``held_bytes`` is the memory that an async iterator holds until its end. It counts as not sent.
     """

@@ -3,6 +3,7 @@
 These are pure functions and constants (RFC 9112). The refusals are byte for byte those of Go's ``net/http``.
 """
 
+from collections import deque
 from http import HTTPStatus
 from typing import Final
 
@@ -72,6 +73,13 @@ def framed(request: HttpRequest, piece: bytes, *, last: bool = False) -> bytes:
         return piece
     chunk = b"%x\r\n%b\r\n" % (len(piece), piece) if piece else b""
     return chunk + b"0\r\n\r\n" if last else chunk
+
+
+def frame_pieces(request: HttpRequest, pieces: deque[bytes]) -> None:
+    """Make one chunk of the pieces, without joining them. They must have at least one byte."""
+    if request.version != "1.0":
+        pieces[0] = b"%x\r\n%b" % (sum(map(len, pieces)), pieces[0])
+        pieces[-1] += b"\r\n"
 
 
 def refusal_for(error: Exception) -> bytes:
