@@ -1,14 +1,16 @@
 """Metrics of the process, ``process_*`` and ``os_fd_*``, read from ``/proc`` at each scrape.
 
-Without ``/proc``, only the values from the ``resource`` module are exposed. Source of behaviour: the Go
+A metric is left out if ``/proc`` does not have it, as on macOS or in gVisor. Source of behaviour: the Go
 client library's process collector and etcd's ``pkg/runtime`` (Linux).
 """
 
 import os
 import resource
+from collections.abc import Callable
+from functools import cache, partial
 from typing import Final
 
-from kvorum.metrics.registry import Metrics
+from kvorum.metrics.registry import Labels, Metrics
 
 _UNLIMITED: Final = 1 << 64
 _NETSTAT: Final = "/proc/self/net/netstat"
@@ -24,17 +26,26 @@ def bind_process(metrics: Metrics) -> None:
     metrics.bind("process_virtual_memory_max_bytes", lambda: _limit(resource.RLIMIT_AS))
     for name in ("process_max_fds", "os_fd_limit"):
         metrics.bind(name, lambda: _limit(resource.RLIMIT_NOFILE))
-    if not os.path.exists("/proc/self/stat"):
-        return
-    for name in ("process_open_fds", "os_fd_used"):
-        metrics.bind(name, _open_descriptors)
-    if os.path.exists(_NETSTAT):
-        metrics.bind("process_network_receive_bytes_total", lambda: _netstat("InOctets"))
-        metrics.bind("process_network_transmit_bytes_total", lambda: _netstat("OutOctets"))
-    metrics.bind("process_virtual_memory_bytes", lambda: _stat(_STAT_VIRTUAL))
-    metrics.bind("process_resident_memory_bytes", lambda: _stat(_STAT_RESIDENT) * os.sysconf("SC_PAGE_SIZE"))
-    started = _boot_time() + _stat(_STAT_START) / os.sysconf("SC_CLK_TCK")
-    metrics.bind("process_start_time_seconds", lambda: started)
+    from_proc: dict[str, Callable[[], float]] = {
+        "process_open_fds": _open_descriptors,
+        "os_fd_used": _open_descriptors,
+        "process_network_receive_bytes_total": lambda: _netstat("InOctets"),
+        "process_network_transmit_bytes_total": lambda: _netstat("OutOctets"),
+        "process_virtual_memory_bytes": lambda: _stat(_STAT_VIRTUAL),
+        "process_resident_memory_bytes": lambda: _stat(_STAT_RESIDENT) * os.sysconf("SC_PAGE_SIZE"),
+        "process_start_time_seconds": _start_time,
+    }
+    for name, read in from_proc.items():
+        if _samples(read):
+            metrics.bind(name, partial(_samples, read))
+
+
+def _samples(read: Callable[[], float]) -> dict[Labels, float]:
+    """Return the value, or none if its file is missing, forbidden or incomplete."""
+    try:
+        return {(): read()}
+    except (OSError, ValueError, LookupError):
+        return {}
 
 
 def _cpu_seconds() -> float:
@@ -63,9 +74,8 @@ def _netstat(name: str) -> int:
     return int(dict(zip(names, values, strict=True)).get(name, 0))
 
 
-def _boot_time() -> int:
+@cache
+def _start_time() -> float:
     with open("/proc/stat", "rb") as file:
-        for line in file:
-            if line.startswith(b"btime "):
-                return int(line.split()[1])
-    return 0
+        (boot_time,) = (int(line.split()[1]) for line in file if line.startswith(b"btime "))
+    return boot_time + _stat(_STAT_START) / os.sysconf("SC_CLK_TCK")
