@@ -130,16 +130,6 @@ def test_http(member: Member, authority: Authority, client: Pair, port: str) -> 
     connection.close()
 
 
-def test_http1_is_preferred_to_h2(member: Member, authority: Authority, client: Pair) -> None:
-    """curl and browsers offer both protocols and want the HTTP API. gRPC clients offer only h2."""
-    for offered, agreed in ((["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), (["http/1.1"], "http/1.1")):
-        context = authority.context(client)
-        context.set_alpn_protocols(offered)
-        raw = socket.create_connection(("127.0.0.1", member.client_port), 20)
-        with context.wrap_socket(raw, server_hostname="localhost") as connection:
-            assert connection.selected_alpn_protocol() == agreed
-
-
 def test_http_without_tls_is_refused_clearly(member: Member) -> None:
     for port in (member.client_port, METRICS_PORT):
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)

@@ -13,7 +13,7 @@ from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover, gatewa
 from kvorum.proxy.load_balancer import GatewayEndpoint
 from kvorum.proxy.tcp import Gateway
 from kvorum.redaction import without_credentials
-from kvorum.rpc.sockets import keep_alive
+from kvorum.rpc.sockets import listen_tcp
 from kvorum.systemd import notify_ready
 
 _CA: Final = "CA that verifies endpoints from SRV records."
@@ -58,7 +58,7 @@ async def _prepare(values: Mapping[str, Value], log: Logger) -> tuple[list[Gatew
     except EndpointError:
         raise EndpointError(f"failed to validate listen address: {address}") from None
     await _refuse_own_address(remotes, host, port, address)
-    return remotes, _listen(host, port)
+    return remotes, listen_tcp(host, str(port))
 
 
 async def _refuse_own_address(remotes: list[GatewayEndpoint], host: str, port: int, address: str) -> None:
@@ -80,16 +80,3 @@ async def _addresses(host: str, failure: str) -> set[str]:
     except OSError:
         raise EndpointError(failure) from None
     return {str(address[0]) for *_, address in found}
-
-
-def _listen(host: str, port: int) -> socket.socket:
-    """Open the listening socket. Raises OSError with Go's text."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    try:
-        listening = socket.create_server((host, port), family=family, backlog=1024)
-    except OSError as error:
-        reason = (error.strerror or str(error)).partition(" (")[0].lower()
-        raise OSError(f"listen tcp {host}:{port}: bind: {reason}") from None
-    keep_alive(listening)
-    listening.setblocking(False)
-    return listening

@@ -23,6 +23,7 @@ gRPC:
 The rest of the port:
     listener.py         accepts connections and detects their protocol; ``sockets.py`` binds
     http1*.py           HTTP/1.1
+    http_stream.py      the routes of HTTP/1.1 over HTTP/2
     health.py, reflection.py   two gRPC services
     buffer_limit.py, connection_limit.py   bounds over all connections
     turn_steps.py       bounds the work of many tasks in one turn of the loop

@@ -49,10 +49,11 @@ class PingPolicy:
     ``min_seconds`` of zero or less means grpc-go's default of five minutes, as in etcd.
     """
 
-    __slots__ = ("last_ping", "min_seconds", "seen_answers", "strikes")
+    __slots__ = ("is_enforced", "last_ping", "min_seconds", "seen_answers", "strikes")
 
     def __init__(self, min_seconds: float) -> None:
         self.min_seconds: Final = min_seconds if min_seconds > 0 else 300.0
+        self.is_enforced = True
         self.last_ping = float("-inf")
         self.seen_answers = 0
         self.strikes = 0
@@ -63,7 +64,7 @@ class PingPolicy:
         ``answers`` counts the answer frames sent so far.
         """
         last, self.last_ping = self.last_ping, now
-        if answers != self.seen_answers:
+        if answers != self.seen_answers or not self.is_enforced:
             self.seen_answers = answers
             self.strikes = 0
             return True

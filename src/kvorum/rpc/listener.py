@@ -9,14 +9,14 @@ does not use the event loop's server, which does not offer three things:
 
 `ProtocolDetector` is the first protocol of a connection. It chooses HTTP/2 if ALPN agreed on it or the first
 bytes are its preface (prior knowledge, RFC 9113 section 3.3), else HTTP/1.1. The chosen protocol takes over
-the transport and gets the bytes received so far.
+the transport and gets the bytes received so far. With TLS, HTTP/2 also serves the routes of HTTP/1.1.
 """
 
 import asyncio
 import errno
 import socket
 import ssl
-from collections.abc import Iterable, Sized
+from collections.abc import Sequence, Sized
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
@@ -25,7 +25,8 @@ from kvorum import limits
 from kvorum.host_names import handing_over
 from kvorum.logging import Logger
 from kvorum.rpc.connection_limit import ConnectionLimit
-from kvorum.rpc.sockets import ListenError, ListeningSocket
+from kvorum.rpc.protocol import GrpcProtocol
+from kvorum.rpc.sockets import ANY_IPV4, ListenError, ListeningSocket
 from kvorum.tls.handshake_queue import HandshakeQueue, PendingHandshake, ServerTls
 from kvorum.urls import Url
 
@@ -94,6 +95,7 @@ class Listener:
         handshakes: int = limits.MAX_TLS_HANDSHAKES,
         handshake_seconds: float = limits.TLS_HANDSHAKE_SECONDS,
         reuse_port: bool = False,
+        only_grpc: bool = False,
     ) -> None:
         """Create a listener without sockets.
 
@@ -110,7 +112,9 @@ class Listener:
             handshakes: bound on connections in their TLS handshake.
             handshake_seconds: how long a handshake may take.
             reuse_port: ``--socket-reuse-port``.
+            only_grpc: whether HTTP/2 serves only gRPC with TLS, too.
         """
+        self.only_grpc: Final = only_grpc
         self.http1: Final = http1
         self.http2: Final = http2
         self.first_bytes_seconds: Final = first_bytes_seconds
@@ -142,10 +146,11 @@ class Listener:
         self._dropped_silent = 0
         self._accept_failures = 0
 
-    def bind(self, urls: Iterable[Url]) -> list[Url]:
+    def bind(self, urls: Sequence[Url]) -> list[Url]:
         """Bind every URL and listen. Returns the URLs as bound (port 0 replaced).
 
-        Two URLs with the same address, with and without TLS, share a socket, as in etcd.
+        Two URLs with the same address, with and without TLS, share a socket, as in etcd. 0.0.0.0 also serves
+        IPv6, unless another URL has an IPv6 address with the same port.
 
         Raises:
             ListenError: a URL cannot be bound. All sockets are closed then.
@@ -153,6 +158,7 @@ class Listener:
         bound: list[ListeningSocket] = []
         as_bound: list[Url] = []
         by_address: dict[str, ListeningSocket] = {}
+        ipv6_ports = {url.port for url in urls if not url.is_unix and ":" in url.host}
         try:
             for url in urls:
                 if url.secure and self._handshake_queue is None:
@@ -162,7 +168,8 @@ class Listener:
                     )
                 shared = by_address.get(url.address)
                 if shared is None:
-                    shared = ListeningSocket(url, reuse_port=self._reuse_port)
+                    only_ipv4 = not url.is_unix and url.host == ANY_IPV4 and url.port in ipv6_ports
+                    shared = ListeningSocket(url, reuse_port=self._reuse_port, only_ipv4=only_ipv4)
                     bound.append(shared)
                     by_address[shared.url.address] = shared
                 shared.secure = shared.secure or url.secure
@@ -325,6 +332,11 @@ class Listener:
         """Remove a connection that has chosen its protocol or was lost."""
         self._silent.pop(connection, None)
 
+    def open_http(self) -> asyncio.Protocol | None:
+        """Return the protocol for a request over HTTP/2, which counts as a connection. None: no room."""
+        has_room = self._bound.has_room(for_peers=self._for_peers)
+        return cast("asyncio.Protocol", self.http1.protocol()) if has_room else None
+
     def _drop_silent(self, connection: "ProtocolDetector") -> None:
         self._silent.pop(connection, None)
         self._dropped_silent += 1
@@ -394,6 +406,8 @@ class ProtocolDetector(asyncio.Protocol):
         listener.transport_ready(self)
         listener.protocol_chosen(self)
         chosen = server.protocol()
+        if isinstance(chosen, GrpcProtocol) and transport.get_extra_info("ssl_object") is not None:
+            chosen.open_http = None if listener.only_grpc else listener.open_http
         transport.set_protocol(chosen)
         chosen.connection_made(transport)
         if self._buffer:

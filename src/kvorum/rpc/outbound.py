@@ -255,6 +255,17 @@ class Outbound:
             return
         self._finish(stream, block)
 
+    def send_content(self, stream: Stream, content: bytes) -> None:
+        """Send bytes of an answer that is not gRPC, now or when windows and budget allow it."""
+        if stream.state != CLOSED and content:
+            outgoing = _queue_of(stream)
+            outgoing.chunks.append(content)
+            self._queue(stream, outgoing, len(content))
+
+    def end_content(self, stream: Stream) -> None:
+        """End such an answer without trailers. When all is sent, the stream gets ``aborted(NO_ERROR)``."""
+        self.send_trailers(stream, b"")
+
     def reset(self, stream: Stream, code: int) -> None:
         """Send RST_STREAM. The call is not notified."""
         if stream.state == CLOSED:
@@ -306,7 +317,11 @@ class Outbound:
             block = b"\x20" + block
             self.table_announced = True
         self.answers += 1
-        self._control(frames.frame(frames.HEADERS, flags, stream_id, block))
+        kind: int = frames.HEADERS
+        while len(block) > DEFAULT_MAX_FRAME_SIZE:
+            self._control(frames.frame(kind, flags & _END_STREAM, stream_id, block[:DEFAULT_MAX_FRAME_SIZE]))
+            kind, flags, block = frames.CONTINUATION, _END_HEADERS, block[DEFAULT_MAX_FRAME_SIZE:]
+        self._control(frames.frame(kind, flags, stream_id, block))
 
     def _refresh_send_budget(self) -> None:
         if self.paused:
@@ -367,11 +382,16 @@ class Outbound:
             stream.writable()
 
     def _finish(self, stream: Stream, trailers: bytes) -> None:
-        self._header_frame(stream.id, trailers, _END_HEADERS | _END_STREAM)
+        if trailers:
+            self._header_frame(stream.id, trailers, _END_HEADERS | _END_STREAM)
+        else:
+            self._control(frames.frame(frames.DATA, _END_STREAM, stream.id, b""))
         if stream.state == OPEN:
             self._control(frames.rst_stream_frame(stream.id, frames.NO_ERROR))
             self._remember_reset(stream.id)
         self._close(stream)
+        if not trailers:
+            stream.aborted(frames.NO_ERROR)
 
     def _close(self, stream: Stream) -> None:
         stream.state = CLOSED

@@ -14,7 +14,7 @@ wait in ``waiting``, and streams that want to write wait in ``writers``. ``flush
 import asyncio
 import socket
 import sys
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, cast, final
 
@@ -31,6 +31,7 @@ from kvorum.rpc.connection import (
     status_block,
 )
 from kvorum.rpc.http2 import Engine
+from kvorum.rpc.http_stream import HttpStream
 from kvorum.rpc.methods import GrpcOptions
 from kvorum.rpc.requests import Request
 from kvorum.rpc.sockets import end_sending
@@ -47,6 +48,8 @@ _FOREIGN_ORIGIN_BLOCK: Final = status_block(
     PERMISSION_DENIED, "the call comes from a web page whose origin is not allowed (see --cors)", True, 403
 )
 _TEMPLATE: Final = ResponseTemplate(RESPONSE_HEADER_BLOCK, OK_TRAILER_BLOCK, _OVERFLOW_BLOCK)
+_HTTP_PLAN: Final = CallPlan()
+"""The plan of all requests for HTTP routes."""
 _TIMER_GRAIN_SECONDS: Final = 0.002
 """Deadlines closer together than this are checked together."""
 _WRITERS_AT_ONCE: Final = 16
@@ -88,11 +91,14 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         "_unhandled_at",
         "_until",
         "_waking",
+        "open_http",
     )
 
     def __init__(self, server: "GrpcServer") -> None:
         super().__init__(server.call_counters, server.options.max_message_bytes)
         self._server = server
+        self.open_http: Callable[[], asyncio.Protocol | None] | None = None
+        """If set, it returns the protocol for a request that is not gRPC, or None if there are too many."""
         self._transport: asyncio.Transport | None = None
         self._reading = True
         self._unhandled = b""
@@ -137,6 +143,8 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             now,
         )
         self.engine.shared = self._server.unsent.shared
+        # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
+        self.engine.pings.is_enforced = self.open_http is None
         self.flush_soon()
         first_ping = options.keepalive_interval if options.keepalive_interval > 0 else NO_DEADLINE
         self._arm(now + min(options.handshake_seconds, options.unfinished_request_seconds, first_ping))
@@ -257,6 +265,8 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     def prepare(self, request: Request) -> None:
         """Work out what a header section asks for, once for all requests that repeat it."""
         plan = self._server.methods.plan(request)
+        if plan.refusal and self.open_http is not None and not _is_grpc(request):
+            plan = _HTTP_PLAN
         allows = self._server.allows_origin
         if plan.origin and allows is not None and not allows(plan.origin, request.authority or "", self):
             plan.unary_handler = plan.stream_handler = None
@@ -269,8 +279,12 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """Create the call for a new request, and set its deadline."""
         plan: CallPlan = request.plan
         call: UnaryCall | StreamCall
-        if plan.stream_handler is None:
+        if plan.unary_handler is not None or plan.refusal:
             call = UnaryCall(stream_id, request, send_window, self)
+        elif plan is _HTTP_PLAN:
+            assert self.open_http is not None, "as in `prepare`"
+            assert self._transport is not None, "it has received the request"
+            return HttpStream(stream_id, request, send_window, self, self._transport, self.open_http())
         else:
             call = StreamCall(stream_id, request, send_window, self, self._server.stream_reads)
         if plan.timeout < NO_DEADLINE:
@@ -512,6 +526,11 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._sweep_id = engine.last_id
         self._sweep_progress = engine.progress
         self._sweep_at = now + self._server.options.unfinished_request_seconds
+
+
+def _is_grpc(request: Request) -> bool:
+    """Return whether a request is for gRPC. Source: etcd ``server/embed/serve.go`` (grpcHandlerFunc)."""
+    return any(name == "content-type" and "application/grpc" in value for name, value in request.fields)
 
 
 def _address(name: Any) -> str:

@@ -8,12 +8,13 @@ import asyncio
 import errno
 import os
 import socket
-from collections.abc import Iterable, Sequence
-from typing import Any, Final, Protocol, final
+from collections.abc import Iterable
+from typing import Final, Protocol, final
 
 from kvorum import limits
 from kvorum.urls import Url, join_host_port
 
+ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 - only used if a URL asks for it
 _TCP_KEEPIDLE: Final[int] = getattr(socket, "TCP_KEEPIDLE", 0x10)
 """macOS calls it TCP_KEEPALIVE, which Python defines there since 3.10, with this number."""
 
@@ -26,7 +27,7 @@ class ListenError(OSError):
 class ListeningSocket:
     """One bound and listening socket."""
 
-    def __init__(self, url: Url, *, reuse_port: bool) -> None:
+    def __init__(self, url: Url, *, reuse_port: bool, only_ipv4: bool = False) -> None:
         self.secure = url.secure
         """Whether the socket serves TLS."""
         self.plain = not url.secure
@@ -37,7 +38,7 @@ class ListeningSocket:
             self._path: str | None = url.address
             self._inode = os.stat(url.address).st_ino
         else:
-            self.socket = _listen_tcp(url, reuse_port=reuse_port)
+            self.socket = listen_tcp(url.host, url.port, reuse_port=reuse_port, only_ipv4=only_ipv4)
             self.url = Url(url.scheme, join_host_port(url.host, self.socket.getsockname()[1]))
             self._path = None
 
@@ -92,16 +93,23 @@ def keep_alive(connection: socket.socket | None) -> None:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, limits.TCP_KEEPALIVE_SECONDS)
 
 
-def _listen_tcp(url: Url, *, reuse_port: bool) -> socket.socket:
-    host, port = url.host, url.port
+def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: bool = False) -> socket.socket:
+    """Return a listening socket that does not block. Raises ListenError.
+
+    As in Go, the hosts "", 0.0.0.0 and :: all mean IPv4 and IPv6, or only IPv4 on a machine without IPv6.
+    """
     if port.isdecimal() and int(port) > 0xFFFF:  # getaddrinfo would take the remainder
         raise ListenError(f"listen tcp: address {port}: invalid port")
     try:
         found = socket.getaddrinfo(host or None, port or 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except (socket.gaierror, UnicodeError):
         raise ListenError(f"listen tcp: lookup {host}: no such host") from None
-    family, _, _, _, address = _preferred(found, wildcard=not host)
+    family, _, _, _, address = next((one for one in found if one[0] == socket.AF_INET), found[0])
     label = join_host_port(str(address[0]), int(address[1])) if host else f":{port}"
+    if address[0] in (ANY_IPV4, "::"):
+        has_both = socket.has_dualstack_ipv6() and not only_ipv4
+        family, wildcard = (socket.AF_INET6, "::") if has_both else (socket.AF_INET, ANY_IPV4)
+        address = wildcard, int(address[1])
     try:
         listening = socket.socket(family, socket.SOCK_STREAM)
     except OSError as error:
@@ -112,7 +120,6 @@ def _listen_tcp(url: Url, *, reuse_port: bool) -> socket.socket:
         if reuse_port:
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
-            # The wildcard serves IPv4 as well, as in Go.
             listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0 if address[0] == "::" else 1)
         keep_alive(listening)
         listening.bind(address)
@@ -121,12 +128,6 @@ def _listen_tcp(url: Url, *, reuse_port: bool) -> socket.socket:
         listening.close()
         raise _listen_error("tcp", label, error) from None
     return listening
-
-
-def _preferred(found: Sequence[Any], *, wildcard: bool) -> Any:
-    """Return the address that Go would take: IPv4 for a host name, IPv6 (for both) without a host."""
-    family = socket.AF_INET6 if wildcard else socket.AF_INET
-    return next((one for one in found if one[0] == family), found[0])
 
 
 def _listen_unix(path: str) -> socket.socket:

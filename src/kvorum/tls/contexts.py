@@ -22,9 +22,8 @@ from kvorum.tls.names import check_cipher_suites, check_versions, set_cipher_sui
 if TYPE_CHECKING:
     from kvorum.tls.chains import Authorities
 
-ALPN: Final = ("http/1.1", "h2")
-"""In order of preference. Clients that support both (curl, browsers) want the HTTP API; gRPC clients offer
-only ``h2``."""
+ALPN: Final = ("h2", "http/1.1")
+"""In order of preference, as in etcd. A load balancer offers both, and needs ``h2`` for gRPC."""
 
 
 @final

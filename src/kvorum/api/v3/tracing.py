@@ -169,7 +169,8 @@ def _address(sockname: object) -> dict[str, Any]:
     """Return the attributes for the address that the client has called."""
     if not isinstance(sockname, tuple):  # a Unix socket
         return {}
-    return {"server.address": sockname[0], "server.port": sockname[1]}
+    host = sockname[0].removeprefix("::ffff:") if "." in sockname[0] else sockname[0]  # IPv4-mapped
+    return {"server.address": host, "server.port": sockname[1]}
 
 
 def _attributes(request: Message, fields: Mapping[str, str]) -> dict[str, Any]:
