@@ -150,6 +150,7 @@ class Member:
         self._serve()
         self._cluster_services.begin(self._ports.peer_http)
         self._ports.serve_peers()
+        self._ports.serve_metrics()
         await Publisher(self.config, self.node, self.node.cluster.id, self.failed, self.log).publish()
         join_check.finish()
         if self._recent is not None:

@@ -81,8 +81,8 @@ class Ports:
         self._security = security
         self._peers = self._listener(self.peer_http, self._peer_grpc, security.peers, for_peers=True)
         if config.listen_client_http_urls:  # then the other client ports only serve gRPC
-            self._clients = self._listener(HttpServer(log), self.grpc, security.clients)
-            self._http_clients = self._listener(self.http, GrpcServer(GrpcOptions()), security.clients)
+            self._clients = self._listener(HttpServer(log), self.grpc, security.clients, only_grpc=True)
+            self._http_clients = self._listener(self.http, GrpcServer(self.grpc.options), security.clients)
         else:
             self._clients = self._listener(self.http, self.grpc, security.clients)
         self._scrapers = self._listener(self.metrics_http, GrpcServer(GrpcOptions()), security.scrapers)
@@ -104,10 +104,16 @@ class Ports:
         assert self._peers is not None, "bound before"
         self._peers.start()
 
-    def serve_clients(self) -> None:
-        """Start answering clients and scrapers."""
-        assert self._clients is not None, "bound before"
+    def serve_metrics(self) -> None:
+        """Start answering scrapers and probes. They must see that a member without a quorum is alive."""
+        for url in self._metrics_urls:
+            self._log.info("serving metrics", address=str(url))
         assert self._scrapers is not None, "bound before"
+        self._scrapers.start()
+
+    def serve_clients(self) -> None:
+        """Start answering clients."""
+        assert self._clients is not None, "bound before"
         self._security.log_client_tls()
         for url in self.client_urls:
             if url.secure:
@@ -116,12 +122,9 @@ class Ports:
                 self._log.info(
                     "serving client traffic insecurely; this is strongly discouraged!", address=url.address
                 )
-        for url in self._metrics_urls:
-            self._log.info("serving metrics", address=str(url))
         self._clients.start()
         if self._http_clients is not None:
             self._http_clients.start()
-        self._scrapers.start()
 
     def serve_privately(self, url: Url) -> Listener:
         """Answer clients at a further Unix socket, without TLS. Raises ListenError."""
@@ -145,7 +148,13 @@ class Ports:
             await self._peers.shutdown(grace_seconds)
 
     def _listener(
-        self, http: HttpServer, grpc: GrpcServer, tls: ServerTls | None, *, for_peers: bool = False
+        self,
+        http: HttpServer,
+        grpc: GrpcServer,
+        tls: ServerTls | None,
+        *,
+        for_peers: bool = False,
+        only_grpc: bool = False,
     ) -> Listener:
         return Listener(
             self._log,
@@ -155,4 +164,5 @@ class Ports:
             bound=self.connection_limit,
             for_peers=for_peers,
             reuse_port=self._config.socket_reuse_port,
+            only_grpc=only_grpc,
         )

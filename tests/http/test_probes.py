@@ -1,0 +1,39 @@
+"""The metrics port of a member that starts without a quorum."""
+
+import pytest
+
+from tests.proxy.support import ask
+from tests.support.ports import free_port
+from tests.support.process import Member, etcd37, kvorum
+
+WITHOUT_A_QUORUM = {
+    "/livez": (200, b"ok\n"),
+    "/metrics": (200, b"etcd_server_has_leader 0"),
+    "/health": (503, b"RAFT NO LEADER"),
+    "/health?exclude=NOSPACE&serializable=true": (200, b'"health":"true"'),
+    "/readyz?exclude=linearizable_read": (200, b"ok\n"),
+    "/readyz": (503, b"[-]linearizable_read failed"),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("program", [kvorum, etcd37])
+def test_a_member_that_waits_for_a_quorum_is_alive_but_not_ready(program, tmp_path):
+    url = f"http://127.0.0.1:{free_port()}"
+    first = Member(program(), tmp_path / "a", name="a", flags=[f"--listen-metrics-urls={url}"])
+    second = Member(program(), tmp_path / "b", name="b")
+    first.initial_cluster = second.initial_cluster = f"a={first.peer_url},b={second.peer_url}"
+    with first.start(wait=False):
+        first.wait_log("added member")
+        first.wait_log("serving metrics")
+        for path, (expected, text) in WITHOUT_A_QUORUM.items():
+            status, body, _ = ask(url + path, timeout=60)
+            assert (status, text in body) == (expected, True), (path, body)
+        with second:
+            first.wait_ready()
+            assert ask(f"{url}/readyz", timeout=60)[0] == 200
+            first.kill()
+            second.kill()
+        first.start(wait=False).wait_log("serving metrics")
+        assert ask(f"{url}/livez", timeout=60)[0] == 200
+        first.kill()
