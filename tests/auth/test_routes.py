@@ -32,7 +32,7 @@ CALLERS: Final = ("", "nothing", "root")
 # One column per state in STATES, with one sign per caller in CALLERS: "+" is accepted, "-" is rejected.
 OPEN: Final = "+++ +++ +++"
 MEMBERS: Final = "--+ --+ --+"
-V2_ROOT: Final = "+++ --+ --+"
+V2_ROOT: Final = "--+ --+ --+"
 V2_KEYS: Final = V2_ROOT
 V3_ROOT: Final = "--+ +++ --+"
 V3_KEYS: Final = V3_ROOT
