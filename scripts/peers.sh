@@ -39,6 +39,7 @@ etcdctl etcd-client
 git git
 h2load nghttp2-client
 haproxy haproxy
+ip iproute2
 java default-jdk-headless
 nginx nginx-light
 node nodejs
