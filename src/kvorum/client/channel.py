@@ -60,6 +60,7 @@ class _Endpoint:
         self.failures = 0
         self.retry_at = 0.0
         """When to connect again (loop time)."""
+        self.opened_at = 0.0
         self.avoid_until = 0.0
         """Until when other members are preferred."""
         self.problem = ""
@@ -408,7 +409,11 @@ class MemberPool:
         return self._others.setdefault(address, _Endpoint(address))
 
     def _connect_soon(self, endpoint: _Endpoint, now: float) -> None:
-        """Start to connect to an endpoint, unless that has just failed."""
+        """Start to connect to an endpoint, unless that has just failed, or the server has hung up at once."""
+        former = endpoint.connection
+        if former is not None and former.engine.draining and not former.engine.seen_answer:
+            endpoint.retry_at = max(endpoint.retry_at, endpoint.opened_at + limits.FIRST_RETRY_SECONDS)
+            endpoint.problem = endpoint.problem or former.engine.failure
         if endpoint.connecting is None and endpoint.retry_at <= now and not self._closed:
             task = self.loop.create_task(self._open(endpoint))
             if not task.done():  # an eager task may have failed already
@@ -421,6 +426,7 @@ class MemberPool:
             if former is not None:  # it is full or silent, or the member stops. Its watches continue.
                 former.retire()
                 self._keep(former)
+            endpoint.opened_at = self.loop.time()
             endpoint.failures = 0
             endpoint.problem = ""
             endpoint.wrong_tls = False

@@ -134,8 +134,8 @@ class ClientEngine:
     __slots__ = (
         "_block", "_block_flags", "_block_stream", "_blocks", "_blocks_version", "_buffer", "_decoder",
         "_needed", "_next_id", "_received", "_table_announced", "calls", "draining", "failure", "frame_size",
-        "initial_window", "max_calls", "out", "paused", "resets", "seen_settings", "send_window", "sendable",
-        "streams", "waiting",
+        "initial_window", "max_calls", "out", "paused", "resets", "seen_answer", "seen_settings",
+        "send_window", "sendable", "streams", "waiting",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -143,6 +143,7 @@ class ClientEngine:
         self.waiting: Final[deque[tuple[ClientCall, bytes, bytes | None]]] = deque()
         self.out: Final[list[bytes | memoryview]] = []
         self.seen_settings = False
+        self.seen_answer = False
         self.draining = False
         self.failure = ""
         self.streams = 0
@@ -518,6 +519,7 @@ class ClientEngine:
 
         Blocks that do not change the HPACK table mean the same until it changes, so their result is cached.
         """
+        self.seen_answer = True
         ended = bool(flags & _END_STREAM)
         if self.resets and not ended:
             self.resets -= 1
