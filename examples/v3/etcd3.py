@@ -1,18 +1,23 @@
-"""A small client of the v3 API, built on grpcio and the messages in the ``kvorum`` package.
+"""A small client of the v3 API. It sends the messages in the ``kvorum`` package as JSON over HTTP.
 
-It needs ``pip install grpcio``. A program of your own can use ``kvorum.client``, which needs nothing else.
+It shows each request that a recipe needs. A program of your own can use ``kvorum.client``.
 """
 
 import argparse
 import contextlib
-import queue
+import http.client
+import json
 import threading
 import time
 
-import grpc
+from google.protobuf import json_format
 
 from kvorum.proto import kv_pb2, v3election_pb2, v3lock_pb2
 from kvorum.proto import rpc_pb2 as pb
+
+
+class CallError(Exception):
+    """The member has refused a call, or cannot be reached."""
 
 
 class CompactedError(Exception):
@@ -20,26 +25,36 @@ class CompactedError(Exception):
 
 
 class Etcd:
-    """A connection to one member. Keys and values are text."""
+    """A client of one member. Keys and values are text."""
 
     def __init__(self, endpoint):
         self.endpoint = endpoint
-        self._channel = grpc.insecure_channel(endpoint)
 
-    def call(self, method, request, response, wait=False):
-        stub = self._channel.unary_unary(
-            f"/{method}",
-            request_serializer=type(request).SerializeToString,
-            response_deserializer=response.FromString,
-        )
-        return stub(request, timeout=None if wait else 10)
+    def stream(self, path, request, response, timeout=None):
+        """Yield the answers to a request. Each one is a line. Raises CallError."""
+        body = json_format.MessageToJson(request, preserving_proto_field_name=True)
+        try:
+            with contextlib.closing(http.client.HTTPConnection(self.endpoint, timeout=timeout)) as connection:
+                connection.request("POST", f"/v3/{path}", body)
+                lines = connection.getresponse()
+                for answer in map(json.loads, lines):
+                    if lines.status != 200 or "error" in answer:
+                        raise CallError(answer)
+                    fields = answer.get("result", answer)
+                    yield json_format.ParseDict(fields, response(), ignore_unknown_fields=True)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            raise CallError(error) from error
+        raise CallError("the member has ended the call")
+
+    def call(self, path, request, response, timeout=10):
+        return next(self.stream(path, request, response, timeout))
 
     def put(self, key, value, lease=0):
         request = pb.PutRequest(key=key.encode(), value=value.encode(), lease=lease)
-        return self.call("etcdserverpb.KV/Put", request, pb.PutResponse).header.revision
+        return self.call("kv/put", request, pb.PutResponse).header.revision
 
     def get(self, key):
-        answer = self.call("etcdserverpb.KV/Range", pb.RangeRequest(key=key.encode()), pb.RangeResponse)
+        answer = self.call("kv/range", pb.RangeRequest(key=key.encode()), pb.RangeResponse)
         return next(iter(answer.kvs), None)
 
     def list(self, prefix):
@@ -47,17 +62,17 @@ class Etcd:
         request = pb.RangeRequest(
             key=prefix.encode(), range_end=end_of(prefix), sort_target="CREATE", sort_order="ASCEND"
         )
-        answer = self.call("etcdserverpb.KV/Range", request, pb.RangeResponse)
+        answer = self.call("kv/range", request, pb.RangeResponse)
         return list(answer.kvs), answer.header.revision + 1
 
     def delete(self, key):
         request = pb.DeleteRangeRequest(key=key.encode())
-        self.call("etcdserverpb.KV/DeleteRange", request, pb.DeleteRangeResponse)
+        self.call("kv/deleterange", request, pb.DeleteRangeResponse)
 
     def txn(self, compare, *operations):
         """Do the operations if the comparison holds. Return whether it did, and the revision."""
         request = pb.TxnRequest(compare=[compare], success=operations)
-        answer = self.call("etcdserverpb.KV/Txn", request, pb.TxnResponse)
+        answer = self.call("kv/txn", request, pb.TxnResponse)
         return answer.succeeded, answer.header.revision
 
     def create(self, key, value, lease):
@@ -69,9 +84,7 @@ class Etcd:
     def lease(self, ttl):
         """Return a lease of ``ttl`` seconds that a thread renews while this process lives."""
         asked_at = time.monotonic()
-        answer = self.call(
-            "etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=ttl), pb.LeaseGrantResponse
-        )
+        answer = self.call("lease/grant", pb.LeaseGrantRequest(TTL=ttl), pb.LeaseGrantResponse)
         return Lease(self, answer.ID, ttl, asked_at)
 
     def watch(self, prefix, revision):
@@ -80,25 +93,17 @@ class Etcd:
             create = pb.WatchCreateRequest(
                 key=prefix.encode(), range_end=end_of(prefix), start_revision=revision
             )
-            requests = queue.SimpleQueue()
-            requests.put(pb.WatchRequest(create_request=create))
-            stub = self._channel.stream_stream(
-                "/etcdserverpb.Watch/Watch",
-                request_serializer=pb.WatchRequest.SerializeToString,
-                response_deserializer=pb.WatchResponse.FromString,
-            )
-            call = stub(iter(requests.get, None))
             try:
-                for response in call:
+                for response in self.stream(
+                    "watch", pb.WatchRequest(create_request=create), pb.WatchResponse
+                ):
                     if response.compact_revision:
                         raise CompactedError(response.compact_revision)
-                    yield from response.events
-                    revision = max(revision, response.header.revision + 1)
-            except grpc.RpcError:
+                    for event in response.events:
+                        yield event
+                        revision = event.kv.mod_revision + 1
+            except CallError:
                 time.sleep(0.1)  # the member is away; continue from the last revision
-            finally:
-                call.cancel()
-                requests.put(None)
 
 
 class Lease:
@@ -118,7 +123,7 @@ class Lease:
     def _run(self):
         while not self._stop.wait(self.ttl / 4):
             now = time.monotonic()
-            with contextlib.suppress(grpc.RpcError):
+            with contextlib.suppress(CallError):
                 self._good_until = now + self._renew()
             if self.is_lost():
                 self.lost.set()
@@ -129,19 +134,15 @@ class Lease:
         return time.monotonic() >= self._good_until
 
     def _renew(self):
-        stub = self.etcd._channel.stream_stream(
-            "/etcdserverpb.Lease/LeaseKeepAlive",
-            request_serializer=pb.LeaseKeepAliveRequest.SerializeToString,
-            response_deserializer=pb.LeaseKeepAliveResponse.FromString,
-        )
-        return next(stub(iter([pb.LeaseKeepAliveRequest(ID=self.id)]), timeout=self.ttl)).TTL
+        request = pb.LeaseKeepAliveRequest(ID=self.id)
+        return self.etcd.call("lease/keepalive", request, pb.LeaseKeepAliveResponse, self.ttl).TTL
 
     def end(self):
         """Revoke the lease, which deletes its keys."""
         self._stop.set()
         request = pb.LeaseRevokeRequest(ID=self.id)
-        with contextlib.suppress(grpc.RpcError):
-            self.etcd.call("etcdserverpb.Lease/LeaseRevoke", request, pb.LeaseRevokeResponse)
+        with contextlib.suppress(CallError):
+            self.etcd.call("lease/revoke", request, pb.LeaseRevokeResponse)
 
 
 def is_delete(event):
@@ -160,25 +161,25 @@ def end_of(prefix):
 def lock(etcd, name, lease):
     """Wait for a lock of the Lock service. Return the key that holds it."""
     request = v3lock_pb2.LockRequest(name=name.encode(), lease=lease.id)
-    return etcd.call("v3lockpb.Lock/Lock", request, v3lock_pb2.LockResponse, wait=True).key.decode()
+    return etcd.call("lock/lock", request, v3lock_pb2.LockResponse, timeout=None).key.decode()
 
 
 def campaign(etcd, name, value, lease):
     """Wait until the Election service elects this candidate. The revision is its term."""
     request = v3election_pb2.CampaignRequest(name=name.encode(), value=value.encode(), lease=lease.id)
-    answer = etcd.call("v3electionpb.Election/Campaign", request, v3election_pb2.CampaignResponse, wait=True)
+    answer = etcd.call("election/campaign", request, v3election_pb2.CampaignResponse, timeout=None)
     return answer.leader.rev
 
 
 def leaders(etcd, name):
     """Yield the current leader, then each new one."""
-    stub = etcd._channel.unary_stream(
-        "/v3electionpb.Election/Observe",
-        request_serializer=v3election_pb2.LeaderRequest.SerializeToString,
-        response_deserializer=v3election_pb2.LeaderResponse.FromString,
-    )
-    for answer in stub(v3election_pb2.LeaderRequest(name=name.encode()), wait_for_ready=True):
-        yield answer.kv
+    request = v3election_pb2.LeaderRequest(name=name.encode())
+    while True:
+        try:
+            for answer in etcd.stream("election/observe", request, v3election_pb2.LeaderResponse):
+                yield answer.kv
+        except CallError:
+            time.sleep(0.1)  # the member is away
 
 
 def say(*words):

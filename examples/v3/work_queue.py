@@ -58,7 +58,7 @@ def claim(etcd, queue, name, job, lease):
     missing = pb.Compare(key=key.encode(), target="CREATE", result="EQUAL", create_revision=0)
     put = pb.RequestOp(request_put=pb.PutRequest(key=key.encode(), value=name.encode(), lease=lease.id))
     request = pb.TxnRequest(compare=[there, missing], success=[put])
-    answer = etcd.call("etcdserverpb.KV/Txn", request, pb.TxnResponse)
+    answer = etcd.call("kv/txn", request, pb.TxnResponse)
     if not answer.succeeded:
         return False
     value = job.value.decode()

@@ -1,12 +1,14 @@
-"""A member with the default flags needs only the packages of ``pip install kvorum``."""
+"""``pip install kvorum`` brings the packages of all flags and examples. A member imports them late."""
 
-import subprocess
+import ast
+import re
 import sys
+import tomllib
+from importlib.metadata import packages_distributions
 from pathlib import Path
 from typing import Final
 
-import pytest
-
+from tests.docs.pages import ROOT
 from tests.support.client import Client
 from tests.support.process import Member, Program
 
@@ -16,7 +18,6 @@ for name in ("cryptography", "dns", "jwt", "yaml"):
     sys.modules[name] = None
 """
 MEMBER: Final = HIDE + "from kvorum.main import main; sys.exit(main())"
-KVORUMCTL: Final = HIDE + "from kvorum.ctl.main import main; sys.exit(main())"
 
 
 def test_a_member_with_the_default_flags(tmp_path: Path) -> None:
@@ -29,35 +30,25 @@ def test_a_member_with_the_default_flags(tmp_path: Path) -> None:
         member.close()
 
 
-@pytest.mark.parametrize(
-    ("program", "flags", "uses"),
-    [
-        (MEMBER, "--config-file etcd.yml", "configuration files need"),
-        (MEMBER, "--discovery-srv example.invalid", "DNS discovery needs"),
-        (MEMBER, "--auth-token jwt,sign-method=RS256,pub-key=a", "signed tokens need"),
-        (MEMBER, "--auto-tls --listen-client-urls https://127.0.0.1:0", "TLS and signed tokens need"),
-        (KVORUMCTL, "get a --discovery-srv example.invalid", "DNS discovery needs"),
-    ],
-)
-def test_the_error_says_what_to_install(program: str, flags: str, uses: str, tmp_path: Path) -> None:
-    (tmp_path / "etcd.yml").write_text("name: other\n")
-    command = [sys.executable, "-c", program, *flags.split()]
-    if "--listen-client-urls" in flags:
-        command += ["--advertise-client-urls", "https://127.0.0.1:0"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 1
-    assert f"{uses} more packages: pip install 'kvorum[full]'" in done.stderr.splitlines()[-1]
-    assert "Traceback" not in done.stderr
+def imports_of(path):
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            yield from (alias.name.partition(".")[0] for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield node.module.partition(".")[0]
 
 
-IN_LOOP: Final = """
-import asyncio
-from kvorum.embed import LoopMember
-asyncio.run(LoopMember(auto_tls=True, listen_client_urls="https://127.0.0.1:0").start())
-"""
-
-
-def test_a_member_in_the_loop_says_what_to_install() -> None:
-    command = [sys.executable, "-c", HIDE + IN_LOOP]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert done.stderr.endswith("need more packages: pip install 'kvorum[full]'\n")
+def test_a_plain_install_has_all_that_the_source_and_the_examples_import():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    required = {re.split("[><=]", requirement)[0].lower() for requirement in project["dependencies"]}
+    installed = {
+        name
+        for name, packages in packages_distributions().items()
+        if required & set(map(str.lower, packages))
+    }
+    examples = list(ROOT.glob("examples/v[23]/*.py"))
+    imported = {name for path in (*examples, *ROOT.glob("src/**/*.py")) for name in imports_of(path)}
+    others = imported - installed - sys.stdlib_module_names - {path.stem for path in examples}
+    # Only tracing, the pytest plugin and the type checker need more.
+    assert others == {"kvorum", "opentelemetry", "pytest", "pytest_asyncio", "mypy_extensions"}
+    assert project["optional-dependencies"]["full"] == []
