@@ -8,7 +8,7 @@ behaviour: etcd ``server/auth/jwt.go``, ``options.go``.
 """
 
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, final
 
@@ -65,11 +65,13 @@ class JwtKeys:
         return f"JwtKeys({self.method})"
 
 
-def make_keys(method: str, public_pem: bytes, private_pem: bytes) -> JwtKeys:
+def make_keys(
+    method: str, public_pem: bytes, private_pem: bytes, paths: Sequence[str] = ("pub-key", "priv-key")
+) -> JwtKeys:
     """Return the keys of a signature method from the contents of the key files.
 
     One of the two files may be empty. The HS methods use the content of the private key's file, which need
-    not be PEM.
+    not be PEM. ``paths`` are for errors.
 
     Raises:
         TokenOptionsError: the method is unknown, or a key is missing, invalid, of another kind, or does not
@@ -82,8 +84,10 @@ def make_keys(method: str, public_pem: bytes, private_pem: bytes) -> JwtKeys:
         if not private_pem:
             raise TokenOptionsError("auth: missing key data")
         return _tested(JwtKeys(method, private_pem, private_pem))
-    private: Any = _load(serialization.load_pem_private_key, private_pem, None) if private_pem else None
-    public: Any = _load(_load_public, public_pem) if public_pem else None
+    private: Any = (
+        _load(paths[1], serialization.load_pem_private_key, private_pem, None) if private_pem else None
+    )
+    public: Any = _load(paths[0], _load_public, public_pem) if public_pem else None
     _check_kind(method, private, public)
     if private is None:
         verifying = public
@@ -122,11 +126,11 @@ def _check_kind(method: str, private: object, public: object) -> None:
         raise TokenOptionsError(f"auth: the public key cannot be used for {method}")
 
 
-def _load(load: Callable[..., Any], *arguments: Any) -> Any:
+def _load(path: str, load: Callable[..., Any], *arguments: Any) -> Any:
     try:
         return load(*arguments)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise TokenOptionsError("auth: a key file has no valid PEM key") from None
+        raise TokenOptionsError(f"auth: a key file has no valid PEM key: {path}") from None
 
 
 def _load_public(pem: bytes) -> Any:

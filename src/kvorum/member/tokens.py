@@ -19,6 +19,7 @@ from kvorum import limits
 from kvorum.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
 from kvorum.logging import Logger
 from kvorum.regular_files import read_file
+from kvorum.tls.pem import blocks_of, text_of
 
 if TYPE_CHECKING:
     from kvorum.auth.jwt_tokens import JwtKeys, JwtTokens
@@ -91,7 +92,10 @@ class Tokens:
         public, private = (
             read_file(self._options[name]) if self._options.get(name) else b"" for name in _NAMES
         )
-        keys = make_keys(self._options.get("sign-method", ""), public, private)
+        method = self._options.get("sign-method", "")
+        if not method.startswith("HS"):  # there, each byte of the file is part of the secret
+            public, private = (text_of(blocks_of(data)) or data for data in (public, private))
+        keys = make_keys(method, public, private, [self._options.get(name, "") for name in _NAMES])
         if keys.weak:
             self._log.warn("the JWT key is shorter than its algorithm requires", method=keys.method)
         return keys
