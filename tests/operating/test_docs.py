@@ -16,7 +16,7 @@ from tests.support.process import distro_binary
 
 pytestmark = pytest.mark.slow
 
-PAGES: Final = ("bootstrap", "replace", "move", "rebuild", "migrate", "proxy", "copy")
+PAGES: Final = ("bootstrap", "replace", "move", "rebuild", "migrate", "proxy", "copy", "tls")
 _PORTS: Final = re.compile(r"\b[2345]?23(?:79|80)\b")
 """The ports in the pages: 2379 and 2380, and those of the second, third and fourth member."""
 
