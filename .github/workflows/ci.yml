@@ -13,10 +13,21 @@ jobs:
   test:
     runs-on: ubuntu-latest
     # Debian 12 has etcd 3.4.23, which the tests of the v2 API compare Kvorum with.
-    container: python:3.11-bookworm
+    container:
+      image: python:3.11-bookworm
+      # The tests of deploy/ create private networks and mounts.
+      options: --privileged
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade test runs an earlier release from the history.
+          fetch-depth: 0
+      # `make peers` builds etcd 3.6 and 3.7.
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache: false
       # The checkout belongs to another user than the container's, and some tests clone it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
