@@ -1,4 +1,4 @@
-# An image with kvorum, kvorumctl and kvorumutl, which runs as an unprivileged user. Build it in the repository's root:
+# An image with kvorum, kvorumctl and kvorumutl, also under etcd's names. Build it in the repository's root:
 #   docker build -f deploy/Dockerfile -t kvorum .
 FROM python:3.12-slim AS build
 RUN apt-get update
@@ -12,8 +12,12 @@ RUN make install INTO=/opt/kvorum
 FROM python:3.12-slim
 COPY --from=build /opt/kvorum /opt/kvorum
 RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum
-ENV PATH=/opt/kvorum/bin:$PATH ETCD_DATA_DIR=/var/lib/kvorum/data
-USER 10001
+COPY deploy/entrypoint.sh /usr/local/sbin/kvorum
+RUN for suffix in "" ctl utl; do ln -s /opt/kvorum/bin/kvorum$suffix /usr/local/bin/etcd$suffix; done
+ENV PATH=/usr/local/sbin:/opt/kvorum/bin:$PATH
+# kubeadm's files belong to root. For its manifest, build with --build-arg RUN_AS=0.
+ARG RUN_AS=10001
+USER $RUN_AS
 WORKDIR /var/lib/kvorum
 VOLUME /var/lib/kvorum
 # Port 2379 is for clients. Until you enable users or require certificates, every client that reaches it can read and
@@ -25,4 +29,3 @@ LABEL org.opencontainers.image.title="Kvorum" \
       org.opencontainers.image.licenses="Apache-2.0"
 HEALTHCHECK --interval=10s --timeout=6s --start-period=30s CMD ["kvorumctl", "endpoint", "health"]
 ENTRYPOINT ["kvorum"]
-CMD ["--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]

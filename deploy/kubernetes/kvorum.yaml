@@ -107,21 +107,24 @@ spec:
             - --initial-cluster=kvorum-0=http://kvorum-0.$(PEERS):2380,kvorum-1=http://kvorum-1.$(PEERS):2380,kvorum-2=http://kvorum-2.$(PEERS):2380
             - --initial-cluster-token=kvorum
             - --initial-cluster-state=new
+            # For the probes. The client port does not answer before the member has found a quorum.
+            - --listen-metrics-urls=http://0.0.0.0:2381
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
           startupProbe:
-            httpGet: {path: /livez, port: client}
+            httpGet: {path: /livez, port: metrics}
             periodSeconds: 5
-            # A returning member may have to receive the whole database before it is ready.
+            # A member opens its database and reads its log before it answers.
             failureThreshold: 120
           livenessProbe:
-            httpGet: {path: /livez, port: client}
+            httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: client}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

@@ -1,8 +1,10 @@
-# A patch for kvorum.yaml (see kustomization.yaml). It encrypts every connection, and requires certificates of one
-# authority from members and clients. Once users are enabled, the common name of a client's certificate is its user.
+# A patch for kvorum.yaml (see kustomization.yaml). It encrypts every connection, and requires certificates from members
+# and clients. Once users are enabled, the common name of a client's certificate is its user.
 #
-# It needs the secret kvorum-tls with tls.crt, tls.key and ca.crt, as cert-manager creates it. The certificate must be
-# valid for servers and clients, and for the names localhost, kvorum, *.kvorum-peers and the service's full names.
+# It needs two secrets with tls.crt, tls.key and ca.crt, as cert-manager creates them:
+# - kvorum-tls, for the names localhost, kvorum, *.kvorum-peers and the service's full names. Its CA signs the clients.
+# - kvorum-peer-tls, for servers and clients with the name *.kvorum-peers, and with the common name kvorum-peer.
+#   Give it a CA of its own: a peer can read and write all keys.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -26,26 +28,25 @@ spec:
             - --key-file=/etc/kvorum/tls/tls.key
             - --trusted-ca-file=/etc/kvorum/tls/ca.crt
             - --client-cert-auth
-            - --peer-cert-file=/etc/kvorum/tls/tls.crt
-            - --peer-key-file=/etc/kvorum/tls/tls.key
-            - --peer-trusted-ca-file=/etc/kvorum/tls/ca.crt
+            - --peer-cert-file=/etc/kvorum/peer-tls/tls.crt
+            - --peer-key-file=/etc/kvorum/peer-tls/tls.key
+            - --peer-trusted-ca-file=/etc/kvorum/peer-tls/ca.crt
             - --peer-client-cert-auth
+            # This keeps clients out even if one CA signs both secrets.
+            - --peer-cert-allowed-cn=kvorum-peer
             # Pods get new addresses, so certificates cannot contain them.
-            - --experimental-peer-skip-client-san-verification
+            - --peer-skip-client-san-verification
             # The kubelet has no certificate, so it checks the member's health here.
             - --listen-metrics-urls=http://0.0.0.0:2381
-          ports:
-            - {name: metrics, containerPort: 2381}
-          startupProbe:
-            httpGet: {path: /livez, port: metrics}
-          livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
           volumeMounts:
             - {name: tls, mountPath: /etc/kvorum/tls, readOnly: true}
+            - {name: peer-tls, mountPath: /etc/kvorum/peer-tls, readOnly: true}
       volumes:
         - name: tls
           secret:
             secretName: kvorum-tls
+            defaultMode: 0440
+        - name: peer-tls
+          secret:
+            secretName: kvorum-peer-tls
             defaultMode: 0440

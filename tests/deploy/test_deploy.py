@@ -1,4 +1,4 @@
-"""What is in deploy/ parses, agrees with itself, and starts: as far as that can be seen without a cluster."""
+"""What is in deploy/ parses, agrees with itself, and builds. ``test_clusters.py`` runs it."""
 
 import configparser
 import json
@@ -10,26 +10,15 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any, Final
 
 import pytest
-import yaml
 
 from kvorum.config_sources import load
 from kvorum.logging import Logger
+from tests.deploy.files import DEPLOY, ROOT, documents, instructions, with_tls
 from tests.support.ports import free_port
 from tests.support.process import clean_environment
 from tests.support.waiting import wait_until
-
-ROOT: Final = Path(__file__).parents[2]
-DEPLOY: Final = ROOT / "deploy"
-
-
-def instructions() -> list[tuple[str, str]]:
-    """The Dockerfile's instructions and their arguments."""
-    text = re.sub(r"\\\n", " ", (DEPLOY / "Dockerfile").read_text())
-    lines = [line for line in text.splitlines() if line.strip() and not line.startswith("#")]
-    return [(word, rest.strip()) for word, _, rest in (line.partition(" ") for line in lines)]
 
 
 def copy(source: Path, target: Path) -> None:
@@ -60,7 +49,7 @@ def test_the_steps_of_the_image(tmp_path: Path) -> None:
                 subprocess.run(shlex.split(command), cwd=build, env=variables, check=True)
     entry = json.loads(dict(steps)["ENTRYPOINT"])
     client = free_port()
-    flags = [flag.replace("2379", str(client)) for flag in json.loads(dict(steps)["CMD"])]
+    flags = [f"--{kind}-client-urls=http://127.0.0.1:{client}" for kind in ("listen", "advertise")]
     peer = f"http://127.0.0.1:{free_port()}"
     extra = [
         f"--listen-peer-urls={peer}",
@@ -142,11 +131,6 @@ def test_units_parse_and_say_when_they_are_ready(tmp_path: Path) -> None:
                 started.wait(20)
 
 
-def documents() -> dict[tuple[str, str], Any]:
-    found = list(yaml.safe_load_all((DEPLOY / "kubernetes" / "kvorum.yaml").read_text()))
-    return {(one["kind"], one["metadata"]["name"]): one for one in found}
-
-
 def test_the_stateful_set_agrees_with_itself() -> None:
     found = documents()
     stateful = found["StatefulSet", "kvorum"]["spec"]
@@ -167,7 +151,9 @@ def test_the_stateful_set_agrees_with_itself() -> None:
     mounts = {mount["name"] for mount in container["volumeMounts"]}
     volumes = {claim["metadata"]["name"] for claim in stateful["volumeClaimTemplates"]}
     assert mounts == volumes | {volume["name"] for volume in stateful["template"]["spec"]["volumes"]}
-    uid = next(rest for word, rest in instructions() if word == "USER")
+    image = dict(instructions())
+    name, uid = image["ARG"].split("=")
+    assert image["USER"] == f"${name}"
     assert int(uid) == stateful["template"]["spec"]["securityContext"]["runAsUser"]
 
 
@@ -179,27 +165,6 @@ def test_only_members_reach_the_peer_port() -> None:
         if {"port": "peer"} in rule["ports"]:
             assert rule["from"] == [{"podSelector": {"matchLabels": labels}}]
     assert found["StatefulSet", "kvorum"]["spec"]["template"]["spec"]["automountServiceAccountToken"] is False
-
-
-def patched(base: Any, patch: Any) -> Any:
-    """A strategic merge, as far as the patch needs it: lists of named things are merged by their names."""
-    if isinstance(base, dict) and isinstance(patch, dict):
-        return base | {name: patched(base.get(name), value) for name, value in patch.items()}
-    if isinstance(base, list) and all(isinstance(item, dict) for item in (*base, *patch)):
-        known = {item["name"]: item for item in base}
-        return list(
-            (known | {item["name"]: patched(known.get(item["name"]), item) for item in patch}).values()
-        )
-    return patch
-
-
-def with_tls() -> Any:
-    """The StatefulSet as ``kubectl apply -k`` makes it."""
-    folder = DEPLOY / "kubernetes"
-    kustomization = yaml.safe_load((folder / "kustomization.yaml").read_text())
-    assert kustomization["resources"] == ["kvorum.yaml"]
-    (patch,) = kustomization["patches"]
-    return patched(documents()["StatefulSet", "kvorum"], yaml.safe_load((folder / patch["path"]).read_text()))
 
 
 @pytest.mark.parametrize("tls", [False, True])
@@ -224,7 +189,10 @@ def test_each_pod_is_a_member_of_the_same_cluster(tls: bool) -> None:
         assert {url.secure for url in (*urls, *config.advertise_peer_urls)} == {tls}
         if tls:
             files = {config.cert_file, config.key_file, config.trusted_ca_file, config.peer_cert_file}
-            assert {str(Path(one).parent) for one in files} == {container["volumeMounts"][-1]["mountPath"]}
+            assert {str(Path(one).parent) for one in files} == {
+                one["mountPath"] for one in container["volumeMounts"][-2:]
+            }
+            assert config.trusted_ca_file != config.peer_trusted_ca_file
             assert config.client_cert_auth
             assert config.peer_client_cert_auth
         (mount,) = (one["mountPath"] for one in container["volumeMounts"] if one["name"] == "data")
