@@ -355,14 +355,7 @@ class Member:
         if self._tokens is not None:
             self._tokens.start()
         gate = Gate(node, self.log, by_certificate=bool(config.value("client-cert-auth")))
-        v2: V2Api | None = None
-        if config.enable_v2:
-            peers, call_soon = self._transport.connections.metrics, asyncio.get_running_loop().call_soon
-            explicit = config.is_given("enable-v2")
-            v2 = V2Api(
-                node, self.log, config.name, call_soon, peers, self._passwords, gate, is_explicit=explicit
-            )
-            v2.install(http, config.max_request_bytes)
+        v2 = self._install_v2(gate) if config.enable_v2 else None
         self._streams = install_services(
             grpc,
             node,
@@ -413,6 +406,13 @@ class Member:
         for server in (http, self._ports.metrics_http):
             health.install(server)
             install_metrics(server, metrics.render)
+
+    def _install_v2(self, gate: Gate) -> V2Api:
+        node, config, explicit = self.node, self.config, self.config.is_given("enable-v2")
+        peers, call_soon = self._transport.connections.metrics, asyncio.get_running_loop().call_soon
+        v2 = V2Api(node, self.log, config.name, call_soon, peers, self._passwords, gate, is_explicit=explicit)
+        v2.install(self._ports.http, config.max_request_bytes)
+        return v2
 
     def _report_calls(self, grpc: GrpcServer) -> CallReports:
         """Begin to log slow calls. All methods must be registered."""
