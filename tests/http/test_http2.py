@@ -73,6 +73,17 @@ def test_a_body_may_have_the_size_that_its_route_allows(start, is_declared):
     assert_all_is_freed(server, client)
 
 
+def test_a_refused_client_may_end_its_body_early(start, monkeypatch):
+    """curl does so, and would lose the answer after a reset."""
+    monkeypatch.setattr("kvorum.limits.HTTP1_LINGER_SECONDS", 3600)
+    server, client = start()
+    answer = client.begin("POST", "/echo", [("content-length", "9000000")], end=False)
+    client.until(lambda: answer.body)
+    client.h2.end_stream(answer.stream)
+    assert_all_is_freed(server, client)
+    assert (answer.statuses, answer.is_complete, answer.reset) == ([413], True, None)
+
+
 def test_headers_may_be_longer_than_a_frame(start):
     _, client = start()
     long = "b=" + "x" * 40_000

@@ -61,6 +61,7 @@ class HttpStream(Stream):
         self._status = 0
         self._ends_with_close = True
         self._is_writing = True
+        self._lingering: asyncio.TimerHandle | None = None
 
     # --- what the engine calls ----------------------------------------------------------------------------
 
@@ -74,7 +75,9 @@ class HttpStream(Stream):
 
     def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
         """Keep a piece of the body. The stream's window stays closed until it is delivered."""
-        if self._connection.hold(stop - start):
+        if ended and self._lingering is not None:
+            self._end()
+        elif self._connection.hold(stop - start):
             self._content.extend(buffer[start:stop])
             self._schedule()
         else:
@@ -175,8 +178,10 @@ class HttpStream(Stream):
         """End the stream, unless this was 100 Continue."""
         if self._parser is not None and self._status >= 200:
             self._parser = None
-            self._engine.end_content(self)
-            self._connection.flush_soon()
+            if self.state == OPEN and self._status >= 400:
+                self._linger()
+            else:
+                self._end()
 
     # --- within -------------------------------------------------------------------------------------------
 
@@ -223,6 +228,19 @@ class HttpStream(Stream):
 
     def _is_full(self) -> bool:
         return self._engine.unsent_of(self) >= limits.STREAM_SEND_BUFFER_BYTES
+
+    def _linger(self) -> None:
+        """Let a refused client end its body early. With a reset, curl 7 would lose the answer."""
+        self.request = self.request.without_texts()  # a copy, because streams share requests
+        self.request.content_length = NO_CONTENT_LENGTH
+        self._lingering = self._loop.call_later(limits.HTTP1_LINGER_SECONDS, self._end)
+
+    def _end(self) -> None:
+        if self._lingering is not None:
+            self._lingering.cancel()
+            self._lingering = None
+        self._engine.end_content(self)
+        self._connection.flush_soon()
 
     def _reset(self, code: int) -> None:
         self._engine.reset(self, code)
