@@ -4,22 +4,20 @@ Exported keys are lines of JSON, as from ``kvorumutl dump keys -w json``. So key
 imported, too.
 """
 
-import base64
-import json
 import os
-from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
-from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
+from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.cli.flag_types import BOOL, INT64, Option, option
 from kvorum.cli.terminal import ProgressLine
+from kvorum.ctl.exported_keys import ExportedKeys, exported_line
 from kvorum.ctl.keys import Params, Words, key_pages
 from kvorum.ctl.mirror import MOST_OPERATIONS, Copy
-from kvorum.ctl.response_format import to_plain
 from kvorum.ctl.session import Session
 from kvorum.ctl.watching import LastingWatch
 from kvorum.errors import ERR_COMPACTED
-from kvorum.golang import MAX_INT64, json_text, quote
+from kvorum.golang import MAX_INT64, quote
 from kvorum.key_range import prefix_end
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
@@ -29,7 +27,15 @@ _AT_ONCE: Final = 1000
 
 def export_options() -> list[Option]:
     """Return the flags of ``export``."""
-    return [option("--rev", INT64, 0, "export the keys at this revision")]
+    return [
+        option("--rev", INT64, 0, "export the keys at this revision"),
+        option("--text", BOOL, False, "print keys and values as text instead of Base64"),
+    ]
+
+
+def import_options() -> list[Option]:
+    """Return the flags of ``import``."""
+    return [option("--text", BOOL, False, "read keys and values as text instead of Base64")]
 
 
 def history_options() -> list[Option]:
@@ -49,40 +55,29 @@ def run_export(session: Session, words: Words, params: Params) -> None:
     """Print the keys with a prefix, all at one revision."""
     for page in key_pages(session.range, _prefix(words), params["rev"]):
         for pair in page.kvs:
-            fields = to_plain(pair)
-            fields.setdefault("value", "")  # so that import can tell an empty value from a missing one
-            session.printer.line(json_text(fields))
+            session.printer.line(exported_line(pair, is_text=params["text"]))
 
 
 def run_import(session: Session, words: Words, params: Params) -> None:
-    """Put the exported keys that are read from stdin. They get no lease."""
+    """Check all exported keys on stdin, then put them. They get no lease."""
     if words:
         raise CtlError(EXIT_BAD_ARGUMENTS, "import reads stdin and takes no arguments")
+    keys = ExportedKeys(session.streams.read(), is_text=params["text"])
+    for warning, place in keys.warnings.items():
+        session.streams.error(f"Warning: {place} {warning}\n")
     copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS)
-    events: list[mvccpb.Event] = []
-    with ProgressLine("Importing keys") as progress:
-        for pair in _read_pairs(session):
-            events.append(mvccpb.Event(kv=pair))
-            if len(events) >= _AT_ONCE:
-                copy.copy(events)
-                progress.add(len(events))
-                events.clear()
-        copy.copy(events)
+    events = (mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value)) for key, value in keys.values.items())
+    try:
+        with ProgressLine("Importing keys") as progress:
+            progress.total = len(keys.values)
+            while batch := list(islice(events, _AT_ONCE)):
+                copy.copy(batch)
+                progress.add(len(batch))
+    except (CtlError, KeyboardInterrupt) as error:
+        unsure = "" if isinstance(error, CtlError) else f", and perhaps up to {MOST_OPERATIONS} more"
+        session.streams.error(f"the first {copy.copied} of {len(keys.values)} keys were written{unsure}\n")
+        raise
     session.printer.line(f"imported keys: {copy.copied}")
-
-
-def _read_pairs(session: Session) -> Iterator[mvccpb.KeyValue]:
-    number = 0
-    while line := session.streams.read_line():
-        number += 1
-        try:
-            fields = json.loads(line)
-            key, value = (base64.b64decode(fields[name], validate=True) for name in ("key", "value"))
-        except KeyError as error:
-            raise CtlError(EXIT_INVALID_INPUT, f"line {number} has no {error.args[0]}") from None
-        except (ValueError, TypeError) as error:
-            raise CtlError(EXIT_INVALID_INPUT, f"line {number} is not an exported key: {error}") from None
-        yield mvccpb.KeyValue(key=key, value=value)
 
 
 def run_history(session: Session, words: Words, params: Params) -> None:
