@@ -22,7 +22,7 @@ from kvorum.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
 from kvorum.flag_table import FLAGS
 from kvorum.flags import FlagError, Value
 from kvorum.golang import MAX_INT64, quote
-from kvorum.log_outputs import RotationConfig, open_outputs
+from kvorum.log_outputs import RotationConfig, check_outputs, open_outputs
 from kvorum.logging import Logger, parse_format, parse_level
 from kvorum.tls.info import TlsError, TlsInfo
 from kvorum.tls.names import check_versions
@@ -119,9 +119,11 @@ class Config:
     discovery_cert: str
     discovery_key: str
     discovery_cacert: str
+    discovery_server_name: str
     discovery_user: str
     """A name, or ``name:password``."""
     discovery_password: str
+    discovery_auth_token: str
     discovery_fallback: str
     """``exit`` or ``proxy``."""
     discovery_proxy: str
@@ -172,6 +174,8 @@ class Config:
     client_cert_file: str
     client_key_file: str
     client_crl_file: str
+    client_skip_client_san_verification: bool
+    client_cert_allowed_cn: tuple[str, ...]
     client_cert_allowed_hostname: tuple[str, ...]
     trusted_ca_file: str
     auto_tls: bool
@@ -222,8 +226,13 @@ class Config:
     proxy_read_timeout: int
     values: Mapping[str, Value]
     """The values of all flags, by name."""
-    given: frozenset[str]
-    """Names of the flags set on the command line, in the environment or in the file."""
+    sources: Mapping[str, str]
+    """The flag, variable or key that set each setting. The settings that the user did not set are missing."""
+
+    @property
+    def given(self) -> frozenset[str]:
+        """Names of the flags set on the command line, in the environment or in the file."""
+        return frozenset(self.sources)
 
     def value(self, name: str) -> Value:
         """Return the value of any flag, by name."""
@@ -231,7 +240,7 @@ class Config:
 
     def is_given(self, name: str) -> bool:
         """Return whether the user set the flag, even if to its default."""
-        return name in self.given
+        return name in self.sources
 
     @property
     def member_path(self) -> Path:
@@ -299,10 +308,16 @@ class Config:
 
     def open_log(self) -> Logger:
         """Return the logger that the ``--log-*`` flags describe. Raises ConfigError, FlagError or OSError."""
+        level, form, rotation = self.log_settings()
+        try:
+            return Logger(open_outputs(self.log_outputs, rotation), level=level, format=form)
+        except ValueError as error:
+            raise ConfigError(str(error)) from None
+
+    def log_settings(self) -> tuple[int, str, RotationConfig | None]:
+        """Return the log's level, format and rotation, and open nothing. Raises ConfigError or FlagError."""
         logger = self.values["logger"]
-        if logger == "capnslog":
-            raise ConfigError("--logger=capnslog is removed in v3.5")
-        if logger != "zap":
+        if logger not in ("zap", "capnslog"):
             raise ConfigError(f"unknown logger option {quote(str(logger))}")
         try:
             level = parse_level(self.log_level)
@@ -310,11 +325,12 @@ class Config:
             raise FlagError(str(error)) from None
         try:
             form = parse_format(self.log_format)
-            rotation = RotationConfig.parse(self.log_rotation_config_json)
-            outputs = open_outputs(self.log_outputs, rotation if self.enable_log_rotation else None)
+            is_rotated = self.enable_log_rotation
+            rotation = RotationConfig.parse(self.log_rotation_config_json) if is_rotated else None
+            check_outputs(self.log_outputs, rotated=is_rotated)
         except ValueError as error:
             raise ConfigError(str(error)) from None
-        return Logger(outputs, level=level, format=form)
+        return level, form, rotation
 
     @property
     def client_tls(self) -> TlsInfo:
@@ -327,7 +343,9 @@ class Config:
             trusted_ca_file=self.trusted_ca_file,
             client_cert_auth=self.client_cert_auth,
             crl_file=self.client_crl_file,
+            allowed_cns=self.client_cert_allowed_cn,
             allowed_hostnames=self.client_cert_allowed_hostname,
+            skip_client_san_verify=self.client_skip_client_san_verification,
             cipher_suites=self.cipher_suites,
             min_version=self.tls_min_version,
             max_version=self.tls_max_version,
@@ -374,13 +392,6 @@ class Config:
         if self.auto_compaction_mode not in ("", "periodic", "revision"):
             raise ConfigError(f"unknown auto-compaction-mode {quote(self.auto_compaction_mode)}")
         self.compaction_retention()
-        features = self.features
-        if features.is_enabled("LeaseCheckpointPersist") and not features.is_enabled("LeaseCheckpoint"):
-            raise ConfigError(
-                "enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint"
-            )
-        if self.compact_hash_check_time <= 0:
-            raise ConfigError(f"--compact-hash-check-time must be >0 (set to {self.compact_hash_check_time})")
         try:
             check_versions(self.tls_min_version, self.tls_max_version, self.cipher_suites)
         except TlsError as error:

@@ -1,151 +1,101 @@
-"""``--config-file``: a YAML file whose keys are the flags' names.
+"""``--config-file``: the settings in a YAML file. ``config_keys.py`` has the keys.
 
 etcd converts the file to JSON and decodes that into Go's types. So this module accepts the same values, with
-the same error texts, as ``encoding/json``. Keys may be in any case. A number is accepted as a string, but a
-string is refused where a number is required. Durations are nanoseconds or Go's format (``100ms``). The
-calling code reads the file. Source of behaviour: etcd ``embed.ConfigFromFile``.
+the same error texts, as ``encoding/json``. It accepts more in two cases: a setting of text takes any value as
+it is typed, and a duration may have Go's format (``100ms``) besides nanoseconds. The calling code reads the
+file. Source of behaviour: etcd ``embed.ConfigFromFile``.
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
 
+from kvorum.config_keys import ETCDS_KEYS, KEYS, KEYS_WITHOUT_EFFECT, SECTIONS, known_key, nearest_key
+from kvorum.config_yaml import Node, Scalar, read_yaml
 from kvorum.duration import Duration, parse_duration
-from kvorum.flag_table import FLAGS
-from kvorum.flags import BOOL, DURATION, GATES, INT, LIST, NAMES, UINT, UINT32, Flag, Value
+from kvorum.flag_table import REMOVED, SETTINGS
+from kvorum.flags import BOOL, DURATION, GATES, INT, LIST, NAMES, STRING, UINT, UINT32, Flag, Value
 from kvorum.golang import MAX_INT64, MAX_UINT32, MAX_UINT64, MIN_INT64
+from kvorum.logging import Logger
 
-_SECURITY_KEYS: Final = {
-    "cert-file": "cert-file",
-    "key-file": "key-file",
-    "client-cert-file": "client-cert-file",
-    "client-key-file": "client-key-file",
-    "client-cert-auth": "client-cert-auth",
-    "trusted-ca-file": "trusted-ca-file",
-    "auto-tls": "auto-tls",
-}
-_PEER_SECURITY_KEYS: Final = {
-    "allowed-cn": "cert-allowed-cn",
-    "allowed-hostname": "cert-allowed-hostname",
-    "skip-client-san-verification": "skip-client-san-verification",
-}
-_CLIENT_SECURITY_KEYS: Final = {"allowed-hostname": "client-cert-allowed-hostname"}
-_SECTIONS: Final = {"client-transport-security": "", "peer-transport-security": "peer-"}
 _RANGES: Final = {UINT: (0, MAX_UINT64), UINT32: (0, MAX_UINT32), INT: (MIN_INT64, MAX_INT64)}
-_GO_TYPES: Final = {
-    BOOL: "bool",
-    UINT: "uint",
-    UINT32: "uint32",
-    INT: "int",
-    DURATION: "time.Duration",
-    LIST: "[]string",
-    NAMES: "[]string",
-}
-_LISTS_IN_FILES: Final = frozenset(
-    ("log-outputs", "cipher-suites", "discovery-endpoints", "peer-cert-allowed-cn",
-     "peer-cert-allowed-hostname", "client-cert-allowed-hostname")
-)  # fmt: skip
+_LISTS: Final = frozenset(("log-outputs", "log-output", "cipher-suites", "discovery-endpoints"))
+_UNCHECKED: Final = REMOVED | {"discovery-fallback", "v2-deprecation"}
+"""etcd 3.7 starts with any value of these in a file."""
 
 
 class ConfigFileError(Exception):
     """The file is not a valid configuration. The message is etcd's if etcd has one."""
 
 
-def parse_config_file(data: bytes, unknown: Callable[[str], None]) -> dict[str, Value]:
-    """Return the values in the YAML text, by flag name.
-
-    Args:
-        data: The file's bytes.
-        unknown: Called with each key that is not a flag. etcd ignores such keys.
+def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
+    """Return the key and the value of each setting in a file. Keys without effect get a warning.
 
     Raises:
         ConfigFileError: With one line that names the key.
     """
     try:
-        document = _read_yaml(data)
+        document = read_yaml(data)
     except ValueError as error:
         raise ConfigFileError(f"error converting YAML to JSON: yaml: {error}") from None
     if document is None:
         return {}
     if not isinstance(document, dict):
-        raise ConfigFileError(_mismatch(document, "value", "embed.configYAML"))
-    values: dict[str, Value] = {}
-    names = {name.lower(): name for name in FLAGS}
-    for key, item in document.items():
-        folded = str(key).lower()
-        if folded in _SECTIONS:
-            values.update(_security(folded, item, unknown))
-        elif folded not in names:
-            unknown(str(key))
-        elif item is not None:  # JSON's null leaves the default
-            flag = FLAGS[names[folded]]
-            values[flag.name] = _value(flag, item)
-    return values
+        raise _mismatch(document, "", "embed.configYAML")
+    settings: dict[str, tuple[str, Value]] = {}
+    for key, item in _known_items(document, "", log):
+        name = KEYS[key]
+        try:
+            value = _value(SETTINGS[name], key, item)
+        except ConfigFileError as error:
+            if name not in _UNCHECKED:
+                raise
+            log.warn("key in the configuration file has no effect", key=key, reason=error)
+            continue
+        if value is None:
+            continue
+        if key in ETCDS_KEYS:
+            log.warn("Kvorum reads this key, but etcd ignores it", key=key, key_of_etcd=ETCDS_KEYS[key])
+        settings[name] = key, value
+    return settings
 
 
-def _read_yaml(data: bytes) -> object:
-    """Return the document. Dates and times of day are text, as for etcd: a cluster's token may be a date.
-
-    Raises:
-        ValueError: With one line.
-    """
-    import yaml  # imported late, because members without this file do not need it
-
-    text = "tag:yaml.org,2002:str"
-    not_in_go = ("tag:yaml.org,2002:timestamp", "tag:yaml.org,2002:value")
-
-    class Loader(yaml.SafeLoader):
-        def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
-            usual: Any = super().resolve
-            tag: str = usual(kind, value, implicit)
-            is_plain = kind is yaml.ScalarNode and implicit[0]
-            return text if is_plain and (tag in not_in_go or ":" in value) else tag
-
-    try:
-        return yaml.load(data, Loader)
-    except yaml.YAMLError as error:
-        raise ValueError(_yaml_problem(error)) from None
-    except RecursionError:
-        raise ValueError("exceeded max depth") from None
+def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator[tuple[str, Node]]:
+    for typed, item in section.items():
+        key = "" if "." in typed else known_key(prefix + typed)
+        if not key:
+            log.warn(
+                "unknown key in the configuration file has no effect",
+                key=prefix + typed,
+                nearest_key=nearest_key(prefix + typed),
+            )
+        elif item is None:  # JSON's null leaves the default
+            continue
+        elif key in KEYS_WITHOUT_EFFECT:
+            log.warn("key in the configuration file has no effect", key=key, reason=KEYS_WITHOUT_EFFECT[key])
+        elif key not in SECTIONS:
+            yield key, item
+        elif isinstance(item, dict):
+            yield from _known_items(item, f"{key}.", log)
+        else:
+            raise _mismatch(item, key, SECTIONS[key])
 
 
-def _security(section: str, item: object, unknown: Callable[[str], None]) -> Mapping[str, Value]:
-    if item is None:
-        return {}
-    if not isinstance(item, dict):
-        raise ConfigFileError(_mismatch(item, f"struct field configYAML.{section}", "embed.securityConfig"))
-    values: dict[str, Value] = {}
-    own = _PEER_SECURITY_KEYS if _SECTIONS[section] else _CLIENT_SECURITY_KEYS
-    for key, value in item.items():
-        folded = str(key).lower()
-        name = _SECURITY_KEYS.get(folded) or own.get(folded)
-        if name is None:
-            unknown(f"{section}.{key}")
-        elif value is not None:
-            flag = FLAGS[_SECTIONS[section] + name]
-            values[flag.name] = _value(flag, value, prefix=f"{section}.")
-    return values
-
-
-def _value(flag: Flag, item: Any, *, prefix: str = "") -> Value:
+def _value(flag: Flag, key: str, item: Node) -> Value | None:
+    """Return the value of a setting, or None if the item leaves the default."""
     kind = flag.kind
-    where = f"struct field configYAML.{prefix}{flag.name}"
-    if kind == BOOL:
-        if isinstance(item, bool):
-            return item
-        raise ConfigFileError(_mismatch(item, where, "bool"))
-    if kind in _RANGES:
-        low, high = _RANGES[kind]
-        if type(item) is int and low <= item <= high:
-            return item
-        raise ConfigFileError(_mismatch(item, where, _GO_TYPES[kind], show_number=True))
-    if kind == DURATION:
-        return _duration(item, where)
-    if flag.name in _LISTS_IN_FILES:
-        if not isinstance(item, list):
-            raise ConfigFileError(_mismatch(item, where, "[]string"))
-        texts = tuple(_text(part, where) for part in item)
-        return tuple(sorted(set(texts))) if kind == NAMES else texts
-    text = _text(item, where)
+    if kind in (BOOL, DURATION, *_RANGES):
+        return _number(kind, key, item)
+    if isinstance(item, list) and (kind == LIST or flag.name in _LISTS):
+        texts = tuple("" if part is None else _text(part, key) for part in item)
+        return (tuple(sorted(set(texts))) if kind == NAMES else texts) or None
+    if flag.name in _LISTS:
+        raise _mismatch(item, key, "[]string")
+    text = _text(item, key)
+    if not text and kind != STRING:
+        return None
+    if kind == LIST:  # ``AllowedCN`` is one name, which may contain a comma
+        return (text,)
     try:
         return flag.parse(text)
     except ValueError as error:
@@ -156,43 +106,38 @@ def _value(flag: Flag, item: Any, *, prefix: str = "") -> Value:
         raise ConfigFileError(f"unexpected error setting up {flag.name}: {error}") from None
 
 
-def _duration(item: Any, where: str) -> Duration:
-    if type(item) is int:
-        return Duration(item)
-    if isinstance(item, str):
-        try:
-            return parse_duration(item)
-        except ValueError:
-            pass
-    raise ConfigFileError(_mismatch(item, where, "time.Duration"))
+def _number(kind: str, key: str, item: Node) -> bool | int:
+    value = item.value if isinstance(item, Scalar) else None
+    if kind == BOOL:
+        if isinstance(value, bool):
+            return value
+        raise _mismatch(item, key, kind)
+    low, high = _RANGES.get(kind, _RANGES[INT])
+    if type(value) is int and low <= value <= high:
+        return Duration(value) if kind == DURATION else value
+    if kind == DURATION and isinstance(value, str):
+        with suppress(ValueError):
+            return parse_duration(value)
+    raise _mismatch(item, key, "time.Duration" if kind == DURATION else kind, show_number=True)
 
 
-def _text(item: object, where: str) -> str:
-    if isinstance(item, str):
-        return item
-    if isinstance(item, bool):
-        return "true" if item else "false"
-    if isinstance(item, (int, float)):
-        return str(item)
-    raise ConfigFileError(_mismatch(item, where, "string"))
+def _text(item: Node, key: str) -> str:
+    if isinstance(item, Scalar):
+        return item.text
+    raise _mismatch(item, key, "string")
 
 
-def _mismatch(item: object, where: str, wanted: str, *, show_number: bool = False) -> str:
-    if isinstance(item, bool):
+def _mismatch(item: Node, key: str, wanted: str, *, show_number: bool = False) -> ConfigFileError:
+    if not isinstance(item, Scalar):
+        found = "array" if isinstance(item, list) else "object"
+    elif isinstance(item.value, bool):
         found = "bool"
-    elif isinstance(item, (int, float)):
-        found = f"number {item}" if show_number else "number"
-    elif isinstance(item, dict):
-        found = "object"
+    elif isinstance(item.value, str):
+        found = "string"
     else:
-        found = "array" if isinstance(item, list) else "string"
-    return (
+        found = f"number {item.text}" if show_number else "number"
+    where = f"struct field configYAML.{key}" if key else "value"
+    return ConfigFileError(
         "error unmarshaling JSON: while decoding JSON: json: "
         f"cannot unmarshal {found} into Go {where} of type {wanted}"
     )
-
-
-def _yaml_problem(error: Exception) -> str:
-    mark = getattr(error, "problem_mark", None)
-    problem = getattr(error, "problem", None) or str(error).splitlines()[0]
-    return f"line {mark.line + 1}: {problem}" if mark is not None else str(problem)

@@ -7,20 +7,28 @@ error. Source of behaviour: etcd ``server/etcdmain/config.go`` and ``pkg/flags``
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields
-from typing import Any
+from difflib import get_close_matches
+from typing import Any, Final
 
 from kvorum import limits
 from kvorum.config import DEFAULT_NAME, Config, ConfigError, ShadowedVariableError, flag_of
 from kvorum.config_file import ConfigFileError, parse_config_file
 from kvorum.flag_gates import FLAGS_OF_GATES, FeatureGates, setting
-from kvorum.flag_support import DEPRECATED
-from kvorum.flag_table import FLAGS, RENAMED_FLAGS
+from kvorum.flag_support import DEPRECATED, UNSUPPORTED
+from kvorum.flag_table import FLAGS, REMOVED, RENAMED_FLAGS, SETTINGS
 from kvorum.flags import IGNORED, Value, parse_command_line
 from kvorum.golang import quote
 from kvorum.logging import Logger
 from kvorum.redaction import HIDDEN, shown_value
 from kvorum.regular_files import read_file
 from kvorum.urls import Url
+
+_ZERO_IS_DEFAULT: Final = (
+    "snapshot-count", "snapshot-catchup-entries", "backend-batch-interval", "backend-batch-limit",
+    "compaction-batch-limit", "compaction-sleep-interval", "watch-progress-notify-interval",
+    "warning-unary-request-duration", "auth-token-ttl",
+)  # fmt: skip
+"""etcd replaces 0 by the default where it uses these. Generated files have 0 for all that is not set."""
 
 
 def load(
@@ -39,8 +47,7 @@ def load(
         log: Logs which variables are used and which are unknown, as etcd does.
         read_file: Reads the configuration file.
         default_host: Returns this machine's address, or an empty string if it is unknown. It is advertised
-            for a
-            listener on 0.0.0.0.
+            for a listener on 0.0.0.0.
 
     Raises:
         FlagError: One line for the user, exit code 2.
@@ -51,27 +58,38 @@ def load(
         raise ConfigError(f"'{line.rest[0]}' is not a valid flag")
     path = str(line.values.get("config-file") or environment.get("ETCD_CONFIG_FILE", ""))
     if path:
-        given = _from_file(path, read_file, log)
+        in_file = _from_file(path, read_file, log)
+        given = {name: value for name, (_, value) in in_file.items()} | {"config-file": path}
+        sources = {name: f"key {key}" for name, (key, _) in in_file.items()}
+        sources["config-file"] = _source("config-file", line.values)
     else:
         given = {**line.values, **_from_environment(line.values, environment, log)}
-    given = _resolve_gates(_resolve_renamed(given, log), log)
-    values = {name: flag.default_value for name, flag in FLAGS.items()} | given
+        given = {name: value for name, value in given.items() if FLAGS[name].kind != IGNORED}
+        sources = {name: _source(name, line.values) for name in given}
+    for name, reason in _leftovers(given).items():
+        if path or name not in line.values:
+            log.warn("setting has no effect", source=sources[name], reason=reason)
+            del given[name]
+    _resolve_renamed(given, sources, log)
+    _resolve_gates(given, sources, log)
+    _drop_zeros(given, log, from_file=bool(path))
+    values = {name: flag.default_value for name, flag in {**FLAGS, **SETTINGS}.items()} | given
     _settle_defaults(values, given, from_file=bool(path))
     _advertise_default_host(values, default_host, log)
-    return _build(values, frozenset(given))
+    return _build(values, {name: sources[name] for name in given})
 
 
-def _from_file(path: str, read_file: Callable[[str], bytes], log: Logger) -> dict[str, Value]:
-    def unknown(key: str) -> None:
-        log.warn("unknown key in the configuration file has no effect", path=path, key=key)
+def _source(name: str, line: Mapping[str, Value]) -> str:
+    return f"flag --{name}" if name in line else f"variable {FLAGS[name].environment}"
 
+
+def _from_file(path: str, read_file: Callable[[str], bytes], log: Logger) -> dict[str, tuple[str, Value]]:
     try:
-        values = parse_config_file(read_file(path), unknown)
+        return parse_config_file(read_file(path), log.with_fields(path=path))
     except OSError as error:
         raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}") from None
     except ConfigFileError as error:
         raise ConfigError(str(error)) from None
-    return {**values, "config-file": path}
 
 
 def _from_environment(
@@ -84,7 +102,7 @@ def _from_environment(
             "cannot set special environment variable", key="ETCD_VERSION", value=environment["ETCD_VERSION"]
         )
     problem = ""
-    for name in sorted(FLAGS):
+    for name in sorted(FLAGS.keys() - {"check-config"}):
         flag, variable = FLAGS[name], FLAGS[name].environment
         text = environment.get(variable, "")
         if name in line or not text or variable in used:
@@ -93,7 +111,10 @@ def _from_environment(
         try:
             values[name] = flag.parse(text)
         except ValueError as error:
-            problem = f"invalid value {quote(text)} for {variable}: {error}"
+            if name in REMOVED:
+                log.warn("setting has no effect", source=_source(name, line), reason=error)
+            else:
+                problem = f"invalid value {quote(text)} for {variable}: {error}"
             continue
         log.info(
             "recognized and used environment variable",
@@ -107,38 +128,70 @@ def _from_environment(
             raise ShadowedVariableError(variable)
         if variable.startswith("ETCD_"):
             # Its value may be a secret, such as ETCD_ROOT_PASSWORD of some container images.
-            log.warn("unrecognized environment variable", {"environment-variable": f"{variable}={HIDDEN}"})
+            shown = {"environment-variable": f"{variable}={HIDDEN}"}
+            log.warn("unrecognized environment variable", shown | _nearest_variable(variable))
     if problem:
         raise ConfigError(problem)
     return values
 
 
-def _resolve_renamed(given: Mapping[str, Value], log: Logger) -> dict[str, Value]:
+def _nearest_variable(variable: str) -> dict[str, str]:
+    """Return a field of the log for a misspelled variable. Many others are meant for other programs."""
+    known = [flag.environment for flag in FLAGS.values()]
+    found = get_close_matches(variable, known, n=1, cutoff=0.85)
+    return {"nearest-variable": found[0]} if found and found[0] != variable else {}
+
+
+def _leftovers(given: Mapping[str, Value]) -> dict[str, str]:
+    """Return the settings that are errors as flags, but with which an etcd starts as variables or keys."""
+    found = {
+        name: reason
+        for name, reason in UNSUPPORTED.items()
+        if given.get(name, FLAGS[name].default_value) != FLAGS[name].default_value
+    }
+    if given.get("enable-v2"):  # etcd 3.4 and 3.5 would serve other v2 keys than Kvorum does
+        found.pop("experimental-enable-v2v3", None)
+    is_static = given.get("initial-cluster", "") not in ("", FLAGS["initial-cluster"].default)
+    if is_static or given.get("discovery-srv") or given.get("discovery-endpoints"):
+        v2_discovery = filter(given.get, ("discovery", "discovery-proxy"))
+        found |= dict.fromkeys(v2_discovery, "another setting says how to find the members")
+    for flag, gate in FLAGS_OF_GATES.items():
+        if flag in given and gate in FeatureGates(_gate_settings(given)).given:
+            found[flag] = f"feature-gates sets {gate}"
+    if given.get("auto-compaction-mode") == "" and given.get("auto-compaction-retention"):
+        found["auto-compaction-retention"] = "auto-compaction-mode is empty"
+    return found
+
+
+def _resolve_renamed(given: dict[str, Value], sources: dict[str, str], log: Logger) -> None:
     """Copy values of old flag names to their new names, and translate ``--debug``."""
-    resolved = {name: value for name, value in given.items() if FLAGS[name].kind != IGNORED}
     for old, new in RENAMED_FLAGS.items():
         if old in given:
             log.warn(f"--{old} is deprecated; use --{new}")
-            resolved.setdefault(new, given[old])
+            given.setdefault(new, given[old])
+            sources.setdefault(new, sources[old])
     for name, warning in DEPRECATED.items():
         if name in given:
             log.warn(warning)
     if given.get("debug"):
         log.warn("--debug is deprecated; use --log-level debug")
-        resolved.setdefault("log-level", "debug")
-    return resolved
+        given.setdefault("log-level", "debug")
+        sources.setdefault("log-level", sources["debug"])
 
 
-def _resolve_gates(given: dict[str, Value], log: Logger) -> dict[str, Value]:
+def _gate_settings(given: Mapping[str, Value]) -> tuple[str, ...]:
+    settings = given.get("feature-gates", ())
+    assert isinstance(settings, tuple)
+    return tuple(map(str, settings))
+
+
+def _resolve_gates(given: dict[str, Value], sources: dict[str, str], log: Logger) -> None:
     """Add to ``--feature-gates`` what the older flags of single features set.
 
     Raises:
         ConfigError: A feature is set by both.
     """
-    settings = given.get("feature-gates", ())
-    assert isinstance(settings, tuple)
-    gates = FeatureGates(map(str, settings))
-    added = []
+    gates = FeatureGates(_gate_settings(given))
     for flag, gate in FLAGS_OF_GATES.items():
         if flag not in given:
             continue
@@ -149,8 +202,23 @@ def _resolve_gates(given: dict[str, Value], log: Logger) -> dict[str, Value]:
                 f"cannot specify both flags: --{old} and {use} at the same time, please just use {use}"
             )
         log.warn(f"--{flag} is deprecated; use --feature-gates={new}")
-        added.append(new)
-    return {**given, "feature-gates": (*map(str, settings), *added)} if added else given
+        given["feature-gates"] = (*_gate_settings(given), new)
+        sources["feature-gates"] = ", ".join(filter(None, (sources.get("feature-gates"), sources[flag])))
+    gates = FeatureGates(_gate_settings(given))
+    if gates.is_enabled("LeaseCheckpointPersist") and not gates.is_enabled("LeaseCheckpoint"):
+        log.warn("feature gate LeaseCheckpointPersist has no effect without feature gate LeaseCheckpoint")
+
+
+def _drop_zeros(given: dict[str, Value], log: Logger, *, from_file: bool) -> None:
+    """Remove the numbers that stand for the default."""
+    for name in (*_ZERO_IS_DEFAULT, *(["self-signed-cert-validity"] if from_file else [])):
+        if given.get(name) == 0:
+            del given[name]
+    for name in ("compact-hash-check-time", "compaction-batch-limit", "watch-progress-notify-interval"):
+        value = given.get(name)
+        if isinstance(value, int) and value <= 0:
+            log.warn(f"--{name} must be >0 (set to {value}); using the default, {FLAGS[name].default}")
+            del given[name]
 
 
 def _settle_defaults(values: dict[str, Value], given: Mapping[str, Value], *, from_file: bool) -> None:
@@ -160,11 +228,12 @@ def _settle_defaults(values: dict[str, Value], given: Mapping[str, Value], *, fr
     not_advertised = "listen-client-urls" in given and "advertise-client-urls" not in given
     if not from_file and not_advertised and not may_be_proxy:
         values["advertise-client-urls"] = ()
-    discovered = any(values[name] for name in ("discovery", "discovery-srv", "discovery-srv-name"))
-    if (discovered or values["discovery-endpoints"]) and "initial-cluster" not in given:
+    discovered = any(values[name] for name in ("discovery", "discovery-srv", "discovery-endpoints"))
+    if from_file:
+        if discovered and values["initial-cluster"] == FLAGS["initial-cluster"].default:
+            values["initial-cluster"] = ""
+    elif (discovered or values["discovery-srv-name"]) and "initial-cluster" not in given:
         values["initial-cluster"] = ""
-    if not values["initial-cluster-state"]:
-        values["initial-cluster-state"] = "new"
 
 
 def _advertise_default_host(values: dict[str, Value], default_host: Callable[[], str], log: Logger) -> None:
@@ -198,12 +267,12 @@ def _advertise_default_host(values: dict[str, Value], default_host: Callable[[],
         values["initial-cluster"] = ",".join(f"{values['name'] or DEFAULT_NAME}={url}" for url in urls)
 
 
-def _build(values: Mapping[str, Value], given: frozenset[str]) -> Config:
+def _build(values: Mapping[str, Value], sources: Mapping[str, str]) -> Config:
     typed: dict[str, Any] = {
         item.name: values[flag_of(item.name)]
         for item in fields(Config)
-        if item.name not in ("values", "given")
+        if item.name not in ("values", "sources")
     }
     typed["data_dir"] = typed["data_dir"] or f"{values['name']}.etcd"
     typed["max_request_bytes"] = min(typed["max_request_bytes"], limits.MAX_CONFIGURABLE_REQUEST_BYTES)
-    return Config(**typed, values=values, given=given)
+    return Config(**typed, values=values, sources=sources)

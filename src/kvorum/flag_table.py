@@ -28,6 +28,11 @@ from kvorum.flags import (
 LOG_ROTATION_DEFAULT: Final = (
     '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 )
+_V2_HELP: Final = (
+    "Serve the v2 API. Unless this flag is given, v2 needs v3's root while only v3's users are enabled."
+)
+_CORS_HELP: Final = "Origins allowed for browsers (CORS). Pages of other hosts need a given value, even `*`."
+_HOSTS_HELP: Final = "Host names allowed in HTTP requests. For browsers, only a given `*` allows all names."
 
 
 def _member() -> list[Flag]:
@@ -124,7 +129,7 @@ def _clustering() -> list[Flag]:
         Flag(
             "auto-compaction-mode", STRING, "periodic", "Retention by time (periodic) or by revision.", group
         ),
-        Flag("enable-v2", BOOL, "true", "Serve the v2 API.", group),
+        Flag("enable-v2", BOOL, "true", _V2_HELP, group),
         Flag("v2-deprecation", CHOICES, "", "Stage of v2's removal in etcd.", group, V2_STAGES),
     ]
 
@@ -158,8 +163,8 @@ def _security() -> list[Flag]:
         ),
         Flag("peer-crl-file", STRING, "", "Revoked members' certificates.", group),
         Flag("cipher-suites", LIST, "", "TLS cipher suites allowed.", group),
-        Flag("cors", ORIGINS, "*", "Origins allowed for browsers (CORS).", group),
-        Flag("host-whitelist", NAMES, "*", "Host names allowed in HTTP requests.", group),
+        Flag("cors", ORIGINS, "*", _CORS_HELP, group),
+        Flag("host-whitelist", NAMES, "*", _HOSTS_HELP, group),
         Flag("tls-min-version", STRING, "TLS1.2", "Lowest TLS version.", group),
         Flag("tls-max-version", STRING, "", "Highest TLS version.", group),
     ]
@@ -279,6 +284,8 @@ def _deprecated() -> list[Flag]:
         Flag("proxy-read-timeout", UINT, "0", "v2 proxy: milliseconds to read.", group),
         Flag("debug", BOOL, "false", "The same as --log-level debug.", deprecated),
         Flag("log-package-levels", STRING, "", "Levels for parts of etcd's former logger.", deprecated),
+        Flag("log-output", NAMES, "default", "Older name of --log-outputs.", deprecated),
+        Flag("next-cluster-version-compatible", BOOL, "false", "Start on data of 3.5 (3.4).", deprecated),
         Flag("ca-file", STRING, "", "CAs that sign client certificates (2.3).", deprecated),
         Flag("peer-ca-file", STRING, "", "CAs that sign members' certificates (2.3).", deprecated),
         Flag("experimental-v3demo", BOOL, "false", "Serve the v3 API (2.3).", deprecated),
@@ -308,6 +315,7 @@ RENAMED_FLAGS: Final[Mapping[str, str]] = {
     "experimental-distributed-tracing-instance-id": "distributed-tracing-instance-id",
     "experimental-distributed-tracing-sampling-rate": "distributed-tracing-sampling-rate",
     "experimental-auto-compaction-retention": "auto-compaction-retention",
+    "log-output": "log-outputs",
 }
 """Old flag names and their new names. The old flag sets the new one, unless the new one is set as well."""
 _FROM_2_3: Final = frozenset(("experimental-auto-compaction-retention",))
@@ -321,6 +329,7 @@ _OLD_DEFAULTS: Final = {
 _SPECIAL: Final = [
     Flag("config-file", STRING, "", "Read the whole configuration from this YAML file."),
     Flag("version", BOOL, "false", "Print the version and exit."),
+    Flag("check-config", BOOL, "false", "Print and check the settings, and exit."),
 ]
 _FROM_0_4: Final = (
     "cluster-active-size",
@@ -346,3 +355,17 @@ FLAGS: Final[Mapping[str, Flag]] = {
     flag.name: flag for flag in (*DOCUMENTED, *_SPECIAL, *(Flag(name, IGNORED, "", "") for name in _FROM_0_4))
 }
 """All flags, by name."""
+
+_ONLY_IN_FILES: Final = (
+    Flag("client-cert-allowed-cn", LIST, "", "Common names allowed in client certificates."),
+    Flag("client-skip-client-san-verification", BOOL, "false", "Do not verify the addresses of scrapers."),
+    Flag("discovery-auth-token", STRING, "", "Discovery: the token of a login."),
+    Flag("discovery-server-name", STRING, "", "Discovery: the name in the service's certificate."),
+)
+SETTINGS: Final[Mapping[str, Flag]] = {flag.name: flag for flag in (*DOCUMENTED, *_ONLY_IN_FILES)}
+"""All that configures a member, by name. etcd has no flags for a few keys of its file."""
+
+REMOVED: Final = frozenset(
+    {"discovery", "discovery-proxy", "enable-v2", *(flag.name for flag in (*_experimental(), *_deprecated()))}
+)
+"""Flags that etcd 3.7 lacks. It ignores their variables and keys, so these must not prevent a start."""

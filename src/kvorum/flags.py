@@ -125,10 +125,10 @@ class Flag:
 
 
 def _parse_url_list(text: str) -> tuple[Url, ...]:
-    """Parse URLs that are separated by commas. Raises ValueError."""
+    """Parse URLs that are separated by commas. A repeated one counts once. Raises ValueError."""
     parts = text.split(",")
     try:
-        return parse_urls(parts)
+        return tuple(dict.fromkeys(parse_urls(parts)))
     except ValueError:
         if any("@" in part and ":/" not in part for part in parts[1:]):
             raise ValueError("write a comma in a password as %2C") from None  # the error shows a part of it

@@ -35,6 +35,11 @@ STDOUT: Final = "stdout"
 JOURNAL: Final = "systemd/journal"
 DISCARD: Final = "/dev/null"
 JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
+STREAMS: Final = {
+    **dict.fromkeys((STDOUT, "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"), 1),
+    **dict.fromkeys((DEFAULT, STDERR, "/dev/stderr", "/dev/fd/2", "/proc/self/fd/2"), 2),
+}
+"""The descriptor of each standard stream. Opening its path would need ``/proc``, and fails for a socket."""
 
 ROTATION_NEEDS_FILE: Final = (
     "--log-outputs requires a single file path when --log-rotate-config-json is defined"
@@ -93,6 +98,8 @@ def _without_blocking(fd: int) -> int:
     flags = os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
     with suppress(OSError):
         return os.open(f"/proc/self/fd/{fd}", flags)
+    with suppress(OSError):  # without /proc
+        return os.open(os.ttyname(fd), flags)
     with suppress(OSError):  # the terminal belongs to another user, for example after ``su``
         os.tcgetpgrp(fd)  # this fails if /dev/tty is another terminal
         return os.open("/dev/tty", flags)
@@ -327,15 +334,13 @@ def open_outputs(
         OSError: A file cannot be opened.
     """
     chosen = list(dict.fromkeys(names)) or [DEFAULT]
-    _check_names(chosen, rotated=rotation is not None)
+    check_outputs(chosen, rotated=rotation is not None)
     if DISCARD in chosen:
         return []  # with /dev/null among the outputs, etcd writes to none of them (MergeOutputPaths)
     outputs: list[Output] = []
     for name in chosen:
-        if name in (DEFAULT, STDERR):
-            outputs.append(FdOutput(2))
-        elif name == STDOUT:
-            outputs.append(FdOutput(1))
+        if name in STREAMS:
+            outputs.append(FdOutput(STREAMS[name]))
         elif name == JOURNAL:
             outputs.append(_open_journal(journal_socket))
         elif rotation is not None:
@@ -352,7 +357,8 @@ def _open_journal(path: str) -> Output:
         raise ValueError(f"can't find journal ({path}: {error.strerror})") from None
 
 
-def _check_names(names: list[str], *, rotated: bool) -> None:
+def check_outputs(names: Sequence[str], *, rotated: bool) -> None:
+    """Raise ValueError with etcd's text if the outputs cannot be combined."""
     if len(names) > 1 and DEFAULT in names:
         raise ValueError(f"multi logoutput for {quote(DEFAULT)} is not supported yet")
     if len(names) > 1 and JOURNAL in names:

@@ -18,6 +18,7 @@ hundredth. Outputs are arguments (``log_outputs.py``). A broken output loses lin
 import logging as standard_logging
 import math
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Callable, Iterable, Mapping
@@ -38,6 +39,7 @@ ERROR: Final = 3
 PANIC: Final = 4
 FATAL: Final = 5
 LEVEL_NAMES: Final = ("debug", "info", "warn", "error", "panic", "fatal")
+_OTHER_LEVEL_NAMES: Final = {"": "info", "warning": "warn", "dpanic": "panic"}
 
 JSON: Final = "json"
 CONSOLE: Final = "console"
@@ -58,9 +60,9 @@ class Output(Protocol):
 
 
 def parse_level(name: str) -> int:
-    """Return the level called ``name``. Raises ValueError with etcd's text."""
+    """Return the level called ``name``, in any case. Raises ValueError with etcd's text."""
     try:
-        return LEVEL_NAMES.index(name)
+        return LEVEL_NAMES.index(_OTHER_LEVEL_NAMES.get(name.lower(), name.lower()))
     except ValueError:
         raise ValueError(f"unrecognized level: {quote(name)}") from None
 
@@ -400,7 +402,7 @@ def _standard_level(number: int) -> int:
 
 
 def capture_standard_logging(log: Logger) -> Callable[[], None]:
-    """Redirect messages of Python's ``logging`` and ``warnings`` modules to ``log``.
+    """Redirect to ``log`` what Python prints to stderr: ``logging``, ``warnings`` and uncaught errors.
 
     Returns:
         A function that restores the previous handlers.
@@ -411,9 +413,19 @@ def capture_standard_logging(log: Logger) -> Callable[[], None]:
     root.handlers = [handler]
     root.setLevel(standard_logging.DEBUG if log.enabled(DEBUG) else standard_logging.INFO)
     standard_logging.captureWarnings(True)
+    hooks = sys.excepthook, threading.excepthook, sys.unraisablehook
+
+    def log_end_of_thread(ended: threading.ExceptHookArgs) -> None:
+        if ended.exc_type is not SystemExit:
+            log.error("uncaught error in a thread", error=ended.exc_value)
+
+    sys.excepthook = lambda kind, error, trace: log.fatal("uncaught error", error=error)
+    threading.excepthook = log_end_of_thread
+    sys.unraisablehook = lambda ignored: log.error("Python ignored an error", error=ignored.exc_value)
 
     def restore() -> None:
         standard_logging.captureWarnings(False)
+        sys.excepthook, threading.excepthook, sys.unraisablehook = hooks
         root.handlers = before
         root.setLevel(level)
 

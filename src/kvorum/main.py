@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +23,7 @@ from kvorum.flags import CommandLine, Flag, FlagError, parse_command_line
 from kvorum.golang import quote
 from kvorum.log_outputs import FdOutput
 from kvorum.logging import WARN, Logger, capture_standard_logging
-from kvorum.optional_packages import NOT_ON_WINDOWS, advice
+from kvorum.optional_packages import NOT_ON_WINDOWS
 from kvorum.redaction import without_credentials, without_secrets
 from kvorum.standard_streams import open_standard_streams
 
@@ -33,6 +34,9 @@ USAGE: Final = """Usage:
 
   kvorum --config-file FILE
     Start a member that reads its whole configuration from a YAML file.
+
+  kvorum --check-config [flags]
+    Print each setting with its source, check the settings and certificates, and start nothing.
 
   kvorum --ephemeral [flags]
     Start a member for a test, with temporary data on free ports. Print its address as JSON.
@@ -80,11 +84,6 @@ def main(argv: Sequence[str] | None = None) -> int:
     except FlagError as error:
         sys.stderr.write(f"{without_credentials(str(error))}\n")
         return EXIT_USAGE
-    except ModuleNotFoundError as missing:
-        if not advice(missing):
-            raise
-        sys.stderr.write(f"kvorum: {advice(missing)}\n")
-        return EXIT_FAILURE
 
 
 def _serve(arguments: list[str]) -> int:
@@ -94,6 +93,8 @@ def _serve(arguments: list[str]) -> int:
         return EXIT_FAILURE
     from kvorum.rpc.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
 
+    early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
+    capture_standard_logging(early)
     ignore_signals()
     raise_descriptor_limit()
     if arguments and arguments[0] in _SUBCOMMANDS:
@@ -111,7 +112,13 @@ def _serve(arguments: list[str]) -> int:
     if _wants_version(line):
         sys.stdout.write(version_text())
         return EXIT_OK
-    return _start_ephemeral(arguments) if is_ephemeral else _start(arguments)
+    if line.values.get("check-config"):
+        if is_ephemeral:
+            raise FlagError("--check-config cannot be used with --ephemeral")
+        from kvorum.member import check_config
+
+        return check_config.run(partial(_load, arguments))
+    return _start_ephemeral(arguments, early) if is_ephemeral else _start(arguments, early)
 
 
 def ignore_signals() -> None:
@@ -153,29 +160,33 @@ def help_text() -> str:
     return "\n" + "\n\n".join(parts) + "\n"
 
 
-def _start_ephemeral(arguments: list[str]) -> int:
+def _start_ephemeral(arguments: list[str], early: Logger) -> int:
     from kvorum.member import ephemeral
 
-    return _start(ephemeral.prepare(arguments, os.environ), ephemeral.print_address)
+    return _start(ephemeral.prepare(arguments, os.environ), early, ephemeral.print_address)
 
 
-def _start(arguments: list[str], ready: Callable[[Config], None] | None = None) -> int:
+def _start(arguments: list[str], early: Logger, ready: Callable[[Config], None] | None = None) -> int:
     """Start a member. ``ready`` is called when it serves clients."""
-    early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
     try:
-        config = load(arguments, os.environ, early, default_host=default_host)
+        config = _load(arguments, early)
         log = config.open_log()
     except ShadowedVariableError as error:
         early.fatal(str(error), {"environment-variable": error.variable})
         return EXIT_FAILURE
     except (ConfigError, OSError) as error:
         return _refused(early, arguments, error)
+    capture_standard_logging(log)  # until the process ends, so that an uncaught error is a log line, too
     try:
-        _check_release(os.environ.get("KVORUM_ETCD_VERSION", ""))
         config.validate()
     except ConfigError as error:
         return _refused(log, arguments, error)
     return _run(config, arguments, log, ready)
+
+
+def _load(arguments: list[str], log: Logger) -> Config:
+    _check_release(os.environ.get("KVORUM_ETCD_VERSION", ""))
+    return load(arguments, os.environ, log, default_host=default_host)
 
 
 def _check_release(asked: str) -> None:
@@ -216,21 +227,17 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
             "server has been already initialized",
             {"data-dir": config.data_dir, "dir-type": "member" if is_member else "proxy"},
         )
-    restore = capture_standard_logging(log)
+    # Imported late, so that --help and an invalid flag do not wait for the server's libraries.
+    if is_proxy or (config.proxy != "off" and not is_member):
+        from kvorum.proxy.http import run as run_proxy
+
+        return run_proxy(config, log)
+    from kvorum.member.process import run
+
     try:
-        # Imported late, so that --help and an invalid flag do not wait for the server's libraries.
-        if is_proxy or (config.proxy != "off" and not is_member):
-            from kvorum.proxy.http import run as run_proxy
-
-            return run_proxy(config, log)
-        from kvorum.member.process import run
-
-        try:
-            run(config, log, ready)
-        except FullClusterError as full:
-            return _fall_back(config, full, log)
-    finally:
-        restore()
+        run(config, log, ready)
+    except FullClusterError as full:
+        return _fall_back(config, full, log)
 
 
 def _fall_back(config: Config, full: FullClusterError, log: Logger) -> int:

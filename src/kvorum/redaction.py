@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 HIDDEN: Final = "<hidden>"
-_SECRET_FLAGS: Final = frozenset({"discovery-user", "discovery-password"})
+_SECRET_FLAGS: Final = frozenset({"discovery-user", "discovery-password", "discovery-auth-token"})
 """Flags whose values are secret."""
 _ADDRESS_FLAGS: Final = frozenset({"discovery-proxy", "discovery-endpoints"})
 """Flags whose values are URLs that need no scheme."""

@@ -80,7 +80,7 @@ def test_any_file(document: dict[str, object]) -> None:
 @example(b"name: 2001-01-01")
 def test_any_bytes_as_a_file(data: bytes) -> None:
     with contextlib.suppress(ConfigFileError):
-        parse_config_file(data, lambda key: None)
+        parse_config_file(data, Logger([]))
 
 
 @given(st.text(max_size=30))

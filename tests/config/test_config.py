@@ -345,7 +345,6 @@ def test_quota() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--logger=capnslog"], "--logger=capnslog is removed in v3.5"),
         (["--logger=x"], 'unknown logger option "x"'),
         (["--log-outputs=a,default"], 'multi logoutput for "default" is not supported yet'),
         (["--log-format=x"], "unknown log format: x, supported values json, console"),

@@ -92,14 +92,6 @@ def test_older_flags_set_their_gates() -> None:
     )
 
 
-def test_values_that_contradict_each_other() -> None:
-    read("--feature-gates=LeaseCheckpointPersist=true,LeaseCheckpoint=true")
-    with pytest.raises(ConfigError, match=r"^enabling feature gate LeaseCheckpointPersist requires"):
-        read("--feature-gates=LeaseCheckpointPersist=true")
-    with pytest.raises(ConfigError, match=r"^--compact-hash-check-time must be >0 \(set to 0s\)$"):
-        read("--compact-hash-check-time=0s")
-
-
 def test_gates_without_effect_are_reported() -> None:
     config = read("--feature-gates=PriorityRequest=true,FastLeaseKeepAlive=true,InitialCorruptCheck=true")
     reason = GATES_WITHOUT_EFFECT["PriorityRequest"]

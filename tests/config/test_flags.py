@@ -12,7 +12,7 @@ import kvorum
 from kvorum.config import Config, flag_of
 from kvorum.flag_gates import FLAGS_OF_GATES
 from kvorum.flag_support import NO_EFFECT, UNSUPPORTED
-from kvorum.flag_table import DOCUMENTED, FLAGS, RENAMED_FLAGS
+from kvorum.flag_table import DOCUMENTED, FLAGS, RENAMED_FLAGS, SETTINGS
 from kvorum.flags import IGNORED, FlagError, parse_command_line
 
 FACTS = Path(__file__).parents[2] / "facts" / "flags.csv"
@@ -127,18 +127,19 @@ def obeyed() -> set[str]:
     text = "\n".join(path.read_text() for path in modules)
     for options in (Config.client_tls, Config.peer_tls):
         text += inspect.getsource(options.fget).replace("self.", "config.")  # type: ignore[attr-defined]
-    names = [field.name for field in fields(Config) if field.name not in ("values", "given")]
+    names = [field.name for field in fields(Config) if field.name not in ("values", "sources")]
     return {flag_of(name) for name in names if re.search(rf"config\.{READ_THROUGH.get(name, name)}\b", text)}
 
 
 def test_every_flag_is_used_unsupported_or_without_effect() -> None:
     done = obeyed()
-    elsewhere = set(RENAMED_FLAGS) | set(FLAGS_OF_GATES) | {"debug", "config-file", "version"}
+    elsewhere = set(RENAMED_FLAGS) | set(FLAGS_OF_GATES) | {"debug", "config-file", "version", "check-config"}
     for name, flag in FLAGS.items():
         if flag.kind != IGNORED:
             fates = [name in part for part in (done, UNSUPPORTED, NO_EFFECT, elsewhere)]
             assert sum(fates) == 1, (name, fates)
-    assert set(NO_EFFECT) | set(UNSUPPORTED) | done <= set(FLAGS)
+    assert set(NO_EFFECT) | set(UNSUPPORTED) | done <= set(SETTINGS)
+    assert SETTINGS.keys() - FLAGS.keys() <= done
 
 
 def test_every_flag_is_explained() -> None:

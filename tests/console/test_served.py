@@ -61,7 +61,7 @@ def test_only_browsers_are_led_to_the_console(kvorum: Member) -> None:
 
 
 def test_a_terminal_gets_the_address(tmp_path: Path) -> None:
-    member = Member(process.kvorum(), tmp_path / "member.etcd")
+    member = Member(process.kvorum(), tmp_path / "member.etcd", flags=["--log-format=console"])
     ours, theirs = pty.openpty()
     with open(ours) as terminal, subprocess.Popen(member.command(), stderr=theirs) as running:
         os.close(theirs)

@@ -16,7 +16,6 @@ from kvorum.cli.completion import COMPLETE, candidates
 from kvorum.cli.errors import EXIT_ERROR, CtlError
 from kvorum.cli.flag_types import Option, values_of
 from kvorum.cli.terminal import coloured, harmless_text
-from kvorum.optional_packages import advice
 from kvorum.standard_streams import open_standard_streams
 
 Options = Callable[[], list[Option]]
@@ -73,11 +72,6 @@ class Tool:
             if error.message:
                 _say_error(error.message)
             return error.code
-        except ModuleNotFoundError as missing:
-            if not advice(missing):
-                raise
-            _say_error(advice(missing))
-            return EXIT_ERROR
         except OSError as error:
             if error.errno not in (errno.EPIPE, errno.ENOSPC):
                 raise

@@ -91,7 +91,7 @@ def settings_of(config: Config) -> ClientSettings:
     wants_tls = (
         not info.empty or info.trusted_ca_file or info.self_signed or not config.discovery_insecure_transport
     )
-    scheme = "https" if wants_tls else "http"
+    scheme = "https" if wants_tls or config.discovery_server_name else "http"
     context = None
     try:
         addresses = parse_endpoints(
@@ -105,12 +105,13 @@ def settings_of(config: Config) -> ClientSettings:
         raise ConfigError(str(error)) from None
     options = ConnectionOptions(
         context,
+        server_name=config.discovery_server_name,
         connect_seconds=config.discovery_dial_timeout.seconds,
         keepalive_seconds=max(KEEPALIVE_SECONDS, config.discovery_keepalive_time.seconds),
         keepalive_timeout_seconds=config.discovery_keepalive_timeout.seconds,
     )
     name, password = credentials(config)
-    return ClientSettings(addresses, options, name if password else "", password)
+    return ClientSettings(addresses, options, name if password else "", password, config.discovery_auth_token)
 
 
 def credentials(config: Config) -> tuple[str, str]:

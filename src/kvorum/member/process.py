@@ -17,18 +17,16 @@ from kvorum import limits
 from kvorum.auth.tokens import TokenOptionsError
 from kvorum.config import Config, ConfigError
 from kvorum.discovery.errors import DiscoveryError, FullClusterError, log_startup_failure
-from kvorum.flags import FlagError
-from kvorum.logging import Logger
+from kvorum.log_outputs import STREAMS
+from kvorum.logging import CONSOLE, Logger
 from kvorum.member.bootstrap import BootstrapError
 from kvorum.member.garbage import keep_collections_short
 from kvorum.member.join_check import JoinCheckError
 from kvorum.member.member import Member
 from kvorum.member.security import SecurityError
 from kvorum.mvcc.backend import BackendError
-from kvorum.optional_packages import advice
 from kvorum.out_of_memory import has_ended_callback
 from kvorum.process_end import end_process
-from kvorum.redaction import without_credentials
 from kvorum.rpc.sockets import ListenError
 from kvorum.server.corruption import CorruptionError
 from kvorum.snapshot.pending_install import InterruptedInstallError
@@ -100,7 +98,7 @@ async def _run(
         notify_ready()
         if ready is not None:
             ready(member.config)
-        elif member.console_address and os.isatty(2):  # a person would not find it among the lines of the log
+        elif member.console_address and _may_print_text(config):  # it is easy to miss in the log
             with suppress(OSError):
                 os.write(2, f"\nOpen the console in a browser: {member.console_address}\n\n".encode())
     await asyncio.wait((received_signal, member.failed, member.removed), return_when=asyncio.FIRST_COMPLETED)
@@ -120,6 +118,12 @@ async def _run(
     return 0, received
 
 
+def _may_print_text(config: Config) -> bool:
+    """Return whether stderr is a terminal that shows no JSON log."""
+    is_log_shown = not config.log_outputs or any(name in STREAMS for name in config.log_outputs)
+    return os.isatty(2) and (config.log_format == CONSOLE or not is_log_shown)
+
+
 def _handle_uncaught(member: Member, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Log an error that no code has caught, or stop the member because of it."""
     if has_ended_callback(context):
@@ -133,12 +137,6 @@ def _failed_to_start(config: Config, log: Logger, error: BaseException) -> int:
 
     The error can have any type: the records of a damaged database are parsed during the start.
     """
-    if isinstance(error, FlagError):
-        sys.stderr.write(f"{without_credentials(str(error))}\n")
-        return 2
-    if advice(error):
-        log.fatal("failed to start etcd", error=advice(error))
-        return 1
     if isinstance(error, _UNDERSTOOD):
         error.__traceback__ = None  # so that the log has no stack trace
     if isinstance(error, SecurityError):

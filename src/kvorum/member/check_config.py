@@ -1,0 +1,121 @@
+"""``kvorum --check-config``: print the effective settings, and check them with the member's own code.
+
+It creates no file and listens on no port, so it can run beside a member with the same settings.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from typing import final
+
+from kvorum.auth.tokens import TokenOptionsError
+from kvorum.config import Config, ConfigError, ShadowedVariableError
+from kvorum.discovery.registry_client import settings_of
+from kvorum.flag_table import REMOVED, SETTINGS
+from kvorum.flags import FlagError
+from kvorum.logging import WARN, Logger
+from kvorum.member.security import Security, SecurityError
+from kvorum.member.tokens import Tokens
+from kvorum.redaction import shown_value, without_credentials
+from kvorum.rpc.sockets import ListenError
+from kvorum.tls.files import unusable_certificates
+from kvorum.tls.info import TlsError
+
+
+def run(load: Callable[[Logger], Config]) -> int:
+    """Print the settings to stdout, warnings and errors to stderr. Returns 1 after an error, otherwise 0."""
+    log = Logger([_Warnings()], level=WARN, sample=False)
+    try:
+        config = load(log)
+    except ConfigError as error:
+        _say(
+            "error", f"{error.variable}: {error}" if isinstance(error, ShadowedVariableError) else str(error)
+        )
+        return 1
+    sys.stdout.writelines(_settings(config))
+    sys.stdout.flush()
+    for name, reason in config.without_effect().items():
+        log.warn(f"--{name} has no effect: {reason}")
+    checks: list[Callable[[], object]] = [
+        config.log_settings,
+        config.validate,
+        partial(_check_members, config, log),
+        partial(_check_certificates, config, log),
+        partial(Tokens, config.auth_token, log),
+    ]
+    code = 0
+    for check in checks:
+        try:
+            check()
+        except (ConfigError, FlagError, ListenError, SecurityError, TlsError, TokenOptionsError) as error:
+            _say("error", str(error))
+            code = 1
+    if not code:
+        sys.stderr.write("the configuration is valid\n")
+    return code
+
+
+def _settings(config: Config) -> Iterator[str]:
+    """Yield a line for each setting. Older names appear only if they are given."""
+    values = {**config.values, "data-dir": config.data_dir, "max-request-bytes": config.max_request_bytes}
+    for name in ("config-file", *SETTINGS):
+        if not config.is_given(name) and name in (REMOVED - {"enable-v2"}) | {"config-file"}:
+            continue
+        value = values[name]
+        source = config.sources.get(name) or (
+            "default" if value == SETTINGS[name].default_value else "derived from other settings"
+        )
+        if isinstance(value, tuple):
+            value = ",".join(shown_value(name, str(part)) for part in value)
+        elif isinstance(value, str):
+            value = value and shown_value(name, value)
+        text = json.dumps(value) if isinstance(value, (str, bool)) else str(value)
+        yield f"{f'{name}: {text}':<63} # {source}\n"
+
+
+def _check_members(config: Config, log: Logger) -> None:
+    """Check how a new member finds its cluster. A member with data ignores these settings."""
+    if config.proxy != "off" or os.path.isdir(config.member_path):
+        return
+    if config.discovery_endpoints:
+        settings_of(config)
+    elif not config.discovery and not config.discovery_srv:
+        config.verify_join_existing()
+        try:
+            if config.initial_cluster_state == "new":
+                config.verify_bootstrap()
+        except ConfigError as error:
+            log.warn(f"{error}; the member starts only if both resolve to the same addresses")
+
+
+def _check_certificates(config: Config, log: Logger) -> None:
+    # A port with a self-signed certificate is left out, because the member would write that certificate.
+    if config.peer_auto_tls and config.peer_tls.empty:
+        config = replace(config, peer_auto_tls=False, listen_peer_urls=())
+    if config.auto_tls and config.client_tls.empty:
+        config = replace(
+            config, auto_tls=False, listen_client_urls=(), listen_client_http_urls=(), listen_metrics_urls=()
+        )
+    security = Security(config, log)
+    for tls, info in ((security.peers, config.peer_tls), (security.clients, config.client_tls)):
+        # A member starts with an expired certificate, but nobody can connect.
+        if tls is not None and (reason := unusable_certificates(info.cert_file).get(1)):
+            raise ConfigError(f"{info.cert_file}: {reason}")
+
+
+@final
+class _Warnings:
+    """Prints log lines for a person."""
+
+    def write(self, level: int, line: bytes) -> None:
+        fields = json.loads(line)
+        own = ("level", "ts", "logger", "caller", "msg", "stacktrace")
+        details = ", ".join(f"{name}: {value}" for name, value in fields.items() if name not in own)
+        _say("warning", f"{fields['msg']} ({details})" if details else fields["msg"])
+
+
+def _say(kind: str, text: str) -> None:
+    sys.stderr.write(f"{kind}: {without_credentials(text)}\n")

@@ -1,0 +1,68 @@
+"""``kvorum --check-config``."""
+
+import pytest
+
+from tests.config.test_like_etcd import run
+from tests.support.certificates import DAY, Authority
+
+
+def check(folder, *flags, **variables):
+    """Return the process and its settings. No file may appear."""
+    before = set(folder.rglob("*"))
+    done = run(["kvorum", "--check-config", *flags], folder, **variables)
+    assert set(folder.rglob("*")) == before
+    return done, {" ".join(line.split()) for line in done.stdout.splitlines()}
+
+
+def secure(member):
+    """Return flags for TLS on the port of a running member, which nothing else can bind."""
+    return [f"--{kind}-client-urls=https://{member.endpoint}" for kind in ("listen", "advertise")]
+
+
+def test_each_setting_has_its_source(kvorum, tmp_path_factory):
+    flags = ["--auto-tls", "--peer-auto-tls", "--log-outputs=log", "--experimental-max-learners=2"]
+    folder = tmp_path_factory.mktemp("empty")
+    done, settings = check(folder, *flags, *secure(kvorum), ETCD_NAME="a", ETCD_DATADIR="x")
+    assert done.returncode == 0, done.stderr
+    assert settings >= {
+        'name: "a" # variable ETCD_NAME',
+        'data-dir: "a.etcd" # derived from other settings',
+        "max-learners: 2 # flag --experimental-max-learners",
+        "backend-batch-interval: 100ms # default",
+        "enable-v2: true # default",
+    }
+    assert "nearest-variable: ETCD_DATA_DIR" in done.stderr
+
+
+def test_secrets_are_hidden(tmp_path):
+    (tmp_path / "f").write_text(
+        "advertise-client-urls: http://u:sesame@127.0.0.1:1\n"
+        "discovery-config: {token: t, client: {endpoints: ['u:sesame@127.0.0.1:1'],"
+        " auth: {username: 'u:sesame', password: sesame, token: sesame, pasword: sesame}}}"
+    )
+    done, settings = check(tmp_path, "--config-file=f")
+    assert 'discovery-password: "<hidden>" # key discovery-config.client.auth.password' in settings
+    assert "sesame" not in done.stdout + done.stderr
+
+
+def test_certificates_are_checked(kvorum, tmp_path_factory):
+    authority = Authority(tmp_path_factory.mktemp("ca"))
+    good, old = authority.issue("good"), authority.issue("old", begins=-2 * DAY, ends=-DAY)
+    for cert, key, code, said in [
+        (good.cert, good.key, 0, "is valid"),
+        (good.cert, old.key, 1, "does not match"),
+        (old.cert, old.key, 1, "expired"),
+        ("gone.pem", good.key, 1, "gone.pem"),
+    ]:
+        done, _ = check(authority.directory, *secure(kvorum), f"--cert-file={cert}", f"--key-file={key}")
+        assert (done.returncode, said in done.stderr.splitlines()[-1]) == (code, True), done.stderr
+
+
+@pytest.mark.parametrize(
+    "flag",
+    ["--election-timeout=1", "--log-format=x", "--initial-cluster=b=http://127.0.0.1:1", "--config-file=gone",
+     "--auth-token=jwt,sign-method=RS256,priv-key=gone"],
+)  # fmt: skip
+def test_what_prevents_a_start_is_an_error(flag, tmp_path):
+    done, _ = check(tmp_path, flag)
+    assert (done.returncode, done.stderr.splitlines()[-1][:7]) == (1, "error: ")

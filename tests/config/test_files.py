@@ -1,0 +1,215 @@
+"""Files and environments with which a release of etcd starts give the same settings."""
+
+import csv
+import json
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from kvorum.config import ConfigError
+from kvorum.config_keys import KEYS, KEYS_WITHOUT_EFFECT
+from kvorum.config_sources import load
+from kvorum.duration import MINUTE
+from kvorum.flags import FlagError
+from kvorum.logging import Logger
+from tests.config.test_config import Lines
+from tests.support import process
+from tests.support.certificates import Authority
+from tests.support.client import Client
+from tests.support.etcdctl import Etcdctl
+from tests.support.process import Member
+
+with (Path(__file__).parents[2] / "facts" / "config_keys.csv").open() as facts:
+    TYPES = {row["key"]: row["type"] for row in csv.DictReader(facts)}
+
+
+def read(text=None, *, flags=(), environment=None):
+    """Return the configuration and its warnings."""
+    lines = Lines()
+    arguments = flags if text is None else ["--config-file=f"]
+    config = load(arguments, environment or {}, Logger([lines]), read_file=lambda _: text.encode())
+    return config, [line for line in lines.lines if line["level"] == "warn"]
+
+
+def with_file(program, folder, text, encoding="utf-8", **options):
+    """Return a member that reads its addresses and the text from a file."""
+    path = folder / "member.yml"
+    member = Member(program, folder / "data", flags=[f"--config-file={path}"], name="m", **options)
+    head = f"name: m\ndata-dir: {member.data_dir}\n"
+    head += f"listen-client-urls: {member.url}\nadvertise-client-urls: {member.url}\n"
+    head += f"listen-peer-urls: {member.peer_url}\ninitial-advertise-peer-urls: {member.peer_url}\n"
+    path.write_text(head + text, encoding)
+    return member
+
+
+def test_each_field_of_etcds_structs_sets_a_setting():
+    texts = {
+        "proxy": "on",
+        "discovery-fallback": "proxy",
+        "v2-deprecation": "gone",
+        "feature-gates": "AllBeta=1",
+    }
+    samples = {"bool": True, "[]string": ["a"], "string": "http://127.0.0.1:7"}
+    for key in TYPES.keys() - {*KEYS_WITHOUT_EFFECT, "experimental-enable-v2v3"}:
+        document = texts.get(key, samples.get(TYPES[key], 7))
+        for part in reversed(key.split(".")):
+            document = {part: document}
+        config, warnings = read(json.dumps(document, indent="\t"))
+        assert config.sources[KEYS[key]] == f"key {key}"
+        assert not [line for line in warnings if "key" in line]
+
+
+AS_TYPED = """\
+quota-backend-bytes: 8e9\t# aligned
+max-request-bytes:\t2_000_000.0\t
+snapshot-count: 0o17
+pre-vote: n
+Initial-Cluster-Token: 12:30
+max-wals: 3
+mine: &mine {max-wals: 010, other: !vault x}
+<<: *mine
+cors: ''
+host-whitelist: ""
+log-level: INFO
+log-output: default
+log-package-levels: etcdserver=INFO
+log-rotation-config-json: ''
+proxy: off
+discovery-fallback: ''
+v2-deprecation: later
+ca-file: gone.pem
+version: 3.7
+---
+snapshot-count: 1
+"""
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
+def test_yaml_as_people_type_it(program, encoding, tmp_path):
+    with with_file(program(), tmp_path, AS_TYPED, encoding) as member:
+        logged = json.loads(member.wait_log('"snapshot-catchup-entries"'))
+    logged.setdefault("quota-backend-bytes", logged.get("quota-size-bytes"))  # its name in etcd 3.5
+    expected = {
+        "quota-backend-bytes": 8_000_000_000, "max-request-bytes": 2_000_000, "snapshot-count": 15,
+        "pre-vote": False, "initial-cluster-token": "12:30", "max-wals": 8, "cors": ["*"],
+        "host-whitelist": ["*"],
+    }  # fmt: skip
+    assert {name: logged[name] for name in expected} == expected
+
+
+LEFTOVERS = {
+    "ETCD_LOG_PACKAGE_LEVELS": "etcdserver=INFO", "ETCD_CA_FILE": "gone.pem", "ETCD_DEBUG": "no",
+    "ETCD_PROXY": "False", "ETCD_EXPERIMENTAL_ENABLE_V2V3": "v2/", "ETCD_LOG_LEVEL": "Info",
+    "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true", "ETCD_FEATURE_GATES": "InitialCorruptCheck=true",
+}  # fmt: skip
+OF_3_4 = {"ETCD_LOGGER": "capnslog", "ETCD_LOG_OUTPUT": "default", "ETCD_LOG_PACKAGE_LEVELS": "raft=INFO"}
+
+
+@pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
+def test_leftover_variables_do_not_prevent_a_start(program, tmp_path):
+    member = Member(program(), tmp_path / "data", env=LEFTOVERS)
+    member.env["ETCD_DISCOVERY"] = f"{member.url}/gone"
+    member.flags = (f"--listen-client-urls={member.url},{member.url}",)
+    with member:
+        assert any("ETCD_CA_FILE" in line and '"warn"' in line for line in member.log_lines)
+
+
+def test_the_log_settings_of_etcd_3_4():
+    config, _ = read(environment=OF_3_4)
+    config.validate()
+    config.log_settings()
+    assert set(config.without_effect()) == {"logger", "log-package-levels"}
+    assert read("log-output: [stdout]")[0].log_outputs == ("stdout",)
+
+
+@pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
+def test_the_discovery_section_is_used(program, kvorum, tmp_path):
+    text = f"discovery-config: {{token: t, client: {{endpoints: ['{kvorum.url}']}}}}\n"
+    text += "initial-cluster: default=http://localhost:2380"  # the default counts as not set
+    with Client(kvorum.endpoint) as registry:
+        registry.put(b"/_etcd/registry/t/_config/size", b"1")
+    with with_file(program(), tmp_path, text) as member:
+        registered = Etcdctl(kvorum.endpoint).run("get", "--prefix", "/_etcd/registry/t/members").stdout
+        assert f"m={member.peer_url}" in registered
+
+
+@pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
+def test_a_file_restricts_client_certificates(program, tmp_path):
+    authority = Authority(tmp_path / "ca")
+    good, revoked, other = (authority.issue(name) for name in ("good", "revoked", "other"))
+    text = (
+        f"client-transport-security: {{cert-file: {good.cert}, key-file: {good.key}, client-cert-auth: y,"
+        f" trusted-ca-file: {authority.path}, allowed-cn: [good, revoked]}}\n"
+        f"ClientTLSInfo: {{CRLFile: {authority.revoke([revoked], Encoding.DER, 'list')}}}"
+    )
+
+    def is_admitted(pair):
+        try:
+            with urlopen(f"{member.url}/version", context=authority.context(pair), timeout=30):
+                return True
+        except OSError:
+            return False
+
+    with with_file(program(), tmp_path, text, client_scheme="https") as member:
+        assert [is_admitted(pair) for pair in (revoked, other, good)] == [False, False, True]
+
+
+@pytest.mark.parametrize("text", ["010", "1e3", "1.10", "0x1f", "no", "1_0"])
+def test_text_stays_as_typed(text):
+    assert read(f"name: {text}")[0].name == text
+
+
+def test_empty_values_and_zeros_leave_the_defaults():
+    """A given ``cors`` or ``host-whitelist`` would admit browsers."""
+    config, _ = read("{cors: '', host-whitelist: '', snapshot-count: 0, backend-batch-limit: 0, enable-v2: }")
+    assert config.given == {"config-file"}
+    assert read("enable-v2: true")[0].is_given("enable-v2")
+    assert read(environment={"ETCD_ENABLE_V2": "true"})[0].is_given("enable-v2")
+
+
+@pytest.mark.parametrize(
+    ("text", "nearest"),
+    [
+        ("nmae: x", "name"),
+        ("ETCD_DATA_DIR: x", "data-dir"),
+        ("peer-transport-security: {certfile: x}", "peer-transport-security.cert-file"),
+        ("peer-transport-security: {log-level: x}", "log-level"),
+        ("discovery-config: {endpoints: [x]}", "discovery-config.client.endpoints"),
+    ],
+)
+def test_an_unknown_key_gets_the_nearest_known_one(text, nearest):
+    assert [line["nearest-key"] for line in read(text)[1]] == [nearest]
+
+
+def test_a_key_outside_its_section_counts_with_a_warning():
+    config, warnings = read("cert-file: b\nkey-file: c\nclient-transport-security: {cert-file: a}")
+    assert (config.cert_file, config.key_file) == ("a", "c")
+    assert warnings[0]["key-of-etcd"] == "client-transport-security.cert-file"
+
+
+def test_what_would_change_the_meaning_is_refused():
+    with pytest.raises(ConfigError, match=r"number 1\.5 into"):
+        read("max-wals: 1.5")
+    with pytest.raises(ConfigError, match=r"string into .* of type bool"):
+        read("client-cert-auth: 'true'")
+    with pytest.raises(FlagError, match="v2v3 cannot be used"):
+        read("{enable-v2: true, experimental-enable-v2v3: v2}")[0].validate()
+
+
+@pytest.mark.parametrize(
+    ("flag", "warning"),
+    [
+        ("--compact-hash-check-time=0", "using the default"),
+        ("--experimental-compact-hash-check-time=-1s", "using the default"),
+        ("--compaction-batch-limit=-1", "using the default"),
+        ("--experimental-enable-lease-checkpoint-persist", "has no effect without"),
+    ],
+)
+def test_harmless_mistakes_get_a_warning(flag, warning):
+    config, warnings = read(flags=[flag])
+    config.validate()
+    assert (config.compact_hash_check_time, config.compaction_batch_limit) == (MINUTE, 1000)
+    assert warning in warnings[-1]["msg"]
