@@ -41,7 +41,8 @@ def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
     if document is None:
         return {}
     if not isinstance(document, dict):
-        raise _mismatch(document, "", "embed.configYAML")
+        mismatch = _mismatch(document, "", "embed.configYAML")
+        raise ConfigFileError(f"{mismatch}; write each setting as 'key: value', with a plain space")
     settings: dict[str, tuple[str, Value]] = {}
     for key, item in _known_items(document, "", log):
         name = KEYS[key]
@@ -66,7 +67,7 @@ def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator
         if not key:
             log.warn(
                 "unknown key in the configuration file has no effect",
-                key=prefix + typed,
+                key=prefix + typed.partition(":")[0],  # without a space, a password is a part of its key
                 nearest_key=nearest_key(prefix + typed),
             )
         elif item is None:  # JSON's null leaves the default

@@ -50,6 +50,8 @@ def read_yaml(data: bytes) -> Node:
         if mark is None:
             raise ValueError(f"{problem}; save the file as UTF-8") from None
         line = min(mark.line, data.count(b"\n")) + 1  # libyaml puts the end after the last line
+        if data.split(b"\n")[line - 1].lstrip(b" ").startswith(b"\t"):
+            problem += "; indent with spaces, not with tabs"
         raise ValueError(f"line {line}: {problem}") from None
     except RecursionError:
         raise ValueError("exceeded max depth") from None

@@ -360,7 +360,7 @@ _ONLY_IN_FILES: Final = (
     Flag("client-cert-allowed-cn", LIST, "", "Common names allowed in client certificates."),
     Flag("client-skip-client-san-verification", BOOL, "false", "Do not verify the addresses of scrapers."),
     Flag("discovery-auth-token", STRING, "", "Discovery: the token of a login."),
-    Flag("discovery-server-name", STRING, "", "Discovery: the name in the service's certificate."),
+    Flag("discovery-server-name", STRING, "", "Discovery: connect with TLS if it is not empty."),
 )
 SETTINGS: Final[Mapping[str, Flag]] = {flag.name: flag for flag in (*DOCUMENTED, *_ONLY_IN_FILES)}
 """All that configures a member, by name. etcd has no flags for a few keys of its file."""

@@ -38,7 +38,7 @@ def test_secrets_are_hidden(tmp_path):
     (tmp_path / "f").write_text(
         "advertise-client-urls: http://u:sesame@127.0.0.1:1\n"
         "discovery-config: {token: t, client: {endpoints: ['u:sesame@127.0.0.1:1'],"
-        " auth: {username: 'u:sesame', password: sesame, token: sesame, pasword: sesame}}}"
+        " auth: {username: 'u:sesame', password: sesame, token: sesame, password:sesame}}}"
     )
     done, settings = check(tmp_path, "--config-file=f")
     assert 'discovery-password: "<hidden>" # key discovery-config.client.auth.password' in settings

@@ -186,6 +186,11 @@ GO = "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
         ("log-outputs: a", GO + "string into Go struct field configYAML.log-outputs of type []string"),
         ("listen-peer-urls: a", "unexpected error setting up listen-peer-urls: URL scheme must be"),
         ("- a", GO + "array into Go value of type embed.configYAML"),
+        (
+            "a:\n\tb: c",
+            "error converting YAML to JSON: yaml: line 2: found character that cannot start any"
+            " token; indent with spaces",
+        ),
         ("a: [", "error converting YAML to JSON: yaml: line 1:"),
         ("a: " + "[" * 5000, "error converting YAML to JSON: yaml: exceeded max depth"),
         ("a: !!int b", "error converting YAML to JSON: yaml: "),

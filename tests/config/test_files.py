@@ -137,6 +137,33 @@ def test_the_discovery_section_is_used(program, kvorum, tmp_path):
 
 
 @pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
+def test_discovery_with_tls_and_a_token(program, tmp_path):
+    authority = Authority(tmp_path / "ca")
+    pair = authority.issue("registry")
+    registry = Member(process.kvorum(), tmp_path / "registry")
+    secure_url = f"https://127.0.0.1:{process.free_port()}"
+    registry.flags = (
+        f"--listen-client-urls={registry.url},{secure_url}",
+        f"--cert-file={pair.cert}",
+        f"--key-file={pair.key}",
+        "--bcrypt-cost=4",
+    )
+    with registry:
+        ctl = Etcdctl(registry.endpoint)
+        ctl.run("put", "/_etcd/registry/t/_config/size", "1")
+        ctl.run("user", "add", "root:secret")
+        ctl.run("auth", "enable")
+        login = b'{"name":"root","password":"secret"}'
+        with urlopen(f"{registry.url}/v3/auth/authenticate", login, timeout=30) as response:
+            token = json.load(response)["token"]
+        secure = {"cacert": str(authority.path), "server-name": "not-checked"}
+        client = {"endpoints": [secure_url], "secure": secure, "auth": {"token": token}}
+        text = f"discovery-config: {{token: t, client: {json.dumps(client)}}}"
+        with with_file(program(), tmp_path, text) as member:
+            assert member.peer_url in ctl.run("--user=root:secret", "get", "--prefix", "/").stdout
+
+
+@pytest.mark.parametrize("program", [process.etcd37, process.kvorum])
 def test_a_file_restricts_client_certificates(program, tmp_path):
     authority = Authority(tmp_path / "ca")
     good, revoked, other = (authority.issue(name) for name in ("good", "revoked", "other"))

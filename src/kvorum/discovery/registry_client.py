@@ -91,6 +91,7 @@ def settings_of(config: Config) -> ClientSettings:
     wants_tls = (
         not info.empty or info.trusted_ca_file or info.self_signed or not config.discovery_insecure_transport
     )
+    # As in etcd, a server name only asks for TLS. The certificate must name the host of the endpoint.
     scheme = "https" if wants_tls or config.discovery_server_name else "http"
     context = None
     try:
@@ -105,7 +106,6 @@ def settings_of(config: Config) -> ClientSettings:
         raise ConfigError(str(error)) from None
     options = ConnectionOptions(
         context,
-        server_name=config.discovery_server_name,
         connect_seconds=config.discovery_dial_timeout.seconds,
         keepalive_seconds=max(KEEPALIVE_SECONDS, config.discovery_keepalive_time.seconds),
         keepalive_timeout_seconds=config.discovery_keepalive_timeout.seconds,

@@ -9,13 +9,14 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import final
+from typing import Final, final
 
 from kvorum.auth.tokens import TokenOptionsError
 from kvorum.config import Config, ConfigError, ShadowedVariableError
 from kvorum.discovery.registry_client import settings_of
 from kvorum.flag_table import REMOVED, SETTINGS
 from kvorum.flags import FlagError
+from kvorum.golang import quote
 from kvorum.logging import WARN, Logger
 from kvorum.member.security import Security, SecurityError
 from kvorum.member.tokens import Tokens
@@ -23,6 +24,8 @@ from kvorum.redaction import shown_value, without_credentials
 from kvorum.rpc.sockets import ListenError
 from kvorum.tls.files import unusable_certificates
 from kvorum.tls.info import TlsError
+
+_REFUSALS: Final = (ConfigError, FlagError, ListenError, OSError, SecurityError, TlsError, TokenOptionsError)
 
 
 def run(load: Callable[[Logger], Config]) -> int:
@@ -44,13 +47,14 @@ def run(load: Callable[[Logger], Config]) -> int:
         config.validate,
         partial(_check_members, config, log),
         partial(_check_certificates, config, log),
-        partial(Tokens, config.auth_token, log),
     ]
+    if config.is_given("auth-token"):
+        checks.append(partial(Tokens, config.auth_token, log))
     code = 0
     for check in checks:
         try:
             check()
-        except (ConfigError, FlagError, ListenError, SecurityError, TlsError, TokenOptionsError) as error:
+        except _REFUSALS as error:
             _say("error", str(error))
             code = 1
     if not code:
@@ -72,7 +76,7 @@ def _settings(config: Config) -> Iterator[str]:
             value = ",".join(shown_value(name, str(part)) for part in value)
         elif isinstance(value, str):
             value = value and shown_value(name, value)
-        text = json.dumps(value) if isinstance(value, (str, bool)) else str(value)
+        text = quote(value) if isinstance(value, str) else str(value).lower()
         yield f"{f'{name}: {text}':<63} # {source}\n"
 
 
@@ -101,7 +105,7 @@ def _check_certificates(config: Config, log: Logger) -> None:
         )
     security = Security(config, log)
     for tls, info in ((security.peers, config.peer_tls), (security.clients, config.client_tls)):
-        # A member starts with an expired certificate, but nobody can connect.
+        # A member starts with an expired certificate, but clients and members refuse it.
         if tls is not None and (reason := unusable_certificates(info.cert_file).get(1)):
             raise ConfigError(f"{info.cert_file}: {reason}")
 
