@@ -2,12 +2,16 @@
 
 | path | content |
 |---|---|
-| ``member/wal``, ``member/snap`` | log, snapshots and database of an etcd or a Kvorum member |
-| ``member.kvorum/wal``, ``member.kvorum/snap`` | the same, converted from the etcd member in ``member`` |
+| ``member/wal``, or ``--wal-dir`` | the log, in the same format for etcd and Kvorum |
+| ``member/snap`` | the snapshots and the database |
+| ``member/snap/db`` | the database: a bbolt file for etcd, an LMDB file for Kvorum |
+| ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
 
-Kvorum never writes to an etcd member's files. It converts a copy of them (``migrate/import_etcd_member.py``)
-and then works on that copy. The copy gets its final name only when it is complete, so the member uses the
-folder whenever it exists.
+The type of the database says whose member it is. So one rename hands a member over, and etcd refuses to start
+on a member of Kvorum.
+
+Formats 1 and 2 have other paths, which a member leaves at its start (``migrate/old_layout.py``). The tools
+read such files where they are.
 """
 
 from pathlib import Path
@@ -16,17 +20,19 @@ from typing import Final
 MEMBER: Final = "member"
 CONVERTED_SUFFIX: Final = ".kvorum"
 UNFINISHED_SUFFIX: Final = ".tmp"
-DATABASE_FILE: Final = "kvorum.lmdb"
-ETCD_DATABASE_FILE: Final = "db"
+DATABASE_FILE: Final = "db"
+OLD_DATABASE_FILE: Final = "kvorum.lmdb"
+ETCD_ORIGINAL: Final = "etcd-original"
 
 
-def etcd_member_folder(root: Path) -> Path:
-    """Return the folder of a member that etcd created."""
-    return root / MEMBER
+def database_file(snap: Path) -> Path:
+    """Return the database in a folder of snapshots of any format."""
+    old = snap / OLD_DATABASE_FILE
+    return old if old.exists() else snap / DATABASE_FILE
 
 
 def converted_folder(root: Path) -> Path:
-    """Return the folder of the data that Kvorum converted from an etcd member."""
+    """Return the folder in which formats 1 and 2 keep a member that was taken over."""
     return root / (MEMBER + CONVERTED_SUFFIX)
 
 
@@ -36,7 +42,7 @@ def unfinished(folder: Path) -> Path:
 
 
 def converted_wal_dir(wal_dir: str) -> str:
-    """Return the folder of the converted log if the etcd member used ``--wal-dir``."""
+    """Return the folder of the log that belongs to ``converted_folder``, for a member with ``--wal-dir``."""
     return wal_dir.rstrip("/") + CONVERTED_SUFFIX
 
 

@@ -149,7 +149,7 @@ CUTS = ("wal_cut_before_rename", "wal_cut_after_rename", "wal_cut_after_dir_fsyn
 def test_an_unreadable_record_in_the_database(member: Member) -> None:
     member.start()
     member.stop()
-    database = member.data_dir / "member/snap/kvorum.lmdb"
+    database = member.data_dir / "member/snap/db"
     with lmdb.open(str(database), subdir=False, max_dbs=32) as env:
         table = env.open_db(b"lease", create=False)
         with env.begin(write=True) as txn:

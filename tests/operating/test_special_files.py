@@ -11,7 +11,7 @@ from kvorum.regular_files import check_regular, read_file
 from tests.support import process
 from tests.support.process import Member
 
-DATA: Final = "member/wal/0000000000000000-0000000000000000.wal", "member/snap/kvorum.lmdb", "member/lock"
+DATA: Final = "member/wal/0000000000000000-0000000000000000.wal", "member/snap/db", "member/lock"
 
 
 @pytest.fixture(scope="module")

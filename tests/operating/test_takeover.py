@@ -1,4 +1,4 @@
-"""Kvorum starts on the data directory of a stopped etcd member, and leaves the original unchanged."""
+"""Kvorum starts on the data directory of a stopped etcd member, and keeps a copy of the original."""
 
 import shutil
 import signal
@@ -12,9 +12,8 @@ from typing import Any, Final
 
 import pytest
 
-from kvorum.migrate.import_etcd_member import TakeoverError, etcd_folders
+from kvorum.migrate.member_folders import MemberFolders
 from kvorum.raft.types import HardState
-from kvorum.utl.convert import convert_directory
 from kvorum.utl.main import main
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.wal import Wal
@@ -118,6 +117,7 @@ def test_it_continues_as_the_same_member(
     before = look(old)
     end(old)
     files = fingerprints(old.data_dir / "member")
+    files.pop("wal/0.tmp", None)
 
     new = then(successor(old, process.kvorum()))
     new.wait_log("took over the data directory of an etcd member")
@@ -128,41 +128,18 @@ def test_it_continues_as_the_same_member(
     new.restart()
     assert look(new) == after
     new.stop()
-    assert fingerprints(old.data_dir / "member") == files
+    assert fingerprints(old.data_dir / "member" / "etcd-original") == files
     assert main(["verify", str(old.data_dir)]) == 0
 
+    aside = (old.data_dir / "member").rename(old.data_dir / "aside")
+    (aside / "etcd-original").rename(old.data_dir / "member")
     again = then(successor(old, program()))
     assert look(again) == before
     with Client(again.endpoint) as client:
         client.put(b"elsewhere", b"1")
     again.stop()
-    new.start(wait=False)
-    assert new.wait_exit() == 1
-    assert "the two differ" in new.log_tail()
-
-
-def test_an_interrupted_conversion_is_repeated(
-    start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path
-) -> None:
-    wal = f"--wal-dir={tmp_path / 'log'}"
-    old = start_member(process.etcd(), flags=(*SMALL, wal))
-    history(old)
-    before = look(old)
-    old.stop()
-    files = fingerprints(old.data_dir), fingerprints(tmp_path / "log")
-    new = successor(old, process.kvorum())
-    assert new.start(failpoints="takeover_between_renames=eio", wait=False).wait_exit() == 1
-    assert not (tmp_path / "log.kvorum").exists()
-    assert new.start(failpoints="takeover_between_renames=kill", wait=False).wait_exit() == -signal.SIGKILL
-    new.start(failpoints="takeover_before_rename=kill", wait=False)
-    assert new.wait_exit() == -signal.SIGKILL
-    assert (old.data_dir / "member.kvorum.tmp").is_dir()
-    assert look(then(new)) == before
-    new.stop()
-    assert sorted(path.name for path in old.data_dir.iterdir()) == ["member", "member.kvorum"]
-    shutil.rmtree(old.data_dir / "member.kvorum")
-    assert (fingerprints(old.data_dir), fingerprints(tmp_path / "log")) == files
-    assert (tmp_path / "log.kvorum").is_dir()
+    with Client(new.start().endpoint) as client:
+        assert (client.get(b"elsewhere"), client.get(b"new")) == (b"1", None)
 
 
 def test_a_second_start_does_not_disturb_a_conversion(start_member: StartMember) -> None:
@@ -173,7 +150,7 @@ def test_a_second_start_does_not_disturb_a_conversion(start_member: StartMember)
     old.stop()
     with closing(successor(old, process.kvorum())) as first:
         first.start(failpoints="takeover_before_rename=sleep(1)", wait=False)
-        wait_until(lambda: (old.data_dir / "member.kvorum.tmp" / "origin.json").exists() or None, "the copy")
+        wait_until(lambda: (old.data_dir / "member" / "etcd-original").exists() or None, "the copy")
         first.pause()
         with closing(Member(process.kvorum(), old.data_dir).start(wait=False)) as second:
             assert second.wait_exit() == 1
@@ -283,8 +260,6 @@ def test_a_start_with_another_directory_keeps_the_converted_log(
         client.put(b"k", b"v")
     new.stop()
     assert "check --data-dir" in refusal(successor(old, process.kvorum(), at=tmp_path / "empty"))
-    shutil.rmtree(tmp_path / "log")
-    assert "check --data-dir" in refusal(successor(old, process.kvorum(), at=tmp_path / "empty"))
     with Client(new.start().endpoint) as client:
         assert client.get(b"k") == b"v"
 
@@ -301,29 +276,8 @@ def test_a_backup_that_is_restored_after_a_takeover_is_not_ignored(
     new.stop()
     shutil.rmtree(first / "member")
     (second / "member").rename(first / "member")
-    assert "has changed since" in refusal(new)
-
-
-def test_the_files_of_etcd_are_outdated_after_a_takeover(
-    start_member: StartMember, then: Callable[[Member], Member], tmp_path: Path
-) -> None:
-    """They must not be converted again. They may be defragmented, or removed without the separate log."""
-    log = tmp_path / "log"
-    old = start_member(process.etcd(), flags=(*SMALL, f"--wal-dir={log}"))
-    history(old)
-    old.stop()
-    new = then(successor(old, process.kvorum()))
-    before = look(new)
-    new.stop()
-    with pytest.raises(TakeoverError, match="copy the whole directory"):
-        convert_directory(old.data_dir, str(log), tmp_path / "out", "")
-    subprocess.run([process.distro_binary("etcdutl"), "defrag", f"--data-dir={old.data_dir}"], check=True)
-    assert look(new.start()) == before
-    new.stop()
-    shutil.rmtree(old.data_dir / "member")
-    (segment,) = log.glob("*.wal")
-    segment.rename(log / f"{1:016x}-{9:016x}.wal")  # as if etcd had purged the first one
-    assert look(new.start()) == before
+    with Client(new.start().endpoint) as client:
+        assert client.get(b"second") == b"v"
 
 
 def take_over(cluster: Cluster, old: Member) -> None:
@@ -368,7 +322,7 @@ def test_a_marker_in_an_earlier_segment_than_its_entry(
     history(old)
     before = look(old)
     old.stop()
-    folders = etcd_folders(str(old.data_dir), "")
+    folders = MemberFolders.of(old.data_dir, "")
     newest = folders.read_log().snapshot.metadata
     metadata, state, entries = Wal.open_for_read(str(folders.wal), WalSnapshot()).read_all()
     shutil.rmtree(folders.wal)

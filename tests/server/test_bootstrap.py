@@ -78,7 +78,7 @@ def test_a_database_without_its_log_is_refused(start_member: StartMember) -> Non
 def test_a_database_older_than_the_logs_snapshot_is_refused(start_member: StartMember) -> None:
     member = start_member(process.kvorum(), flags=("--snapshot-count=20",))
     member.stop()
-    database = member.data_dir / "member" / "snap" / "kvorum.lmdb"
+    database = member.data_dir / "member" / "snap" / "db"
     shutil.copy(database, member.data_dir / "old.lmdb")
     member.start()
     client = Client(member.endpoint)
@@ -102,7 +102,7 @@ def test_the_database_of_another_cluster_is_refused(
     for each in (member, other):
         each.wait_log("cluster version is updated")
         each.stop()
-    database = Path("member", "snap", "kvorum.lmdb")
+    database = Path("member", "snap", "db")
     os.replace(other.data_dir / database, member.data_dir / database)
     with pytest.raises(MemberError, match="another cluster"):
         member.start()

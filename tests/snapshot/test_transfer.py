@@ -42,7 +42,7 @@ from tests.v2.store.clock import Clock
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
 open_aside = partial(open_store, beside_loop=True)
 CONF_STATE: Final = ConfState((1, 2, 3), (4,))
-OWN: Final = "kvorum.lmdb"
+OWN: Final = "db"
 ETCDS: Final = "0000000000000007.snap.db"
 
 

@@ -34,7 +34,7 @@ class Stopped:
 
     @property
     def database(self) -> Path:
-        return self.snap / "kvorum.lmdb"
+        return self.snap / "db"
 
 
 def write_history(client: Client) -> None:

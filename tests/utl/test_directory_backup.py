@@ -153,14 +153,14 @@ for _ in range(int(sys.argv[2])):
 def test_dead_readers_do_not_fill_the_table_of_an_idle_member(start_member: StartMember) -> None:
     """LMDB has room for 126 readers. Each cancelled Snapshot call can leave a dead one."""
     member = start_member(process.kvorum())
-    database = member.data_dir / "member" / "snap" / "kvorum.lmdb"
+    database = member.data_dir / "member" / "snap" / "db"
     subprocess.run([sys.executable, "-c", _DIES_AS_A_READER, database, "300"], check=True)
 
 
 def test_a_killed_backup_does_not_make_the_database_grow(start_member: StartMember) -> None:
     """LMDB keeps all pages that a reader may need, until the member finds that the reader is dead."""
     member = start_member(process.kvorum(), flags=["--backend-batch-limit=1"])
-    database = member.data_dir / "member" / "snap" / "kvorum.lmdb"
+    database = member.data_dir / "member" / "snap" / "db"
     subprocess.run([sys.executable, "-c", _DIES_AS_A_READER, database, "1"], check=True)
     with Client(member.endpoint) as client:
         for _ in range(40):

@@ -155,6 +155,8 @@ def test_hashkv(original: Stopped, kvorumutl: Run) -> None:
     assert json.loads(done.stdout) == {
         "hash": original.hashes[20],
         "hashRevision": 20,
+        "hash_revision": 20,
+        "compact_revision": 12,
         "compactRevision": 12,
     }
     assert (

@@ -16,7 +16,7 @@ from tests.support import process
 from tests.support.process import Member
 from tests.utl.conftest import Done, Run, Stopped
 
-DATABASE: Final = Path("member", "snap", "kvorum.lmdb")
+DATABASE: Final = Path("member", "snap", "db")
 
 
 def stopped_member(root: Path) -> Path:

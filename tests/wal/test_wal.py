@@ -60,11 +60,11 @@ def test_the_first_segment_is_preallocated_and_private(tmp_path: Path) -> None:
 
 
 def test_an_incompletely_created_log_is_replaced(tmp_path: Path) -> None:
-    (tmp_path / "wal.tmp").mkdir()
-    (tmp_path / "wal.tmp" / "0000000000000000-0000000000000000.wal").write_bytes(b"half")
     (tmp_path / "wal").mkdir()
+    half = tmp_path / "wal" / "0000000000000000-0000000000000000.wal.tmp"
+    half.write_bytes(b"half" * 100)
     make(tmp_path).close()
-    assert not (tmp_path / "wal.tmp").exists()
+    assert not half.exists()
     assert recover(str(tmp_path / "wal"), WalSnapshot()).metadata == METADATA
 
 

@@ -14,6 +14,7 @@ from kvorum.ctl.errors import CallError
 from kvorum.ctl.keys import Params, Words
 from kvorum.ctl.session import Session
 from kvorum.duration import Duration
+from kvorum.file_sync import sync_file
 from kvorum.golang import human_bytes
 from kvorum.proto import rpc_pb2 as pb
 
@@ -65,7 +66,7 @@ def _fetch(session: Session, path: str) -> tuple[int, str]:
         except CallError as error:
             raise CtlError(EXIT_INTERRUPTED, error.message) from None
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
         return file.tell(), version
 
 

@@ -14,15 +14,17 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from typing import Final, final
 
-from kvorum import failpoint, layout, request_ids
+from kvorum import failpoint, request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.config import Config
 from kvorum.limits import WAL_SEGMENT_BYTES
 from kvorum.logging import Logger, hex_id
+from kvorum.member.file_system import warn_if_on_nfs
 from kvorum.member.files import make_private
 from kvorum.member.join_check import expect_members
 from kvorum.metrics import histogram
 from kvorum.migrate import force_new_cluster
+from kvorum.mvcc.lmdb_files import check_format
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import decode_conf_state
@@ -149,9 +151,13 @@ class Bootstrap:
         synced = not config.unsafe_no_fsync
         make_private(config.data_dir, self._log, synced=synced)
         make_private(str(config.member_path), self._log, synced=synced)
+        warn_if_on_nfs(config.snap_path, self._log)
+        if config.wal_dir:
+            warn_if_on_nfs(config.wal_path, self._log)
         lock = DirectoryLock(str(config.member_path))
         try:
             make_private(str(config.snap_path), self._log, synced=synced)
+            check_format(str(config.database_path))
             if self.has_data:
                 return self._restart(lock)
             return self._start_new(lock, joined)
@@ -195,12 +201,11 @@ class Bootstrap:
 
     def _start_new(self, lock: DirectoryLock, joined: JoinedCluster | None) -> MemberParts:
         config = self._config
-        for database in (config.database_path, config.snap_path / layout.ETCD_DATABASE_FILE):
-            if database.exists():
-                raise BootstrapError(
-                    f"{database} exists but the log in {config.wal_path} is missing: check --wal-dir, restore"
-                    " the member's directory as a whole, or start with an empty one"
-                )
+        if config.database_path.exists():
+            raise BootstrapError(
+                f"{config.database_path} exists but the log in {config.wal_path} is missing: check --wal-dir,"
+                " restore the member's directory as a whole, or start with an empty one"
+            )
         expect_members(config, () if joined is None else joined.remotes)
         members: list[MemberInfo] = []
         if joined is not None:
@@ -306,7 +311,7 @@ class Bootstrap:
                 )
             raft = RawNode(
                 self._raft_config(metadata.NodeID),
-                snapshot=snapshot,
+                snapshot=Snapshot(metadata=snapshot.metadata),  # a file of etcd also has the v2 tree
                 hard_state=recovered.state,
                 entries=recovered.entries,
                 applied=store.consistent_index,

@@ -10,7 +10,6 @@ campaign while it lacks one of them, and ends if it lacks one after it has caugh
 until then, so a restart does not skip the check.
 """
 
-import os
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -20,8 +19,8 @@ from typing import Final, final
 from kvorum.cluster.conf_changes import BadContextError, decode_steps
 from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.config import Config
+from kvorum.file_sync import sync_file, sync_path
 from kvorum.logging import hex_id
-from kvorum.mvcc.install import sync_directory
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_CONF_CHANGE
@@ -42,8 +41,8 @@ def expect_members(config: Config, members: Sequence[MemberInfo]) -> None:
         file.writelines(f"{hex_id(member.id)}\n" for member in members)
         file.flush()
         if not config.unsafe_no_fsync:
-            os.fsync(file.fileno())
-            sync_directory(str(config.member_path))
+            sync_file(file.fileno())
+            sync_path(config.member_path)
 
 
 @final

@@ -11,15 +11,22 @@ from pathlib import Path
 from typing import NamedTuple, final
 
 from kvorum import failpoint, layout
-from kvorum.mvcc.install import sync_directory
+from kvorum.file_sync import sync_path
+from kvorum.mvcc.backend import lock_path
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Snapshot
+from kvorum.snapshot.pending_install import TEMPORARY_PREFIX, InterruptedInstallError, finish_install
 from kvorum.snapshot.snap_file import SnapFileError, read_snap_file
 from kvorum.wal.disk import OsDisk
 from kvorum.wal.errors import SnapshotNotFoundError
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.recovery import valid_snapshots
+from kvorum.wal.segments import parse_segment_name
 from kvorum.wal.wal import Wal
+
+
+class TakeoverError(Exception):
+    """The directory can't be converted. The text says why, and what to do."""
 
 
 class MemberLog(NamedTuple):
@@ -50,14 +57,27 @@ class MemberFolders:
         return self.member / "snap"
 
     @property
-    def etcd_database(self) -> Path:
-        """The path of etcd's bbolt file."""
-        return self.snap / layout.ETCD_DATABASE_FILE
-
-    @property
     def database(self) -> Path:
-        """The path of the LMDB file."""
+        """The path of the database, of etcd or of Kvorum."""
         return self.snap / layout.DATABASE_FILE
+
+    @classmethod
+    def of(cls, root: Path, wal_dir: str) -> "MemberFolders":
+        """Return the folders for ``--data-dir`` and ``--wal-dir``."""
+        member = root / layout.MEMBER
+        return cls(member, Path(wal_dir) if wal_dir else member / "wal")
+
+    def segments(self) -> list[Path]:
+        """Return the files of the log, in order. Their folder may have other files, too."""
+        paths = self.wal.iterdir() if self.wal.is_dir() else ()
+        return sorted(path for path in paths if parse_segment_name(path.name))
+
+    def finish_install(self, log: MemberLog) -> None:
+        """Install a received database if a crash prevented that. Raises TakeoverError if it is missing."""
+        try:
+            finish_install(str(self.snap), str(layout.database_file(self.snap)), log.snapshot.metadata.index)
+        except InterruptedInstallError as error:
+            raise TakeoverError(str(error)) from None
 
     def read_log(self) -> MemberLog:
         """Read the log without changing or locking a file.
@@ -90,6 +110,40 @@ class MemberFolders:
                 yield read_snap_file(str(path))
 
 
+def finish_step(folder: Path) -> None:
+    """Make the changes of a folder durable, before the next step of a conversion relies on them."""
+    sync_path(folder)
+    if failpoint.enabled:
+        failpoint.hit("conversion_after_step")
+
+
+def remove_folder(folder: Path) -> None:
+    """Remove a folder with its contents, if it exists."""
+    if folder.exists():
+        shutil.rmtree(folder)
+
+
+@contextmanager
+def replacing_database(folders: MemberFolders) -> Iterator[Path]:
+    """Yield the path for a new database, which replaces the member's at the end of the block.
+
+    The block must sync the file. After a crash, the next start of etcd or Kvorum removes it.
+    """
+    path = folders.snap / f"{TEMPORARY_PREFIX}-converted"
+    OsDisk().make_dirs(str(folders.snap))
+    path.unlink(missing_ok=True)
+    try:
+        yield path
+        finish_step(folders.snap)
+        if failpoint.enabled:
+            failpoint.hit("takeover_before_rename")
+        path.rename(folders.database)
+    finally:
+        path.unlink(missing_ok=True)
+        Path(lock_path(str(path))).unlink(missing_ok=True)
+    finish_step(folders.snap)
+
+
 @contextmanager
 def creating(target: MemberFolders) -> Iterator[MemberFolders]:
     """Yield empty folders with temporary names. They get the names of ``target`` at the end of the block.
@@ -104,7 +158,7 @@ def creating(target: MemberFolders) -> Iterator[MemberFolders]:
     temporary = MemberFolders(layout.unfinished(target.member), layout.unfinished(target.wal))
     if target.wal.is_relative_to(target.member):
         temporary = MemberFolders(temporary.member, temporary.member / target.wal.relative_to(target.member))
-    with _locked(target.member.parent):
+    with locked(target.member.parent):
         _refuse_existing(target.member)  # another process may have created it since the caller has looked
         _remove_unfinished(temporary, target)
         _refuse_existing(temporary.wal)
@@ -113,7 +167,7 @@ def creating(target: MemberFolders) -> Iterator[MemberFolders]:
                 OsDisk().make_dirs(str(folder))
             yield temporary
             for folder in (temporary.snap, temporary.wal, temporary.member):
-                sync_directory(str(folder))
+                sync_path(folder)
             _rename(temporary, target)
         except BaseException:
             _remove_unfinished(temporary, target)
@@ -121,7 +175,7 @@ def creating(target: MemberFolders) -> Iterator[MemberFolders]:
 
 
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def locked(directory: Path) -> Iterator[None]:
     """Lock a directory. Otherwise a second process would take the temporary folders for leftovers."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
@@ -155,8 +209,8 @@ def _rename(temporary: MemberFolders, target: MemberFolders) -> None:
         failpoint.hit("takeover_before_rename")
     if not temporary.wal.is_relative_to(temporary.member):
         temporary.wal.rename(target.wal)
-        sync_directory(str(target.wal.parent))
+        sync_path(target.wal.parent)
         if failpoint.enabled:
             failpoint.hit("takeover_between_renames")
     temporary.member.rename(target.member)
-    sync_directory(str(target.member.parent))
+    sync_path(target.member.parent)

@@ -38,6 +38,7 @@ from typing import TYPE_CHECKING, Final, final
 import lmdb
 
 from kvorum import failpoint
+from kvorum.file_sync import FULL_SYNC, sync_path
 from kvorum.limits import (
     BACKEND_BATCH_INTERVAL_SECONDS,
     BACKEND_BATCH_LIMIT,
@@ -70,6 +71,13 @@ CONF_STATE: Final = b"confState"
 SCHEDULED_COMPACT: Final = b"scheduledCompactRev"
 FINISHED_COMPACT: Final = b"finishedCompactRev"
 
+FORMAT_KEY: Final = b"kvorumFormat"
+"""The key in ``meta`` of the format version, in decimal. Snapshots and hashes leave it out."""
+FORMAT_VERSION: Final = 3
+"""The version of a member's files. Raise it with each change that the previous release would misread.
+
+1 and 2 are not recorded. 2 has other records for the v2 tree, and 3 other paths (``layout.py``)."""
+
 CHANGE_OVERHEAD_BYTES: Final = 8192
 """How much a change adds to the open transaction besides its data, roughly: LMDB copies whole pages."""
 _BATCH_BYTES: Final = 1024 * 1024
@@ -88,6 +96,10 @@ def lock_path(path: str) -> str:
 
 class BackendError(Exception):
     """The database failed or is inconsistent: the process must stop and acknowledge nothing more."""
+
+
+class NewerFormatError(BackendError):
+    """A later release has written the database."""
 
 
 ReadError: Final = lmdb.Error
@@ -181,6 +193,15 @@ class Table:
         return int(self._backend.txn.stat(self._db)["entries"])
 
 
+def reject_newer_format(path: str, recorded: bytes | None) -> None:
+    """Raise NewerFormatError unless this release can read a database with this value of FORMAT_KEY."""
+    if recorded is not None and not (recorded.isdigit() and int(recorded) <= FORMAT_VERSION):
+        raise NewerFormatError(
+            f"the database {path} has format {recorded.decode('ascii', 'replace')}, but this release of"
+            f" Kvorum reads only formats up to {FORMAT_VERSION}: use a newer release, or restore a snapshot"
+        )
+
+
 def reject_truncated(path: str) -> None:
     """Check that a database file is complete. LMDB would crash the process with SIGBUS if it is not.
 
@@ -205,6 +226,7 @@ class Backend:
         batch_interval_seconds, batch_limit: when a commit is due.
         map_bytes: initial address space.
         headroom_bytes: how much address space must be free, besides as much as is used.
+        record_format: whether to mark the file with this release's format.
         before_commit: called before each commit, to write what must be in it.
         on_commit: called after each commit with its duration in seconds.
 
@@ -255,6 +277,7 @@ class Backend:
         map_bytes: int = INITIAL_MAP_BYTES,
         headroom_bytes: int = MAP_HEADROOM_BYTES,
         synced: bool = True,
+        record_format: bool = False,
         before_commit: Callable[[], None] | None = None,
         on_commit: Callable[[float], None] | None = None,
     ) -> None:
@@ -297,12 +320,25 @@ class Backend:
                 names = {*txn.cursor().iternext(values=False), KEY_TABLE, META_TABLE}
             self._begin()
             self._tables = {name: self._env.open_db(name, self.txn) for name in sorted(names)}
+            self._check_format(record_format)
             self.txn.commit()
             self._begin()
         except (lmdb.Error, OSError) as error:
             raise BackendError(f"cannot open the database {path}: {error}") from error
         self.key_db = self._tables[KEY_TABLE]
         self.meta_db = self._tables[META_TABLE]
+
+    def _check_format(self, record: bool) -> None:
+        meta, current = self._tables[META_TABLE], str(FORMAT_VERSION).encode()
+        recorded = self.txn.get(FORMAT_KEY, None, meta)
+        try:
+            reject_newer_format(self.path, recorded)
+        except NewerFormatError:
+            self.txn.abort()
+            self._env.close()
+            raise
+        if record and recorded != current:
+            self.txn.put(FORMAT_KEY, current, db=meta)
 
     # --- the open transaction -----------------------------------------------------------------------------
 
@@ -433,6 +469,8 @@ class Backend:
             if failpoint.enabled:
                 failpoint.hit("backend_before_commit")
             self.txn.commit()
+            if FULL_SYNC and self._synced:  # LMDB leaves its last write in the drive's cache
+                sync_path(self.path)
         except (lmdb.Error, OSError) as error:
             raise self.fail("commit", error) from error
         try:

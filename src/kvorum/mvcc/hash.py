@@ -32,7 +32,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple, final
 
 from crc32c import crc32c
 
-from kvorum.mvcc.backend import CONSISTENT_INDEX, KEY_TABLE, META_TABLE, TERM, Backend, SnapshotExpiredError
+from kvorum.mvcc.backend import (
+    CONSISTENT_INDEX,
+    FORMAT_KEY,
+    KEY_TABLE,
+    META_TABLE,
+    TERM,
+    Backend,
+    SnapshotExpiredError,
+)
 from kvorum.mvcc.keyvalue import key_of
 from kvorum.mvcc.revision import after_main, etcd_key, is_tombstone
 from kvorum.tables import V2_TABLE_PREFIX
@@ -44,7 +52,7 @@ SLICE_RECORDS: Final = 1000
 """Records per step, which take 1 to 2 ms."""
 _SLICE_BYTES: Final = 1024 * 1024
 """A step ends after this many bytes of KeyValues."""
-_IGNORED_META: Final = (CONSISTENT_INDEX, TERM)
+_IGNORED_META: Final = (CONSISTENT_INDEX, TERM, FORMAT_KEY)
 """Fields that also change with entries that leave the data as it is (etcd ``buckets.go``: DefaultIgnores)."""
 
 

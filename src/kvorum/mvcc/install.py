@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import failpoint
+from kvorum.file_sync import sync_path
 from kvorum.mvcc.backend import Backend, BackendError, lock_path
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ def put_in_place(path: str, backend: Backend) -> None:
         if failpoint.enabled:
             failpoint.hit("install_between_renames")
         os.rename(lock_path(path), lock_path(target))
-        sync_directory(os.path.dirname(target))
+        sync_path(os.path.dirname(target))
         if failpoint.enabled:
             failpoint.hit("install_after_rename")
     except OSError as error:
@@ -81,13 +82,5 @@ def prepare(open_aside: Callable[[str], Store], path: str) -> PreparedStore:
 
 
 def sync_directory(path: str) -> None:
-    """Make renames in a directory durable.
-
-    Raises:
-        OSError: the disk failed.
-    """
-    handle = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)
+    """Make renames in a directory durable. Raises OSError."""
+    sync_path(path)

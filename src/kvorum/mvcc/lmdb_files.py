@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, final
 
 import lmdb
 
+from kvorum.file_sync import sync_file, sync_path
 from kvorum.limits import (
     BULK_COMMIT_RECORDS,
     INITIAL_MAP_BYTES,
@@ -24,7 +25,15 @@ from kvorum.limits import (
     MAX_BACKEND_TABLES,
     MAX_COMMIT_BYTES,
 )
-from kvorum.mvcc.backend import META_TABLE, BackendError, lock_path, reject_truncated
+from kvorum.mvcc.backend import (
+    FORMAT_KEY,
+    META_TABLE,
+    BackendError,
+    NewerFormatError,
+    lock_path,
+    reject_newer_format,
+    reject_truncated,
+)
 from kvorum.mvcc.unfinished import without_unfinished
 
 
@@ -85,6 +94,7 @@ class CommittedReader:
                 self._tables: Final = {
                     name: self._env.open_db(name, self._txn, create=False) for name in names
                 }
+                reject_newer_format(path, self.get(META_TABLE, FORMAT_KEY))
             except BaseException:
                 self._env.close()
                 raise
@@ -124,7 +134,7 @@ class CommittedReader:
         file = os.open(path, flags, 0o600)
         try:
             self._env.copyfd(file, compact=True)
-            os.fsync(file)
+            sync_file(file)
         except lmdb.Error as error:
             raise OSError(f"cannot copy the database to {path}: {error}") from error
         finally:
@@ -140,6 +150,16 @@ class CommittedReader:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def check_format(path: str) -> None:
+    """Raise NewerFormatError if a later release has written a database that no process has open."""
+    try:
+        CommittedReader(path, INITIAL_MAP_BYTES, None).close()
+    except NewerFormatError:
+        raise
+    except BackendError:
+        pass  # the code that needs the database reports that it is missing or damaged
 
 
 @final
@@ -276,8 +296,8 @@ class BulkWriter:
         """
         try:
             self._txn.commit()
-            self._env.sync(True)
-        except lmdb.Error as error:
+            sync_path(self._path)
+        except (lmdb.Error, OSError) as error:
             raise self._failed(error) from error
         self._env.close()
 

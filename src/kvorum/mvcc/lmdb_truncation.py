@@ -33,6 +33,14 @@ class _Meta(NamedTuple):
     last_root: int
 
 
+def is_lmdb_file(path: str) -> bool:
+    """Return whether a file exists and begins like a database of LMDB. Raises OSError."""
+    if not os.path.isfile(path):
+        return False
+    with open(path, "rb") as file:
+        return _read_meta(file.read(_META_BYTES)) is not None
+
+
 def truncation_reason(path: str) -> str | None:
     """Return why a file looks truncated; None if it looks complete or is not an LMDB file.
 

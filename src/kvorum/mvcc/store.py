@@ -195,6 +195,7 @@ class Store:
             headroom_bytes=headroom_bytes,
             on_commit=on_commit,
             synced=synced,
+            record_format=not read_only,
         )
         collecting = gc.isenabled() and not beside_loop
         if collecting:

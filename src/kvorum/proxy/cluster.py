@@ -14,6 +14,7 @@ from typing import Any, Final, final
 from kvorum import limits
 from kvorum.config import Config, ConfigError
 from kvorum.discovery import resolve_cluster
+from kvorum.file_sync import sync_file
 from kvorum.logging import Logger
 from kvorum.peer.client import PeerClient
 from kvorum.regular_files import read_file
@@ -58,7 +59,7 @@ class ClusterFile:
         with open(os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
             file.write(text)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         os.replace(beside, self.path)
 
 

@@ -21,6 +21,7 @@ from kvorum.snapshot.bbolt_format import (
     ELEMENT_BYTES,
     LEAF_ELEMENT,
     LEAF_PAGE,
+    MAGIC,
     MAX_PAGE_BYTES,
     META_BYTES,
     MIN_PAGE_BYTES,
@@ -245,3 +246,12 @@ class BboltReader:
             last = key
             at += ELEMENT_BYTES
         return elements
+
+
+def is_bbolt_file(path: str) -> bool:
+    """Return whether a file exists and begins like a database of bbolt. Raises OSError."""
+    if not os.path.isfile(path):
+        return False
+    with open(path, "rb") as file:
+        file.seek(PAGE_HEADER.size)
+        return int.from_bytes(file.read(4), "little") == MAGIC

@@ -97,12 +97,13 @@ def main(argv: Sequence[str]) -> int:
     """Export a database.
 
     The arguments are ``<form of the v2 tree> <database> <map bytes> <inode of the database> <inode of its
-    lock> <descriptor to write to>``. Without the last one, only the v2 tree is exported.
+    lock> <descriptor to write to>``. Without the last one, only the v2 tree is exported. The inodes are 0
+    for a file that no process has open.
     """
     v2_form, path, *numbers = argv
     map_bytes, data, lock, *descriptors = map(int, numbers)
     try:
-        with CommittedReader(path, map_bytes, FileIdentity(data, lock)) as view:
+        with CommittedReader(path, map_bytes, FileIdentity(data, lock) if data else None) as view:
             v2 = V2_FORMS[v2_form](view)
             check_size(len(v2))
             size = 0

@@ -4,14 +4,14 @@
 |---|---|
 | ``tmp…/`` | being received; unused after a crash |
 | ``<index>.snap.lmdb`` | complete, checked and durable, before Raft handles the snapshot |
-| ``kvorum.lmdb`` | the member's database, which it replaces |
+| ``db`` | the member's database, which it replaces |
 
 An installation has four steps. If the member dies before one of them is done, the next start recovers:
 
 1. *The file is received completely.* Before that, the start removes ``tmp…/``.
 2. *The snapshot's marker is written to the log.* Before that, the start removes the complete file, and the
    leader sends another one.
-3. *The file is renamed to ``kvorum.lmdb``.* Before that, the log already begins after the snapshot, but the
+3. *The file is renamed to ``db``.* Before that, the log already begins after the snapshot, but the
    old database is in place. ``finish_install`` installs the received one.
 4. *LMDB's lock file is renamed, too.* Before that, there is nothing to recover, because every start creates a
    new lock file.
@@ -25,9 +25,9 @@ import re
 import shutil
 from typing import Final
 
+from kvorum.file_sync import sync_path
 from kvorum.limits import INITIAL_MAP_BYTES
 from kvorum.mvcc.backend import CONSISTENT_INDEX, BackendError, lock_path
-from kvorum.mvcc.install import sync_directory
 from kvorum.mvcc.lmdb_files import CommittedReader
 from kvorum.snapshot.schema import META
 
@@ -84,7 +84,7 @@ def finish_install(directory: str, database: str, snapshot_index: int) -> bool:
                 f"{path} is at index {found}, not at {snapshot_index} as its name says"
             )
         os.rename(path, database)
-        sync_directory(directory)
+        sync_path(directory)
     remove_orphans(directory)
     return interrupted
 

@@ -1,17 +1,22 @@
 """``snapshot status`` and ``snapshot restore``: inspect a backup, and create a member's directory from it.
 
 A backup is the output of ``etcdctl snapshot save``, from Kvorum or etcd: a bbolt file followed by its
-SHA-256. A member's ``db`` file has no checksum. Restoring creates a new cluster. Its ID is new only if the
+SHA-256. A member's ``db`` file, of etcd or Kvorum, is accepted too, but has no checksum.
+
+Restoring creates a new cluster. Its ID is new only if the
 peer URLs or ``--initial-cluster-token`` are. Every member is restored from the same file with the same flags.
 It starts with the keys, leases, users and alarms of the backup, and with the new members.
 Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 """
 
+import asyncio
 import hashlib
 import os
 import shutil
+import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -22,16 +27,19 @@ from kvorum import layout, request_ids
 from kvorum.cli.terminal import ProgressLine
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
+from kvorum.file_sync import sync_path
 from kvorum.golang import human_bytes
+from kvorum.limits import INITIAL_MAP_BYTES
 from kvorum.member.joining import JoinError, initial_members
 from kvorum.mvcc.backend import lock_path
-from kvorum.mvcc.install import sync_directory
 from kvorum.mvcc.keyvalue import key_of
+from kvorum.mvcc.lmdb_truncation import is_lmdb_file
 from kvorum.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, main_of
 from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
+from kvorum.snapshot import process
 from kvorum.snapshot.bbolt_format import BboltError
 from kvorum.snapshot.bbolt_reader import BboltReader
 from kvorum.snapshot.import_bbolt import import_database
@@ -75,6 +83,28 @@ class BackupStatus:
     """The release of etcd whose format the file has, since 3.6."""
 
 
+@contextmanager
+def as_bbolt(path: Path, folder: Path | None = None) -> Iterator[Path]:
+    """Yield a backup as a bbolt file. A database of Kvorum is exported into ``folder``, or into ``TMPDIR``.
+
+    A separate process reads the database, because LMDB can crash on a damaged copy.
+
+    Raises:
+        BackupError: The database is damaged, or has a newer format.
+        OSError: The file cannot be read.
+    """
+    if not is_lmdb_file(str(path)):
+        yield path
+        return
+    with tempfile.NamedTemporaryFile(prefix="kvorumutl-", dir=folder) as file:
+        arguments = ["none", *map(str, (path, INITIAL_MAP_BYTES, 0, 0, file.fileno()))]
+        done = asyncio.run(process.run("kvorum.snapshot.export_bbolt", arguments, [file.fileno()]))
+        if done.code:
+            reason = "the file is truncated or damaged" if done.code < 0 else done.error
+            raise BackupError(f"cannot read {path}: {reason}")
+        yield Path(file.name)
+
+
 def read_backup(path: Path) -> BackupStatus:
     """Read and check a whole backup.
 
@@ -85,7 +115,7 @@ def read_backup(path: Path) -> BackupStatus:
     digest, newest, version = 0, b"", b""
     keys: set[bytes] = set()
     try:
-        with BboltReader(str(path)) as reader:
+        with as_bbolt(path) as source, BboltReader(str(source)) as reader:
             for bucket in reader.buckets:
                 digest = crc32c(bucket, digest)
                 for key, value in reader.records(bucket):
@@ -157,10 +187,10 @@ class Restore:
             self._make_database(snap / layout.DATABASE_FILE, members)
             _make_log(wal, snap, members, local)
             unfinished.rename(data.member)
-            sync_directory(str(data.root))
+            sync_path(data.root)
             if not is_inside:  # without its log, a member does not start on the database
                 wal.rename(data.wal)
-                sync_directory(str(data.wal.parent))
+                sync_path(data.wal.parent)
         except BaseException as error:
             _remove(data.wal, data.member, wal, unfinished)
             if isinstance(error, _DAMAGE):
@@ -204,8 +234,11 @@ class Restore:
 
     def _make_database(self, target: Path, members: Sequence[MemberInfo]) -> None:
         path = str(target)
-        with ProgressLine("Restoring", self.source.stat().st_size, human_bytes) as progress:
-            import_database(str(self.source), path, None, b"", progress.add)
+        with (
+            as_bbolt(self.source, target.parent) as source,
+            ProgressLine("Restoring", source.stat().st_size, human_bytes) as progress,
+        ):
+            import_database(str(source), path, None, b"", progress.add)
         store = Store.open(path, clock=time.monotonic)
         try:
             for name in (b"members", b"members_removed"):

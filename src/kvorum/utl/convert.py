@@ -12,16 +12,14 @@ from pathlib import Path
 
 from kvorum import layout
 from kvorum.cluster.membership import Cluster
-from kvorum.migrate.export_etcd_member import write_etcd_files
+from kvorum.migrate.export_etcd_member import hand_to_etcd, write_etcd_files
 from kvorum.migrate.import_etcd_member import (
     Converted,
-    TakeoverError,
-    check_unchanged,
     convert,
-    etcd_folders,
     is_etcd_member,
 )
-from kvorum.migrate.member_folders import MemberFolders, creating
+from kvorum.migrate.member_folders import MemberFolders, TakeoverError, creating
+from kvorum.migrate.old_layout import check_unchanged
 from kvorum.server.log_check import find_mismatch
 from kvorum.utl.datadir import DataDir
 from kvorum.wal.disk import OsDisk
@@ -34,7 +32,7 @@ def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str)
         TakeoverError: The source has no stopped etcd member, or the target exists.
         BackendError, WalError, OSError: A file is damaged, or the disk failed.
     """
-    original = etcd_folders(str(data_dir), wal_dir)
+    original = MemberFolders.of(data_dir, wal_dir)
     if layout.converted_folder(data_dir).is_dir():
         raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
     if not is_etcd_member(original):
@@ -54,8 +52,8 @@ class Exported:
     """etcd starts on the directory only if it is this release or the next one."""
 
 
-def convert_to_etcd(data: DataDir, out: Path, out_wal_dir: str) -> Exported:
-    """Convert a stopped Kvorum member. Failures leave the same as with ``convert_directory``.
+def convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> Exported:
+    """Convert a stopped Kvorum member, in place without ``out``. If that fails, ``out`` is removed.
 
     Raises:
         TakeoverError, DataDirError: The source has no Kvorum member, or the target exists.
@@ -63,20 +61,26 @@ def convert_to_etcd(data: DataDir, out: Path, out_wal_dir: str) -> Exported:
     """
     check_is_kvorum(data)
     with data.locked():
-        log = MemberFolders(data.member, data.wal).read_log()
+        source = MemberFolders(data.member, data.wal)
+        if out is None and layout.database_file(data.snap) != MemberFolders.of(data.root, "").database:
+            raise TakeoverError(f"{data.root} has an older format: start Kvorum on it first, or use --out")
+        log = source.read_log()
         ids = log.metadata
         with data.store() as store:
             if mismatch := find_mismatch(store, ids.NodeID, log.snapshot.metadata, log.entries):
                 raise TakeoverError(f"the database does not belong to the log: {mismatch}; check --wal-dir")
             version = Cluster(ids.ClusterID, ids.NodeID, store).version
-        with new_directory(out, out_wal_dir) as target, creating(target) as folders:
-            write_etcd_files(folders, data.database, ids, log.state, log.entries)
+        if out is None:
+            hand_to_etcd(source, log)
+        else:
+            with new_directory(out, out_wal_dir) as target, creating(target) as folders:
+                write_etcd_files(folders, data.database, ids, log.state, log.entries)
     return Exported(ids.NodeID, ids.ClusterID, log.last_index, version)
 
 
 def check_is_kvorum(data: DataDir) -> None:
     """Raise TakeoverError if etcd has used a directory last."""
-    original = etcd_folders(str(data.root), data.wal_dir)
+    original = MemberFolders.of(data.root, data.wal_dir)
     if data.member != original.member:
         check_unchanged(original, data.member)
     elif is_etcd_member(original):
@@ -90,7 +94,7 @@ def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
     Raises:
         TakeoverError: The directory has other content than that of an interrupted call.
     """
-    target = etcd_folders(os.path.realpath(root), wal_dir and os.path.realpath(wal_dir))
+    target = MemberFolders.of(Path(os.path.realpath(root)), wal_dir and os.path.realpath(wal_dir))
     if root.exists() and (not root.is_dir() or {*os.listdir(root)} - {layout.unfinished(target.member).name}):
         raise TakeoverError(f"{root} exists and is not empty")
     if target.wal.exists():

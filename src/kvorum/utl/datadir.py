@@ -12,8 +12,10 @@ from typing import Final, final
 
 from kvorum import layout
 from kvorum.mvcc.backend import BackendError
+from kvorum.mvcc.lmdb_files import check_format
 from kvorum.mvcc.store import Store
 from kvorum.raft.codec import decode_entry
+from kvorum.snapshot.bbolt_reader import is_bbolt_file
 from kvorum.snapshot.pending_install import awaits_install, received_path
 from kvorum.wal.errors import WalError
 from kvorum.wal.reader import LogReader
@@ -56,8 +58,13 @@ class DataDir:
         """The database file with which the member will start.
 
         If the member ended while it installed a snapshot, this is the received file.
+
+        Raises:
+            DataDirError: The database is etcd's.
         """
-        own = self.snap / layout.DATABASE_FILE
+        own = layout.database_file(self.snap)
+        if is_bbolt_file(str(own)):
+            raise DataDirError(f"{self.root} is a data directory of etcd, not of Kvorum")
         if not any(self.snap.glob("*.snap.lmdb")):
             return own
         try:
@@ -73,6 +80,7 @@ class DataDir:
 
         Raises:
             DataDirError: The folder is not a data directory.
+            NewerFormatError: A later release has written it.
             WalLockedError: A member is running on it.
             OSError: The lock cannot be acquired.
         """
@@ -81,10 +89,11 @@ class DataDir:
         fresh = not (self.member / LOCK_NAME).exists()
         lock = wait_for_lock(str(self.member), self.wait_seconds)
         try:
+            check_format(str(layout.database_file(self.snap)))
             yield
         finally:
             if fresh:
-                (self.member / LOCK_NAME).unlink()
+                (self.member / LOCK_NAME).unlink(missing_ok=True)
             lock.release()
 
     @contextmanager

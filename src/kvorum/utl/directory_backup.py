@@ -63,7 +63,7 @@ def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bo
     """
     check_is_kvorum(data)
     with new_directory(out, out_wal_dir) as target, creating(target) as folders:
-        copy = folders.database
+        copy = folders.snap / "copy"
         old, entries = _copy_member(data, copy)
         store = Store.open(str(copy), clock=time.monotonic, synced=False)
         try:

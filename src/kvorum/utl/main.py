@@ -18,7 +18,7 @@ from kvorum.cli.tool import Command, Group, Tool, program_name
 from kvorum.golang import human_bytes, json_text
 from kvorum.log_outputs import FdOutput
 from kvorum.logging import CONSOLE, Logger, capture_standard_logging
-from kvorum.migrate.import_etcd_member import TakeoverError
+from kvorum.migrate.member_folders import TakeoverError
 from kvorum.mvcc.backend import BackendError
 from kvorum.mvcc.store import CompactedError, FutureRevisionError
 from kvorum.text_table import render
@@ -238,9 +238,12 @@ def _hashkv(words: Words, params: Params) -> None:
     else:
         result = hash_file(_existing(path), params["rev"])
     numbers = (result.hash, result.hash_revision, result.compact_revision)
+    values = dict(zip(("hash", "hashRevision", "compactRevision"), numbers, strict=True))
+    if params["write_out"] == "json":  # scripts also use the names of ``endpoint hashkv``
+        values |= {"hash_revision": result.hash_revision, "compact_revision": result.compact_revision}
     _show(
         params,
-        dict(zip(("hash", "hashRevision", "compactRevision"), numbers, strict=True)),
+        values,
         ("Hash", "Hash revision", "Compact revision"),
         ("hash", "hash revision", "compact revision"),
         [str(number) for number in numbers],
@@ -292,28 +295,29 @@ def _convert_options() -> list[Option]:
         _of_data_dir("the directory of a stopped member (required)"),
         *_directory_options(),
         option("--to-etcd", BOOL, False, "convert a member of Kvorum to one of etcd"),
-        option("--out", TEXT, "", "the directory to create (required)"),
+        option("--out", TEXT, "", "the directory to create; without it, --to-etcd converts in place"),
         option("--out-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
     ]
 
 
 def _convert(words: Words, params: Params) -> None:
     """Convert the directory of a stopped etcd member for Kvorum, or the reverse."""
-    _required(params, "data-dir", "out")
+    in_place = params["to_etcd"] and not params["out"] and not params["out_wal_dir"]
+    _required(params, "data-dir", *(() if in_place else ("out",)))
     source, out = Path(params["data_dir"]), Path(params["out"])
     if params["to_etcd"]:
-        _convert_to_etcd(_data_dir(source, params), out, params["out_wal_dir"])
+        _convert_to_etcd(_data_dir(source, params), None if in_place else out, params["out_wal_dir"])
         return
     done = convert_directory(source, params["wal_dir"], out, params["out_wal_dir"])
     for bucket in done.left_out:
         print(f"skipped the unknown bucket {bucket}", file=sys.stderr)
     print(
         f"converted member {done.member_id:x} of cluster {done.cluster_id:x}: {done.records} records,"
-        f" revision {done.revision}, log up to index {done.origin.last_index}"
+        f" revision {done.revision}, log up to index {done.last_index}"
     )
 
 
-def _convert_to_etcd(data: DataDir, out: Path, out_wal_dir: str) -> None:
+def _convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> None:
     with ProgressLine(f"Converting {data.root}"):
         done = convert_to_etcd(data, out, out_wal_dir)
     print(

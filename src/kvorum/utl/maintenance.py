@@ -8,25 +8,26 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.file_sync import sync_path
 from kvorum.limits import INITIAL_MAP_BYTES
-from kvorum.migrate.import_etcd_member import etcd_folders, is_etcd_member
+from kvorum.migrate.import_etcd_member import is_etcd_member
+from kvorum.migrate.member_folders import MemberFolders
 from kvorum.mvcc.backend import lock_path
 from kvorum.mvcc.hash import HashKvResult
-from kvorum.mvcc.install import sync_directory
 from kvorum.mvcc.lmdb_files import CommittedReader
 from kvorum.mvcc.store import Store
 from kvorum.snapshot.bbolt_format import BboltError
 from kvorum.snapshot.import_bbolt import import_database
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.snapshot.schema import SchemaError
-from kvorum.utl.backup import BackupError
+from kvorum.utl.backup import BackupError, as_bbolt
 from kvorum.utl.datadir import DataDir, DataDirError
 
 _OLDEST_MINOR: Final = 5
 
 
 def hash_file(path: Path, revision: int) -> HashKvResult:
-    """Return the HashKV of the keys in a backup or in etcd's ``db`` file, 0 for the last revision.
+    """Return the HashKV of the keys in a backup or in a member's ``db`` file, 0 for the last revision.
 
     The keys are first imported into a temporary database, in ``TMPDIR``.
 
@@ -35,10 +36,10 @@ def hash_file(path: Path, revision: int) -> HashKvResult:
         CompactedError, FutureRevisionError: The revision is not available.
         BackendError, OSError: The file cannot be read, or the disk is full.
     """
-    with tempfile.TemporaryDirectory(prefix="kvorumutl-") as folder:
+    with tempfile.TemporaryDirectory(prefix="kvorumutl-") as folder, as_bbolt(path) as source:
         target = os.path.join(folder, "copy.lmdb")
         try:
-            import_database(str(path), target, None, b"")
+            import_database(str(source), target, None, b"")
         except (BboltError, SchemaError) as error:
             raise BackupError(str(error)) from error
         store = Store.open(target, clock=time.monotonic, read_only=True)
@@ -69,7 +70,7 @@ def defragment(data: DataDir) -> tuple[int, int]:
                 os.chown(copy, before.st_uid, before.st_gid)
             os.rename(copy, path)
         Path(lock_path(path)).unlink(missing_ok=True)
-        sync_directory(str(data.snap))
+        sync_path(data.snap)
         return before.st_size, os.path.getsize(path)
 
 
@@ -87,7 +88,7 @@ def check_migration(data: DataDir, version: str) -> str:
     if (major, minor) < (3, _OLDEST_MINOR):
         problem = f'target version "{version}" not supported. Minimal "3.5"'
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
-    if is_etcd_member(etcd_folders(str(data.root), data.wal_dir)):
+    if is_etcd_member(MemberFolders.of(data.root, data.wal_dir)):
         problem = f"{data.root} is a data directory of etcd: use etcd's own etcdutl migrate"
         raise CtlError(EXIT_ERROR, problem)
     with data.locked():

@@ -22,12 +22,12 @@ same way.
 import errno
 import fcntl
 import os
-import shutil
 import struct
 import sys
 from contextlib import suppress
 from typing import Final, Protocol, final
 
+from kvorum.file_sync import sync_file, sync_path
 from kvorum.regular_files import check_regular
 
 PRIVATE_FILE_MODE: Final = 0o600
@@ -35,9 +35,7 @@ PRIVATE_DIR_MODE: Final = 0o700
 
 _RWF_DSYNC: Final[int] = getattr(os, "RWF_DSYNC", 0)
 _OFD_SETLK: Final[int] = getattr(fcntl, "F_OFD_SETLK", -1)
-_fdatasync: Final = getattr(os, "fdatasync", os.fsync)
-_F_FULLFSYNC: Final[int] = getattr(fcntl, "F_FULLFSYNC", -1)
-_FALLOCATE_UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
+_UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS)
 
 
 def lock_like_etcd(handle: int, *, exclusive: bool) -> None:
@@ -123,10 +121,6 @@ class Disk(Protocol):
         """Remove a file."""
         ...
 
-    def remove_tree(self, path: str) -> None:
-        """Remove a directory and its contents; does nothing if it does not exist."""
-        ...
-
     def sync_dir(self, path: str) -> None:
         """Make creations, renames and removals in a directory durable."""
         ...
@@ -136,10 +130,11 @@ class Disk(Protocol):
 class OsDisk:
     """The machine's file system. Without ``synced``, nothing waits for the medium."""
 
-    __slots__ = ("_locked_by", "_synced")
+    __slots__ = ("_has_durable_write", "_locked_by", "_synced")
 
     def __init__(self, *, synced: bool = True) -> None:
         self._synced: Final = synced
+        self._has_durable_write = synced and bool(_RWF_DSYNC)
         self._locked_by: Final[dict[int, int]] = {}
         """The process that has locked each handle."""
 
@@ -199,22 +194,24 @@ class OsDisk:
 
     def write_durable(self, handle: int, data: bytes, offset: int) -> None:
         """See :class:`Disk`."""
-        if not _RWF_DSYNC or not self._synced:
-            self.pwrite(handle, data, offset)
-            self.fdatasync(handle)
-            return
-        written = os.pwritev(handle, (data,), offset, _RWF_DSYNC)
-        while written < len(data):
-            written += os.pwritev(handle, (data[written:],), offset + written, _RWF_DSYNC)
+        if self._has_durable_write:
+            try:
+                written = os.pwritev(handle, (data,), offset, _RWF_DSYNC)
+                while written < len(data):
+                    written += os.pwritev(handle, (data[written:],), offset + written, _RWF_DSYNC)
+            except OSError as error:
+                if error.errno not in _UNSUPPORTED:
+                    raise
+                self._has_durable_write = False  # gVisor, or an old kernel
+            else:
+                return
+        self.pwrite(handle, data, offset)
+        self.fdatasync(handle)
 
     def fdatasync(self, handle: int) -> None:
-        """See :class:`Disk`. On macOS, only F_FULLFSYNC writes to the medium."""
-        if not self._synced:
-            return
-        if _F_FULLFSYNC >= 0:
-            fcntl.fcntl(handle, _F_FULLFSYNC)
-        else:
-            _fdatasync(handle)
+        """See :class:`Disk`."""
+        if self._synced:
+            sync_file(handle, data_only=True)
 
     def truncate(self, handle: int, size: int) -> None:
         """See :class:`Disk`."""
@@ -234,7 +231,7 @@ class OsDisk:
                 raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
             os.posix_fallocate(handle, 0, size)
         except OSError as error:
-            if error.errno not in _FALLOCATE_UNSUPPORTED:
+            if error.errno not in _UNSUPPORTED:
                 os.ftruncate(handle, before)
                 raise
             if before < size:
@@ -270,17 +267,7 @@ class OsDisk:
         """See :class:`Disk`."""
         os.unlink(path)
 
-    def remove_tree(self, path: str) -> None:
-        """See :class:`Disk`."""
-        if os.path.lexists(path):
-            shutil.rmtree(path)
-
     def sync_dir(self, path: str) -> None:
         """See :class:`Disk`."""
-        if not self._synced:
-            return
-        handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(handle)
-        finally:
-            os.close(handle)
+        if self._synced:
+            sync_path(path)

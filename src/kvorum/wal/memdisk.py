@@ -292,13 +292,6 @@ class MemoryDisk:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
         self._change({path}, lambda names: _drop(names, path))
 
-    def remove_tree(self, path: str) -> None:
-        """See :class:`~kvorum.wal.disk.Disk`."""
-        self._call()
-        for name in [name for name in self._names if name.startswith(path + "/")]:
-            self.unlink(name)
-        self._directories.discard(path)
-
     def sync_dir(self, path: str) -> None:
         """See :class:`~kvorum.wal.disk.Disk`."""
         self._call()

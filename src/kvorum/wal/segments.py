@@ -19,7 +19,8 @@ from kvorum.wal.disk import Disk, OsDisk
 from kvorum.wal.errors import WalLockedError, WalNotFoundError
 
 _LOGGER: Final = logging.getLogger(__name__)
-_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
+_NUMBERS: Final = r"([0-9a-f]{16})-([0-9a-f]{16})"
+_NAME: Final = re.compile(_NUMBERS + r"\.wal")
 LOCK_NAME: Final = "lock"
 _LOCK_RETRY_SECONDS: Final = 0.02
 """The lock file in the member directory; it has the PID of the process that uses the directory."""
@@ -52,7 +53,7 @@ class Segment:
 def exists(directory: str, disk: Disk | None = None) -> bool:
     """Return whether the directory has a log (etcd ``wal.Exist``)."""
     disk = disk or OsDisk()
-    return disk.exists(directory) and any(name.endswith(".wal") for name in disk.list(directory))
+    return disk.exists(directory) and any(_NAME.fullmatch(name) for name in disk.list(directory))
 
 
 def list_segments(disk: Disk, directory: str) -> list[Segment]:
@@ -133,33 +134,30 @@ def lock_segments(disk: Disk, segments: Sequence[Segment]) -> None:
 
 
 def create_first(disk: Disk, directory: str, head: bytes, segment_bytes: int) -> Segment:
-    """Create a log's directory with its first segment, open and locked.
+    """Create a log's first segment, open and locked. After a crash, it is complete or missing.
 
-    After a crash, either all of it exists or nothing.
+    The directory may exist, be a mount point, and have other files.
 
     Raises:
         OSError: the disk failed.
     """
-    if os.path.islink(directory):  # the log belongs on the disk to which the link leads
-        directory = os.path.realpath(directory)
-    temporary = directory + ".tmp"
-    disk.remove_tree(temporary)
-    disk.make_dirs(temporary)
-    segment = Segment(os.path.join(temporary, segment_name(0, 0)), 0, 0)
+    disk.make_dirs(os.path.realpath(directory) if os.path.islink(directory) else directory)
+    path = os.path.join(directory, segment_name(0, 0))
+    segment = Segment(path + ".tmp", 0, 0)
     try:
         segment.handle = disk.open(segment.path, write=True, create=True)
         lock_segment(disk, segment)
+        disk.truncate(segment.handle, 0)
         disk.preallocate(segment.handle, segment_bytes)
-        disk.write_durable(segment.handle, head, 0)
-        disk.sync_dir(temporary)
+        disk.pwrite(segment.handle, head, 0)
+        disk.fdatasync(segment.handle)
         if failpoint.enabled:
             failpoint.hit("wal_create_before_rename")
-        disk.remove_tree(directory)
-        disk.rename(temporary, directory)
-        segment.path = os.path.join(directory, segment_name(0, 0))
+        disk.rename(segment.path, path)
+        segment.path = path
         if failpoint.enabled:
             failpoint.hit("wal_create_after_rename")
-        disk.sync_dir(os.path.dirname(directory) or ".")
+        disk.sync_dir(directory)
     except BaseException as error:
         if isinstance(error, OSError) and error.filename is None:
             error.filename = segment.path  # the operating system does not name the file of an open handle
@@ -194,7 +192,7 @@ def purge(
     disk = disk or OsDisk()
     if keep <= 0:
         return []
-    names = [name for name in disk.list(directory) if name.endswith(suffix)]
+    names = [name for name in disk.list(directory) if re.fullmatch(_NUMBERS + re.escape(suffix), name)]
     purged: list[str] = []
     for name in names[: max(0, len(names) - keep)]:
         path = os.path.join(directory, name)

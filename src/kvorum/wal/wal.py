@@ -148,7 +148,7 @@ class Wal:
     ) -> "Wal":
         """Create a log with an empty snapshot marker, ready for ``prepare``.
 
-        It is built in ``<directory>.tmp`` and renamed, so a crash leaves a complete log or none.
+        A crash leaves a complete log or none.
 
         Raises:
             WalExistsError: there is a log already.

@@ -49,7 +49,7 @@ def saved_state(member: Member) -> bytes:
     """Return the JSON of a stopped member's store."""
     snap = member.data_dir / "member" / "snap"
     if member.program.name == "kvorum":
-        with CommittedReader(str(snap / "kvorum.lmdb"), 1 << 30, None) as view:
+        with CommittedReader(str(snap / "db"), 1 << 30, None) as view:
             return save_json(view)
     return read_snap_file(str(max(snap.glob("*.snap")))).data
 

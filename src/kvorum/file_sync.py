@@ -1,0 +1,40 @@
+"""Makes files and directories durable. Every sync goes through ``sync_file``.
+
+On macOS, fsync only moves the data into the drive's cache. F_FULLFSYNC also empties that cache.
+"""
+
+import errno
+import os
+import sys
+from typing import Final
+
+if sys.platform != "win32":
+    import fcntl
+
+FULL_SYNC: Final[int] = 0 if sys.platform == "win32" else getattr(fcntl, "F_FULLFSYNC", 0)
+"""The number of F_FULLFSYNC, or 0 on a system that does not need it."""
+_fdatasync: Final = getattr(os, "fdatasync", os.fsync)
+
+
+def sync_file(handle: int, *, data_only: bool = False) -> None:
+    """Write an open file to the medium. ``data_only`` may leave out its times. Raises OSError."""
+    if FULL_SYNC:
+        try:
+            fcntl.fcntl(handle, FULL_SYNC)
+        except OSError as error:
+            if error.errno != errno.ENOTSUP:  # a network file system has only fsync
+                raise
+            os.fsync(handle)
+    elif data_only:
+        _fdatasync(handle)
+    else:
+        os.fsync(handle)
+
+
+def sync_path(path: str | os.PathLike[str]) -> None:
+    """Write a file, or the names in a directory, to the medium. Raises OSError."""
+    handle = os.open(path or ".", os.O_RDONLY)
+    try:
+        sync_file(handle)
+    finally:
+        os.close(handle)
