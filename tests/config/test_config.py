@@ -37,7 +37,7 @@ def test_defaults() -> None:
     assert config.name == "default"
     assert config.data_dir == "default.etcd"
     assert config.wal_path == Path("default.etcd/member/wal")
-    assert config.database_path == Path("default.etcd/member/snap/kvorum.lmdb")
+    assert config.database_path == Path("default.etcd/member/snap/db")
     assert (config.heartbeat_interval_ms, config.election_timeout_ms, config.election_ticks) == (
         100,
         1000,

@@ -14,7 +14,6 @@ from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, check_client_urls, kept_directory, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.member.processes import temporary_directory
-from kvorum.optional_packages import advice
 from kvorum.own_thread import in_own_thread
 
 if TYPE_CHECKING:
@@ -80,7 +79,7 @@ class LoopMember(Served):
 
         Raises:
             FlagError, ConfigError: A flag is invalid.
-            StartError: A flag needs ``kvorum[full]``, or another task has closed the member meanwhile.
+            StartError: Another task has closed the member meanwhile.
             Exception: The member cannot use its files or ports.
         """
         while self._closing is not None:
@@ -93,13 +92,11 @@ class LoopMember(Served):
             if starting.cancelled():
                 raise StartError(f"{self.name} was closed during its start")
             starting.result()
-        except BaseException as error:
+        except BaseException:
             if self._starting is starting:
                 self._starters -= 1
                 if not self._starters:
                     await self.close()
-            if advice(error):
-                raise StartError(advice(error)) from error
             raise
 
     async def _start(self) -> None:
