@@ -15,6 +15,8 @@ from kvorum.client.connection import ConnectionOptions, MemberConnection
 from kvorum.client.security import Tls, context_of, trusting
 from kvorum.logging import Logger
 from kvorum.tls import ClientTls, TlsInfo
+from kvorum.tls.channel import Channel
+from kvorum.tls.contexts import server_context
 from tests.support import peers, process
 from tests.support.process import Member
 from tests.tls.chain_cases import ACCEPTED, CASES, DNS, ONLY_GO_ACCEPTS, leaf, root, rsa_key, text
@@ -194,3 +196,17 @@ def test_the_name_of_a_unix_socket(client, name, tmp_path, monkeypatch):
     case = [authority := root()], [leaf(authority, names=[DNS(name)])]
     expected = name == "etcd.sock" or (name, client) == ("localhost", library)
     assert accepts(client, tmp_path, case, "unixs:./etcd.sock") == expected
+
+
+def test_no_refusal_depends_on_the_private_callback_of_python(files):
+    context = server_context(TlsInfo(*[str(files / "usual")] * 2, trusted_ca_file=str(files / "ca")))
+    context._msg_callback = None
+    admitted = set()
+    for name in CASES:
+        server = Channel(context, server_side=True)
+        client = Channel(showing(files / name, ssl.PROTOCOL_TLS_CLIENT), server_side=False)
+        with suppress(ssl.SSLError):
+            while not server.handshake(client.take_output()):
+                client.handshake(server.take_output())
+            admitted.add(name)
+    assert {"usual", "an intermediate"} <= admitted <= set(ACCEPTED)

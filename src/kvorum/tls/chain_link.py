@@ -36,7 +36,7 @@ _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 
 @final
-class Link:
+class ChainLink:
     """A certificate that is not verified yet. Raises ValueError. Read `malformed` before the extensions."""
 
     def __init__(self, der: bytes) -> None:
@@ -153,7 +153,7 @@ class Link:
             return "x509: too many intermediates for path length constraint"
         return ""
 
-    def signature_refusal(self, issuer: "Link") -> str:
+    def signature_refusal(self, issuer: "ChainLink") -> str:
         """Return why the signature is not one of ``issuer``, or ""."""
         own = self.parsed
         with suppress(InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):

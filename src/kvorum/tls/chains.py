@@ -16,7 +16,7 @@ from cryptography.x509.oid import CertificatePoliciesOID, ExtendedKeyUsageOID, E
 
 from kvorum.golang import quote
 from kvorum.tls import hosts, name_constraints
-from kvorum.tls.chain_link import EXPIRED, LONGEST_RSA_BITS, Link
+from kvorum.tls.chain_link import EXPIRED, LONGEST_RSA_BITS, ChainLink
 
 MAX_SIGNATURE_CHECKS: Final = 100
 """For one peer, as in Go."""
@@ -40,16 +40,16 @@ class Authorities:
     """Trusted certificates, from DER. Each of them ends a chain, root or not. Threads may share them."""
 
     def __init__(self, certificates: Iterable[bytes]) -> None:
-        self._by_subject: Final[dict[bytes, list[Link]]] = {}
+        self._by_subject: Final[dict[bytes, list[ChainLink]]] = {}
         for der in dict.fromkeys(certificates):
             with suppress(ValueError):  # one of the machine's; a given file was checked when it was read
-                link = Link(der)
+                link = ChainLink(der)
                 self._by_subject.setdefault(link.subject, []).append(link)
 
     def __bool__(self) -> bool:
         return bool(self._by_subject)
 
-    def verify_client(self, shown: Sequence[bytes]) -> list[Link]:
+    def verify_client(self, shown: Sequence[bytes]) -> list[ChainLink]:
         """Return the chain for the certificates that a client has sent. Raises SSLCertVerificationError."""
         return self._verify(shown, ExtendedKeyUsageOID.CLIENT_AUTH)
 
@@ -61,9 +61,9 @@ class Authorities:
         if all(mismatches):
             raise refused(mismatches[0])
 
-    def _verify(self, shown: Sequence[bytes], usage: x509.ObjectIdentifier) -> list[Link]:
+    def _verify(self, shown: Sequence[bytes], usage: x509.ObjectIdentifier) -> list[ChainLink]:
         try:
-            leaf, *others = map(Link, shown)
+            leaf, *others = map(ChainLink, shown)
         except ValueError:
             raise refused("x509: malformed certificate") from None
         for link in (leaf, *others):
@@ -84,7 +84,7 @@ class Authorities:
 class _Search:
     """The search for the chains of one peer."""
 
-    def __init__(self, trusted: dict[bytes, list[Link]], intermediates: list[Link]) -> None:
+    def __init__(self, trusted: dict[bytes, list[ChainLink]], intermediates: list[ChainLink]) -> None:
         self._trusted: Final = trusted
         self._intermediates: Final = intermediates
         self._checks = 0
@@ -92,7 +92,7 @@ class _Search:
         self.reason = UNKNOWN_AUTHORITY
         """Why there is no chain."""
 
-    def chains(self, start: list[Link]) -> Iterator[list[Link]]:
+    def chains(self, start: list[ChainLink]) -> Iterator[list[ChainLink]]:
         """Yield each chain that begins with ``start`` and ends with a trusted certificate."""
         child = start[-1]
         trusted = self._trusted.get(child.issuer, [])
@@ -115,12 +115,12 @@ class _Search:
                 yield from self.chains([*start, issuer])
 
 
-def _is_same(one: Link, other: Link) -> bool:
+def _is_same(one: ChainLink, other: ChainLink) -> bool:
     """Return whether a chain with both certificates would be a loop."""
     return (one.subject, one.key_info, one.names) == (other.subject, other.key_info, other.names)
 
 
-def _usage_refusal(chain: list[Link], usage: x509.ObjectIdentifier) -> str:
+def _usage_refusal(chain: list[ChainLink], usage: x509.ObjectIdentifier) -> str:
     """Return an error unless each certificate that lists extended key usages allows this one."""
     for link in chain:
         listed = link.extension(x509.ExtendedKeyUsage)
@@ -129,7 +129,7 @@ def _usage_refusal(chain: list[Link], usage: x509.ObjectIdentifier) -> str:
     return ""
 
 
-def _name_refusal(chain: list[Link]) -> str:
+def _name_refusal(chain: list[ChainLink]) -> str:
     for at, authority in enumerate(chain):
         if constraints := authority.extension(x509.NameConstraints):
             for name in (name for link in chain[:at] for name in link.names):
@@ -141,7 +141,7 @@ def _name_refusal(chain: list[Link]) -> str:
     return ""
 
 
-def _policy_refusal(chain: list[Link]) -> str:
+def _policy_refusal(chain: list[ChainLink]) -> str:
     """Return an error if the chain requires a certificate policy, and its certificates have none in common.
 
     This is stricter than Go, which also follows mappings between policies.

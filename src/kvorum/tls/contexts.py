@@ -114,7 +114,7 @@ def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -
     OpenSSL gets them too: a server's alerts depend on them, and it completes the own chain with them. A
     client's context gets no roots, because OpenSSL might send the wrong one of two with one name.
     """
-    from kvorum.tls.chain_link import Link  # loads cryptography
+    from kvorum.tls.chain_link import ChainLink  # loads cryptography
     from kvorum.tls.chains import Authorities
 
     if not info.trusted_ca_file:
@@ -123,7 +123,7 @@ def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -
         return Authorities(machine_authorities(purpose))
     certificates = read_certificates(info.trusted_ca_file)
     with_roots = purpose == ssl.Purpose.CLIENT_AUTH
-    given = [link.der for link in map(Link, certificates) if with_roots or link.subject != link.issuer]
+    given = [link.der for link in map(ChainLink, certificates) if with_roots or link.subject != link.issuer]
     try:
         if given:
             context.load_verify_locations(cadata=b"".join(given))

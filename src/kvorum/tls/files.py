@@ -58,9 +58,9 @@ def read_certificates(path: str) -> list[bytes]:
 
 def unusable_certificates(path: str) -> dict[int, str]:
     """Return why certificates of a file cannot be in any chain, by their numbers from 1. Raises TlsError."""
-    from kvorum.tls.chain_link import Link  # loads cryptography
+    from kvorum.tls.chain_link import ChainLink  # loads cryptography
 
-    reasons = (Link(der).refusal(datetime.now(UTC)) for der in read_certificates(path))
+    reasons = (ChainLink(der).refusal(datetime.now(UTC)) for der in read_certificates(path))
     return {number: reason for number, reason in enumerate(reasons, 1) if reason}
 
 
