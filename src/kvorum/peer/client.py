@@ -179,7 +179,7 @@ class PeerClient:
     Args:
         tls: for ``https`` and ``unixs`` URLs.
         keep_alive: whether connections are used again.
-        connect_seconds: longest wait for a connection, including TLS.
+        connect_seconds: longest wait for a connection. A TLS handshake has its own limit after that.
         local_host: the local IP address of connections; empty for the kernel's choice.
         connect: opens a TCP connection.
     """
@@ -364,8 +364,8 @@ class PeerClient:
 
     async def _connect(self, key: Url) -> ClientConnection:
         try:
-            async with asyncio.timeout(self._connect_seconds):
-                connection = await self._dial(key)
+            async with asyncio.timeout(self._connect_seconds) as deadline:
+                connection = await self._dial(key, deadline)
         except TimeoutError as error:
             raise NotSentError(f"dial tcp {key.address}: i/o timeout") from error
         except (
@@ -382,8 +382,12 @@ class PeerClient:
             self._open[connection] = None
         return connection
 
-    async def _dial(self, key: Url) -> ClientConnection:
-        """Connect, with a TLS handshake if the scheme needs it."""
+    async def _dial(self, key: Url, deadline: asyncio.Timeout) -> ClientConnection:
+        """Connect, with a TLS handshake if the scheme needs it.
+
+        The handshake gets more time, as in etcd. The peer's kernel accepts a connection, but a handshake
+        needs the peer itself, which may be busy or starting.
+        """
         loop = asyncio.get_running_loop()
         host = key.host or "localhost"
         connection = ClientConnection(loop, self._lost)
@@ -399,6 +403,7 @@ class PeerClient:
             transport = await self._connect_tcp(first, host, int(key.port or 80), self._local)
             keep_alive(transport.get_extra_info("socket"))
         if handshake is not None:
+            deadline.reschedule(loop.time() + limits.TLS_HANDSHAKE_SECONDS)
             await handshake.secured(connection)
         return connection
 
