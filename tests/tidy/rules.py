@@ -13,7 +13,7 @@ COMMON: Final = frozenset(
         "shared_bytes",
         "tables", "text_table", "turn_queue", "keyset", "subclasses", "process_end", "regular_files",
         "host_names", "standard_streams", "optional_packages", "changing_files", "receive_queue",
-        "out_of_memory", "own_thread", "freezer", "large_dict",
+        "out_of_memory", "own_thread", "freezer", "large_dict", "file_sync",
     }
 )  # fmt: skip
 """Modules that every package may import. They import no package themselves."""
