@@ -7,7 +7,7 @@ PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INTO   := installed
 SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: run test test-long test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench bench-console sim soak proto reference lock peers differential ecosystem clean help
+.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench bench-console sim soak proto reference lock peers differential ecosystem clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 15
@@ -39,9 +39,10 @@ wheels: dist/compiled $(VENV)/.dev ## write the packages of a release to dist: f
 	$(PIP) wheel --no-deps --no-build-isolation -w dist .
 	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/compiled/*.whl
 
-# Runs what `make install` installed, unless the source is newer.
+# Runs what `make install` installed, unless the source is newer. On a terminal, the log is text for a person.
+run: READABLE = $(if $(ETCD_LOG_FORMAT),,$(if $(MAKE_TERMERR), --log-format console))
 run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
-	exec $(if $(shell find $(SOURCE) -newer $(INTO)/bin/kvorum 2>&1),$(VENV),$(INTO))/bin/kvorum
+	exec $(if $(shell find $(SOURCE) -newer $(INTO)/bin/kvorum 2>&1),$(VENV),$(INTO))/bin/kvorum$(READABLE)
 
 # Six workers on two cores: members often wait for elections, leases and disks. More would take longer, because
 # each worker imports all tests and starts members of its own.
@@ -93,6 +94,14 @@ test-compiled: dist/compiled $(VENV)/.dev ## compile, and run the tests of the c
 test-guides: $(VENV)/.run $(VENV)/.dev ## the slow tests of the guides, of the installation, and of the client with each etcd
 	$(PYTEST) -n 4 -m slow -k 'not both_packages and not compiles and not a_minute' \
 		$(addprefix tests/, client console docs discovery operating/test_docs.py)
+
+dist/kubernetes:
+	rm -rf $@.new
+	micromamba create -q -y -p $(CURDIR)/$@.new -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34
+	mv $@.new $@
+
+test-kubernetes: dist/kubernetes $(VENV)/.dev ## the guide "Kubernetes on Kvorum" (needs micromamba, and make peers with Go)
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m slow tests/operating/test_kubernetes.py
 
 # tests/portable hides what other systems lack, so that the fallbacks run.
 test-portable: TESTS := $(addprefix tests/, wal log snapshot server cluster/test_failures.py)
