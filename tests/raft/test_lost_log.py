@@ -13,12 +13,15 @@ from kvorum.raft.types import (
     MSG_HEARTBEAT,
     MSG_PRE_VOTE,
     MSG_PRE_VOTE_RESP,
+    MSG_SNAP,
     MSG_TIMEOUT_NOW,
     MSG_VOTE,
     MSG_VOTE_RESP,
     ConfChange,
     HardState,
     Message,
+    Snapshot,
+    SnapshotMetadata,
 )
 from kvorum.wal.memdisk import MemoryDisk
 from tests.raft.cluster import Cluster, Disk, Machine
@@ -45,7 +48,7 @@ def lose_log(cluster: Cluster, number: int, kept: int) -> list[str]:
 
 @pytest.mark.parametrize("ahead", [0, 1, 5])
 def test_a_wrong_heartbeat_is_ignored(ahead: int) -> None:
-    """The log has been complete, so the message must be wrong, and the member continues."""
+    """The members continue with their leader."""
     cluster = Cluster(3)
     cluster.campaign(1)
     cluster.propose(1, b"before")
@@ -99,16 +102,47 @@ def test_a_member_that_has_lost_its_term_too_survives_a_pre_vote() -> None:
     assert not member.sent
 
 
-def test_a_lost_log_is_reported_after_a_late_append() -> None:
-    """The append is from the time before the lost entries, so the log seems to be complete."""
+@pytest.mark.parametrize("kind", [MSG_APP, MSG_SNAP])
+@pytest.mark.parametrize("is_loss_known", [False, True])
+def test_a_late_message_does_not_repair_a_lost_log(kind: int, is_loss_known: bool) -> None:
+    """The message is older than the lost entry, so the log has all that the message calls committed."""
     cluster = Cluster(3)
     cluster.campaign(1)
+    cluster.isolate(3)
     cluster.propose(1, b"acknowledged")
     errors, term = lose_log(cluster, 2, kept=4), cluster[1].raft.term
-    cluster[2].raft.step(Message(MSG_APP, to=2, from_=1, term=term, index=4, log_term=term, commit=4))
-    cluster.tick(4)
+    old = Snapshot(metadata=SnapshotMetadata(cluster[1].machine.conf_state, 4, term))
+    late = Message(kind, to=2, from_=1, term=term, index=4, log_term=term, commit=4, snapshot=old)
+    cluster.tick(2 if is_loss_known else 0)
+    cluster[2].raft.step(late)
+    cluster.tick(0 if is_loss_known else 2)
     assert len(errors) == 1
     assert "truncated, or lost" in errors[0]
+
+    cluster.crash(1)
+    cluster.heal()
+    cluster.tick(200)
+    assert cluster.leader() == 0, "only member 1 has the entry"
+    cluster.restart(1)
+    cluster.tick(60)
+    assert cluster.agreed() == [b"acknowledged"]
+
+
+def test_a_member_that_learns_of_the_loss_during_its_election_does_not_win() -> None:
+    cluster = Cluster(3)
+    cluster.campaign(1)
+    cluster.isolate(3)
+    cluster.propose(1, b"acknowledged")
+    lose_log(cluster, 2, kept=4)
+    raft, term = cluster[2].raft, cluster[1].raft.term
+    cluster.crash(1)
+    cluster.crash(3)
+    cluster.restart(3)
+    cluster.heal()
+    raft.campaign()
+    raft.step(Message(MSG_HEARTBEAT, to=2, from_=1, term=term, commit=5))
+    cluster.tick(200)
+    assert cluster.leader() == 0, "only member 1 has the entry"
 
 
 def test_a_new_leader_repairs_a_lost_log() -> None:

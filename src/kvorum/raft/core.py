@@ -273,7 +273,6 @@ class Raft:
         self._reset(self.term)
         self.lead = self.id
         self.role = LEADER
-        self.log.is_complete = True
         # Entries of earlier terms may contain a membership change: allow no other until all are applied.
         self.pending_conf_index = self.log.last_index
         own = self.progress[self.id]
@@ -466,13 +465,13 @@ class Raft:
             self._step_follower(m)
         elif kind == (MSG_PRE_VOTE_RESP if self.role == PRE_CANDIDATE else MSG_VOTE_RESP):
             result = self._poll(m.from_, kind, not m.reject)
-            if result == quorum.VOTE_WON:
+            if result == quorum.VOTE_LOST or self.log.lacks_lost_entries():
+                self._become_follower(self.term, NONE)
+            elif result == quorum.VOTE_WON:
                 if self.role == PRE_CANDIDATE:
                     self._campaign(b"")
                 else:
                     self._become_leader()
-            elif result == quorum.VOTE_LOST:
-                self._become_follower(self.term, NONE)
         elif kind == MSG_PROP:
             self._trace(f"{self.id:x} no leader at term {self.term}; dropping proposal")
             raise ProposalDropped("no leader")
@@ -527,7 +526,6 @@ class Raft:
             return
         last_new = log.maybe_append(m.index, m.log_term, m.commit, m.entries)
         if last_new != NOT_MATCHING:
-            log.check_complete(m.commit, m.term)
             self._send(Message(MSG_APP_RESP, to=m.from_, index=last_new))
             return
         # The leader's terms up to m.index are ≤ m.log_term, so the logs differ wherever ours are higher.
@@ -545,7 +543,6 @@ class Raft:
 
     def _handle_snapshot(self, m: Message) -> None:
         restored = self._restore(m)
-        self.log.check_complete(m.snapshot.metadata.index, m.term)
         index = self.log.last_index if restored else self.log.committed
         self._trace(
             f"{self.id:x} [commit: {self.log.committed}] {'restored' if restored else 'ignored'} snapshot "

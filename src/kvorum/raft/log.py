@@ -62,8 +62,6 @@ class RaftLog:
         "applied",
         "applying",
         "committed",
-        "is_complete",
-        "is_loss_reported",
         "lost_end",
         "offset",
         "offset_term",
@@ -107,12 +105,9 @@ class RaftLog:
         self.applied = self.applying = applied
         self.pending_snapshot: Snapshot | None = None
         self._snapshot_given = False
-        self.is_complete = False
-        """Whether the log has contained all entries committed by some moment since the start."""
-        self.is_loss_reported = False
         self.lost_end = NOTHING_LOST
         """Index of the last entry known to be lost, after the term of the leader that relies on it
-        (``validity.py``)."""
+        (``validity.py``). It never decreases, so a late message cannot hide the loss."""
 
     # --- reading ------------------------------------------------------------------------------------------
 
@@ -159,6 +154,10 @@ class RaftLog:
         has a later term.
         """
         return (last_term, last_index) >= self.lost_end and self.is_up_to_date(last_index, last_term)
+
+    def lacks_lost_entries(self) -> bool:
+        """Return whether this log has lost entries and not received them again (see ``allows_vote``)."""
+        return (self.last_term, self.last_index) < self.lost_end
 
     def slice(self, start: int, end: int) -> list[Entry]:
         """Return the entries with ``start <= index < end``, all of which must be in the log."""
@@ -232,17 +231,6 @@ class RaftLog:
         self.commit_to(min(committed, last_new))
         return last_new
 
-    def check_complete(self, committed: int, term: int) -> None:
-        """Set ``is_complete`` if the log contains everything that is committed now.
-
-        The leader of ``term`` has committed the entries up to ``committed``. The log is complete if it
-        contains these entries, and the last one is of that term. If the last one is of an earlier term,
-        earlier leaders may have committed more entries than this leader knows (Raft §5.4.2).
-        """
-        if committed <= self.last_index and self.term(committed) == term:
-            self.is_complete = True
-            self.lost_end = NOTHING_LOST
-
     def commit_to(self, index: int) -> None:
         """Increase the commit index; it never decreases.
 
@@ -295,7 +283,7 @@ class RaftLog:
 
     def can_lead(self) -> bool:
         """Return whether a member with this log may start an election."""
-        return self.lost_end == NOTHING_LOST and not self.is_restoring()
+        return not self.lacks_lost_entries() and not self.is_restoring()
 
     def has_committed(self) -> bool:
         """Return whether ``take_committed`` would return entries."""

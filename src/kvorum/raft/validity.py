@@ -66,9 +66,8 @@ def is_plausible(message: Message, term: int, log: RaftLog, report: Callable[[st
     """Return whether a valid message is consistent with this member's term and log.
 
     With a heartbeat, a leader only commits entries that this member has acknowledged. If the log lacks them,
-    either the message is wrong, or the member lost a part of its log before it started. (etcd panics in both
-    cases.) If the log has been complete since the start, the message counts as wrong. It is still reported,
-    because a very late append can make a log seem complete.
+    the member lost a part of its log before it started. (etcd panics then.) No earlier append proves the
+    opposite, because an append can arrive very late.
 
     A member that has lost entries votes only for candidates that have them, and can't lead. This ends with an
     append or a snapshot that completes the log. The current leader does not send the lost entries again, but
@@ -78,16 +77,14 @@ def is_plausible(message: Message, term: int, log: RaftLog, report: Callable[[st
         return False
     if message.type != MSG_HEARTBEAT or message.commit <= log.last_index or message.term < term:
         return True
-    if not log.is_loss_reported:
-        log.is_loss_reported = True
+    if not log.lacks_lost_entries():
         report(
             f"entry {message.commit} is committed, but the log ends at {log.last_index}; was the log "
             "corrupted, truncated, or lost? Then this member can't lead until a new leader has sent it "
             "the missing entries: move the leadership to another member, or remove this member and add it "
             "again with an empty data directory"
         )
-    if not log.is_complete:
-        log.lost_end = max(log.lost_end, (message.term, message.commit))
+    log.lost_end = max(log.lost_end, (message.term, message.commit))
     return False
 
 
