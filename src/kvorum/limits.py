@@ -130,7 +130,7 @@ FIRST_BYTES_SECONDS: Final = 10.0
 """Longest wait for those first bytes (etcd: no bound, its cmux waits forever)."""
 TLS_HANDSHAKE_SECONDS: Final = 10.0
 """Longest TLS handshake, from the accepted connection to the verified certificate (etcd
-``tlsHandshakeTimeout``, since the fix for GHSA-6vch-q96h-7gc3)."""
+``tlsHandshakeTimeout``, since the fix for GHSA-6vch-q96h-7gc3). A member that dials waits as long."""
 HTTP1_HEADER_BYTES: Final = 128 * 1024
 """Size of the request line and all headers. Go accepts 1 MiB, but no etcd client needs a tenth of this bound,
 and an attacker can make the server hold unfinished requests."""
@@ -632,7 +632,7 @@ PEER_PROBE_TROUBLE_SECONDS: Final = 5.0
 PEER_CLOCK_DRIFT_SECONDS: Final = 1.0
 """A larger difference between two members' clocks is logged (etcd ``probing_status.go``)."""
 PEER_CONNECT_SECONDS: Final = 1.0
-"""Longest wait for a connection, TLS included. Raft's connections add an election timeout (as etcd)."""
+"""Longest wait for a connection, before TLS. Raft's connections add an election timeout (as etcd)."""
 PEER_RESPONSE_BYTES: Final = 16 * 1024 * 1024
 """Response of a peer, unless the calling function sets another bound. A list of members has a few KiB."""
 PEER_RESPONSE_HEADER_BYTES: Final = 64 * 1024
