@@ -10,9 +10,11 @@ from tests.support.peers import needs_interpreted_modules
 FIRST_SEEDS = {
     "begin-term-again": 9,
     "commit-after-failure": 3,
+    "compact-during-transfer": 2,
     "followers-expire-leases": 2,
     "forget-tombstones": 3,
     "hash-what-is-newer": 3,
+    "hasty-handshake": 3,
     "ignore-term": 6,
     "keep-ignored-snapshots": 4,
     "keep-unfinished-revision": 10,

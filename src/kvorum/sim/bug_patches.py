@@ -5,6 +5,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterator
+from types import SimpleNamespace
 from typing import Any, TypeAlias
 
 from kvorum.apply.applier import Result
@@ -786,3 +787,8 @@ def catch_nothing(_original: Any) -> Any:
 def without_memory_error(errors: Any) -> Any:
     """Remove MemoryError from some errors."""
     return tuple(error for error in errors if error is not MemoryError)
+
+
+def keep_the_dial_timeout(original: Function) -> Function:
+    """Give a TLS handshake only the rest of the time for the connection."""
+    return lambda client, url, _deadline: original(client, url, SimpleNamespace(reschedule=lambda _: None))

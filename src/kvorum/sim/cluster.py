@@ -13,6 +13,7 @@ from kvorum.config_sources import load
 from kvorum.logging import FATAL, Logger
 from kvorum.member.bootstrap import JoinedCluster
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
+from kvorum.sim.handshakes import SimulatedTls
 from kvorum.sim.history_checker import Oracle
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.machine import SimulatedMachine
@@ -60,6 +61,7 @@ class SimulatedCluster:
             loop, random.Random(dice.random()), self._deliver, self._lost, self._deliver_snapshot
         )
         self.wires: Final = Wires(self.network, random.Random(dice.random()), self._at_host)
+        self.tls: Final = SimulatedTls()
         self.snapshots = 0
         """How many snapshots members have installed."""
         self.network.loss = profile.loss
@@ -131,7 +133,8 @@ class SimulatedCluster:
     def _peer_url(self, name: str, state: str) -> str:
         """Return the URL that a member would have on a real network. Its ID is a hash of the URL."""
         if not self.profile.colliding_ids:
-            return f"http://{name}.sim:2380"
+            scheme = "https" if self.profile.tls else "http"
+            return f"{scheme}://{name}.sim:2380"
         hosts = COLLIDING_FOUNDERS if state == "new" else COLLIDING_NEWCOMERS
         return f"http://{name}-{hosts[int(name[1:]) - 1]}.sim:2380"
 

@@ -40,7 +40,7 @@ from kvorum.server.node import Node
 from kvorum.server.propose import Proposals
 from kvorum.server.reads import LinearizableReads
 from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshot_transfer import SnapshotSink
+from kvorum.server.snapshot_transfer import SnapshotSink, SnapshotSource
 from kvorum.server.snapshots import Snapshots
 from kvorum.sim import bug_patches, process
 from kvorum.sim import profile as profiles
@@ -184,6 +184,7 @@ _CALM: Final = {
     "members": 3, "seconds": 6.0, "clients": 4, "leases": 0, "watchers": 0, "faults": (),
     "think_seconds": 0.03,
 }  # fmt: skip
+_CATCH_UP: Final = {**_CALM, "seconds": 1.0, "keeps_log": True, "snapshot_count": 15, "catchup_entries": 1}
 _UNUSUAL: Final = {**_CALM, "unusual_requests": True, "clients": 1, "readers": 0, "think_seconds": 0.2}
 _STOPS: Final = {
     **_CRASHES, "seconds": 12.0, "faults": ("stop", "isolate"), "snapshot_count": 15, "catchup_entries": 1,
@@ -619,6 +620,16 @@ BUGS: Final[dict[str, Bug]] = {
         "a member that has many entries to apply cannot start",
         ((publish, "ERR_REQUEST_TOO_MANY_REQUESTS", bug_patches.catch_nothing),),
         ("program",), 20, {**_CALM, "faults": ("kill",), "think_seconds": 0.01, "small_limits": True},
+    ),
+    "hasty-handshake": Bug(
+        "a member gives up each TLS handshake that takes longer than a TCP connection may",
+        ((PeerClient, "_dial", bug_patches.keep_the_dial_timeout),),
+        ("catch-up",), 10, {**_CATCH_UP, "streams": True, "tls": True},
+    ),
+    "compact-during-transfer": Bug(
+        "a leader drops the entries after a snapshot while it sends that snapshot",
+        ((SnapshotSource, "in_flight", bug_patches.always_false),),
+        ("catch-up",), 10, {**_CATCH_UP, "snapshot_seconds": 2.0},
     ),
     "commit-after-failure": Bug(
         "a member that has failed commits the entry that it could not apply",

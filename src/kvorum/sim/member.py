@@ -301,7 +301,9 @@ class SimulatedMember:
             return databases[-1]
 
         if cluster.profile.streams:
-            return StreamPeers(self.config, parts, open_another, silent_log(), self.machine.wall_seconds)
+            return StreamPeers(
+                self.config, parts, open_another, silent_log(), self.machine.wall_seconds, cluster.tls
+            )
         return MessagePeers(self.config, parts, open_another, silent_log(), process, cluster.network)
 
     def _node_options(self) -> NodeOptions:

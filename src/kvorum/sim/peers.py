@@ -15,7 +15,7 @@ Both create and install snapshots with the real code (``server/snapshot_transfer
 import asyncio
 import math
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol, final
+from typing import TYPE_CHECKING, Final, Protocol, cast, final
 
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_version
@@ -35,9 +35,9 @@ from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.rpc.http1 import HttpServer
 from kvorum.server.node import Node
 from kvorum.server.snapshot_transfer import SnapshotSink, SnapshotSource
+from kvorum.sim.handshakes import SimulatedTls
 from kvorum.sim.process import Process
 from kvorum.tls.dial import ClientTls
-from kvorum.tls.info import TlsInfo
 from kvorum.urls import Url
 
 if TYPE_CHECKING:
@@ -86,14 +86,20 @@ class StreamPeers:
         open_store: Callable[[str], Store],
         log: Logger,
         wall_clock: Callable[[], float],
+        tls: SimulatedTls,
     ) -> None:
         """``open_store`` opens a database in the same way as the member's own."""
         self._config: Final = config
         self._raft: Final = parts.raft
         self._log: Final = log
-        tls = ClientTls.load(TlsInfo(), log)
         self._transport: Final = MemberTransport(
-            config, tls, parts, open_store, log, wall_clock=wall_clock, connect=connect_to_member
+            config,
+            cast("ClientTls", tls),
+            parts,
+            open_store,
+            log,
+            wall_clock=wall_clock,
+            connect=connect_to_member,
         )
         self._services: ClusterServices
         self.peering = self._transport.callbacks

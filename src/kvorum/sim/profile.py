@@ -98,6 +98,8 @@ class Profile:
     """Whether a few entries reach the limits on the log, and on entries that wait to be applied."""
     old_release: bool = False
     """Whether the cluster's version is 3.5. Some requests then enter the log in another form, or later."""
+    tls: bool = False
+    """Whether the connections of ``streams`` begin with a handshake. Not with ``colliding_ids``."""
 
 
 USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
@@ -153,6 +155,7 @@ def draw(seed: int) -> Profile:
         users_seconds=dice.choice((0.2, 2.0)),
         old_release=dice.random() < 0.3,
         small_limits=dice.random() < 0.25,
+        tls=dice.random() < 0.5,
     )
 
 

@@ -4,7 +4,8 @@
 
 After the storm all members must come back, elect a leader, catch up and agree. Agreement means equal HashKV,
 equal keys (those of the model) and equal membership. Every watcher must have received all its events, and
-every lease without keep-alives must have expired.
+every lease without keep-alives must have expired. Then some runs restart a member under load
+(``catching_up.py``).
 """
 
 import asyncio
@@ -21,7 +22,7 @@ from dataclasses import dataclass
 from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
-from kvorum.sim import linearizability, replaying, unusual
+from kvorum.sim import catching_up, linearizability, replaying, unusual
 from kvorum.sim import profile as profiles
 from kvorum.sim.access import AccessClient
 from kvorum.sim.client import SimulatedClient
@@ -207,6 +208,10 @@ class Run:
         await self._settle()
         await self._final_requests()
         self._check_all()
+        if profile.keeps_log:  # without that, a member may need one snapshot after another
+            await catching_up.check(cluster, random.Random(self._dice.random()))
+            await self._settle()
+            self._check_stores(self._current_members())
         cluster.trace.note(f"done: revision {cluster.oracle.model.revision}")
 
     def _start_workload(self) -> None:
