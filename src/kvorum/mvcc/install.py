@@ -79,8 +79,3 @@ def prepare(open_aside: Callable[[str], Store], path: str) -> PreparedStore:
         raise BackendError(f"the database {path} has invalid records: {error}") from error
     store.backend.suspend()
     return PreparedStore(path, store)
-
-
-def sync_directory(path: str) -> None:
-    """Make renames in a directory durable. Raises OSError."""
-    sync_path(path)

@@ -25,11 +25,12 @@ from io import FileIO
 from typing import IO, Final, TypeVar, final
 
 from kvorum import failpoint, limits
+from kvorum.file_sync import sync_path
 from kvorum.golang import human_bytes
 from kvorum.logging import Logger
 from kvorum.metrics import Metrics, histogram
 from kvorum.mvcc.backend import BackendError, lock_path
-from kvorum.mvcc.install import PreparedStore, prepare, sync_directory
+from kvorum.mvcc.install import PreparedStore, prepare
 from kvorum.mvcc.lmdb_files import FileIdentity
 from kvorum.mvcc.store import Store
 from kvorum.raft.types import Message, Snapshot, SnapshotMetadata
@@ -520,7 +521,7 @@ def _rename(source: str, target: str) -> None:
     os.rename(source, target)
     if failpoint.enabled:
         failpoint.hit("received_after_rename")
-    sync_directory(os.path.dirname(target))
+    sync_path(os.path.dirname(target))
 
 
 def _remove(*paths: str) -> None:
