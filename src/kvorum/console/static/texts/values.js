@@ -45,7 +45,7 @@ export const texts = {
   },
   unchecked: {
     large: "This YAML is too long or too deep to check.",
-    package: "To check YAML, the console needs more packages: pip install 'kvorum[full]'",
+    package: "To check YAML, the console needs the package PyYAML.",
   },
   checkFailed: (reason) => `The text is not checked: ${reason}`,
   notIndented: "Valid YAML. It is not formatted, because that might change its meaning.",
