@@ -5,13 +5,16 @@ On macOS, fsync only moves the data into the drive's cache. F_FULLFSYNC also emp
 
 import errno
 import os
-import sys
 from typing import Final
 
-if sys.platform != "win32":
+try:
     import fcntl
+except ImportError:  # kvorumctl also runs on Windows
+    _full_sync = 0
+else:
+    _full_sync = getattr(fcntl, "F_FULLFSYNC", 0)
 
-FULL_SYNC: Final[int] = 0 if sys.platform == "win32" else getattr(fcntl, "F_FULLFSYNC", 0)
+FULL_SYNC: Final[int] = _full_sync
 """The number of F_FULLFSYNC, or 0 on a system that does not need it."""
 _fdatasync: Final = getattr(os, "fdatasync", os.fsync)
 

@@ -15,7 +15,7 @@ from tests.support.workload import everything, large, many, same_everywhere
 KEPT: Final = 5000
 SENT: Final = 12
 """Size in MiB of a snapshot that takes a while to send."""
-BELONGS: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap|db|kvorum\.lmdb(-lock)?")
+BELONGS: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap|db(-lock)?")
 RECEIVING: Final = "receiving database snapshot"
 APPLIED: Final = "applied snapshot"
 

@@ -424,8 +424,7 @@ def test_a_byte_flipped_inside_the_log_is_refused(copy: Copy) -> None:
 
 
 def database_of(member: Member) -> Path:
-    (path,) = (path for path in (member.data_dir / "member" / "snap").iterdir() if path.suffix == ".lmdb")
-    return path
+    return member.data_dir / "member" / "snap" / "db"
 
 
 def test_a_missing_database_is_rebuilt_from_the_log(copy: Copy) -> None:

@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.etcdctl import Etcdctl
-from tests.support.process import Member, Program
+from tests.support.process import START_SECONDS, Member, MemberError, Program
 from tests.support.waiting import wait_until
 
 
@@ -58,3 +60,32 @@ def wait_stored(member: Member, key: str, value: str) -> None:
         return done.stdout.strip() == value or None
 
     wait_until(stored, f"{key} is {value}")
+
+
+def refusal(member: Member) -> str:
+    """Start a member that must refuse its files, and return the end of its log."""
+    try:
+        assert member.start(wait=False).wait_exit(START_SECONDS) == 1
+        return member.log_tail()
+    finally:
+        member.close()
+
+
+def starts(member: Member, failpoints: str = "") -> bool:
+    """Start a member, and return whether it serves. Otherwise it has ended."""
+    try:
+        member.start(failpoints=failpoints)
+    except MemberError:
+        assert member.wait_exit() != 0
+        return False
+    return True
+
+
+def names(folder: Path) -> set[str]:
+    """Return the names in a folder."""
+    return {path.name for path in folder.iterdir()}
+
+
+def slow(*values: object) -> Any:
+    """Return parameters with which a test runs only among the slow ones."""
+    return pytest.param(*values, marks=pytest.mark.slow)

@@ -16,6 +16,7 @@ import pytest
 from kvorum.layout import member_folder
 from kvorum.raft.types import Snapshot
 from kvorum.snapshot.snap_file import Snapshotter, read_snap_file
+from kvorum.utl.main import main
 from tests.cluster.test_releases import wait_version
 from tests.conftest import StartMember
 from tests.operating.support import ask, successor, v2_tree, wait_stored
@@ -183,6 +184,7 @@ def test_etcd_takes_over_the_last_write_of_a_killed_member(
     with Client(old.endpoint) as client:
         client.put(b"last", b"acknowledged")
     old.kill()
+    assert main(["convert", "--to-etcd", f"--data-dir={old.data_dir}"]) == 0
     with successor(old, process.etcd(), flags) as new, Client(new.endpoint) as client:
         assert client.get(b"last") == b"acknowledged"
 

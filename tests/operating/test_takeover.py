@@ -18,7 +18,7 @@ from kvorum.utl.main import main
 from kvorum.wal.record import WalSnapshot
 from kvorum.wal.wal import Wal
 from tests.conftest import StartMember
-from tests.operating.support import ask, fingerprints, successor, v2_tree
+from tests.operating.support import ask, fingerprints, refusal, successor, v2_tree
 from tests.support import process
 from tests.support.client import Client
 from tests.support.cluster import Cluster, forming
@@ -218,15 +218,6 @@ def restore(source: Member, to: Path, tool: str) -> Path:
     else:
         assert main(words) == 0
     return to
-
-
-def refusal(member: Member) -> str:
-    """Start a member that must refuse its files, and return the end of its log."""
-    try:
-        assert member.start(wait=False).wait_exit(10) == 1
-        return member.log_tail()
-    finally:
-        member.close()
 
 
 def test_a_directory_without_its_database_is_refused(start_member: StartMember) -> None:

@@ -640,7 +640,7 @@ def test_a_received_database_with_a_wrong_name_is_rejected(crashed: Crashed) -> 
 
 
 def test_only_received_databases_are_removed(crashed: Crashed) -> None:
-    kept = ["0000000000000003-000000000000001d.snap", "0000000000000003-000000000000001d.snap.broken", "db"]
+    kept = ["0000000000000003-000000000000001d.snap", "0000000000000003-000000000000001d.snap.broken"]
     for name in kept:
         (crashed.directory / name).write_bytes(b"")
     (crashed.directory / ETCDS).write_bytes(b"etcd's")

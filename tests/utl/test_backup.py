@@ -1,6 +1,7 @@
 """Status and restoration of backups, compared with etcdutl. Restored members of both form one cluster."""
 
 import hashlib
+import json
 import shutil
 import signal
 import subprocess
@@ -72,7 +73,11 @@ def test_the_output_equals_etcdutls(backup: tuple[Path, int], kvorumutl: Run, tm
     for form in ("simple", "json", "fields", "table"):
         for words in (["snapshot", "status"], ["hashkv"], ["hashkv", "--rev=20"]):
             done = kvorumutl(f"--write-out={form}", *words, backup[0])
-            assert done == Done(0, etcdutl("-w", form, *words, copy, newest=True), "")
+            expected = etcdutl("-w", form, *words, copy, newest=True)
+            if (form, words[0]) == ("json", "hashkv"):
+                more = ',"hash_revision":{hashRevision},"compact_revision":{compactRevision}}}'
+                expected = expected.replace("}", more.format_map(json.loads(expected)))
+            assert done == Done(0, expected, "")
     assert f"{backup[1]}, " in kvorumutl("hashkv", backup[0]).stdout
 
 

@@ -117,7 +117,6 @@ def test_backups_beside_writes_and_defragmentations(
 def test_a_backup_of_a_converted_directory_has_kvorums_writes(
     start_member: StartMember, tmp_path: Path, kvorumutl: Run
 ) -> None:
-    """The folder ``member`` still has etcd's files. If etcd uses them again, Kvorum's are the old ones."""
     etcd = start_member(process.etcd(), flags=["--enable-v2"])
     etcd.stop()
     with successor(etcd, process.kvorum()) as kvorum:
@@ -125,9 +124,9 @@ def test_a_backup_of_a_converted_directory_has_kvorums_writes(
         assert kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "a").status == 0
     with successor(etcd, process.kvorum(), at=tmp_path / "a") as restored:
         assert len(ask(restored, "/v2/keys/dir")["node"]["nodes"]) == 2
-    write(etcd.start(), 1)
+    assert kvorumutl("convert", "--to-etcd", "--data-dir", etcd.data_dir).status == 0
     done = kvorumutl("backup", "--data-dir", etcd.data_dir, "--backup-dir", tmp_path / "b")
-    assert (done.status, "the two differ" in done.stderr) == (1, True)
+    assert (done.status, "is a data directory of etcd" in done.stderr) == (1, True)
 
 
 def test_a_failed_backup_leaves_nothing(stopped: Stopped, tmp_path: Path, kvorumutl: Run) -> None:

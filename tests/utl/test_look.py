@@ -59,7 +59,7 @@ def test_commands_change_no_file(stopped: Stopped, kvorumutl: Run) -> None:
     store.commit_part(store.consistent_index, store.term)
     store.backend.abandon()
     before = {
-        path: path.stat().st_mtime_ns for path in stopped.root.rglob("*.*") if path.suffix != ".lmdb-lock"
+        path: path.stat().st_mtime_ns for path in stopped.root.rglob("*") if path.suffix or path.name == "db"
     }
     for words in (["status"], ["verify"], ["hashkv"], ["dump", "keys"], ["dump", "wal"]):
         assert kvorumutl(*words, stopped.root).status == 0

@@ -71,14 +71,20 @@ def hand_to_etcd(folders: MemberFolders, log: MemberLog) -> None:
     replaced.
     """
     folders.finish_install(log)
+    with CommittedReader(str(folders.database), INITIAL_MAP_BYTES, None) as view:
+        index = own_position(lambda key: view.get(META, key)).index
+    if index:
+        _replace_database(folders, log)
+    else:  # the log has all data
+        folders.database.unlink()
+    (folders.member / LOCK_NAME).unlink()
+
+
+def _replace_database(folders: MemberFolders, log: MemberLog) -> None:
     owner, snapshotter = folders.database.stat(), Snapshotter(str(folders.snap))
     with replacing_database(folders) as database:
         snapshot = _write_database(folders.database, database, with_v3=True)
         old, new = log.snapshot.metadata, snapshot.metadata
-        if not new.index:
-            raise TakeoverError(
-                "the database is still empty: start the member and stop it with SIGTERM first"
-            )
         snapshotter.remove_newer(old)
         try:
             with closing(recover(str(folders.wal), WalSnapshot(old.index, old.term)).wal) as wal:
@@ -93,7 +99,6 @@ def hand_to_etcd(folders: MemberFolders, log: MemberLog) -> None:
                     os.chown(path, owner.st_uid, owner.st_gid)
     for path in sorted(folders.snap.glob("*.snap"))[:-1]:
         path.unlink()  # etcd must not fall back on a snapshot without the v2 tree
-    (folders.member / LOCK_NAME).unlink()
 
 
 def _write_database(source: Path, target: Path, with_v3: bool) -> Snapshot:

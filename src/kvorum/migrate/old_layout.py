@@ -6,7 +6,7 @@ These formats name the database ``kvorum.lmdb``. After a takeover they have etcd
 1. etcd's files are copied to ``member/etcd-original``.
 2. The file ``member/upgrading`` marks the other files of ``member`` and ``--wal-dir`` as replaceable.
 3. Links to Kvorum's files, or copies, replace them. The database comes first, because it keeps etcd away.
-4. ``member.kvorum`` is renamed to ``member.kvorum.tmp``. Then the mark and the old folders are removed.
+4. ``member.kvorum`` is renamed to ``member.kvorum.moved``. Then the mark and the old folders are removed.
 
 Until that rename, ``member.kvorum`` is the complete member, and a start repeats the move. ``member`` and
 ``--wal-dir`` are never renamed, so they may be mount points or symbolic links.
@@ -33,9 +33,11 @@ from kvorum.snapshot.bbolt_reader import BboltReader, is_bbolt_file
 from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
 from kvorum.snapshot.schema import KEY, META
 from kvorum.wal.disk import OsDisk
+from kvorum.wal.errors import WalError
 from kvorum.wal.segments import DirectoryLock
 
 _ORIGIN_FILE: Final = "origin.json"
+_MOVED: Final = "member.kvorum.moved"
 _MARK: Final = "upgrading"
 
 
@@ -66,8 +68,12 @@ def upgrade_layout(root: Path, wal_dir: str, log: Logger) -> None:
             "moved the member's files; removing the new folder now wipes the member",
             {"from": str(folder), "to": str(new.member)},
         )
-    if layout.unfinished(folder).exists():
-        _remove_leftovers(old, new)
+    if (root / _MOVED).exists() and (new.member / _MARK).exists():
+        (new.member / _MARK).unlink()
+        finish_step(new.member)
+    for leftover in (root / _MOVED, layout.unfinished(folder)):  # the second is an old, interrupted takeover
+        if leftover.exists():
+            _remove_leftovers(old, leftover)
     if old.segments():
         raise TakeoverError(
             f"{old.wal} is the log of an earlier conversion, but {folder} is missing: check --data-dir, or"
@@ -79,7 +85,7 @@ def upgrade_layout(root: Path, wal_dir: str, log: Logger) -> None:
             " that folder back, or restore a backup"
         )
     if (new.snap / layout.OLD_DATABASE_FILE).exists():
-        _rename_database(new)
+        _rename_database(new, log)
         log.info("renamed the database", path=str(new.database))
 
 
@@ -139,7 +145,7 @@ def _move(old: MemberFolders, new: MemberFolders) -> None:
         locks.enter_context(etcd_locks(old))
         check_unchanged(new, old.member)
         _check_log(old)
-        remove_folder(layout.unfinished(old.member))
+        remove_folder(old.member.with_name(_MOVED))
         OsDisk().make_dirs(str(new.member))
         if not _is_replaceable(new) and (new.database.exists() or new.segments()):
             keep_original(new)
@@ -147,7 +153,7 @@ def _move(old: MemberFolders, new: MemberFolders) -> None:
         finish_step(new.member)
         locks.callback(DirectoryLock(str(new.member)).release)
         _replace_files(old, new)
-        old.member.rename(layout.unfinished(old.member))
+        old.member.rename(old.member.with_name(_MOVED))
         finish_step(old.member.parent)
 
 
@@ -166,7 +172,10 @@ def _check_folders(old: MemberFolders, new: MemberFolders) -> None:
 
 def _check_log(old: MemberFolders) -> None:
     """Refuse the log of another member, before it is moved."""
-    log, database = old.read_log(), layout.database_file(old.snap)
+    try:
+        log, database = old.read_log(), layout.database_file(old.snap)
+    except WalError as error:
+        raise TakeoverError(f"cannot use the log in {old.wal}: {error}; check --wal-dir") from error
     old.finish_install(log)
     if not database.exists():
         return  # the member rebuilds it from the log
@@ -201,28 +210,26 @@ def _replace_files(old: MemberFolders, new: MemberFolders) -> None:
         finish_step(folder)
 
 
-def _remove_leftovers(old: MemberFolders, new: MemberFolders) -> None:
-    """Remove the old folders after a move, or after an interrupted takeover by an older release."""
-    if (new.member / _MARK).exists():
-        (new.member / _MARK).unlink()
-        finish_step(new.member)
+def _remove_leftovers(old: MemberFolders, leftover: Path) -> None:
+    """Remove the old log, and then the folder whose name shows that this log is not needed."""
     if old.wal.is_dir():
         for path in (*old.segments(), *old.wal.glob("[01].tmp")):
             path.unlink()
         finish_step(old.wal)
         with suppress(OSError):  # it may be a mount point, or have other files
             old.wal.rmdir()
-    remove_folder(layout.unfinished(old.member))
+    remove_folder(leftover)
     finish_step(old.member.parent)
 
 
-def _rename_database(folders: MemberFolders) -> None:
+def _rename_database(folders: MemberFolders, log: Logger) -> None:
     old = folders.snap / layout.OLD_DATABASE_FILE
     with ExitStack() as locks:
         locks.callback(DirectoryLock(str(folders.member)).release)
         locks.enter_context(etcd_locks(folders))
         if old.exists() and folders.database.exists():  # etcd was started here by mistake
-            folders.database.rename(folders.database.with_suffix(".unused"))
+            unused = folders.database.rename(folders.database.with_suffix(".unused"))
+            log.warn("found two databases, and set one aside", used=str(old), unused=str(unused))
         Path(lock_path(str(old))).unlink(missing_ok=True)
         finish_step(folders.snap)
         old.rename(folders.database)
