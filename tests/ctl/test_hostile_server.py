@@ -139,7 +139,7 @@ auth status
 
 
 def test_all_commands_are_tried() -> None:
-    for name in {command.name for command in COMMANDS} - LOCAL:
+    for name in {command.name for command in COMMANDS if not command.is_legacy} - LOCAL:
         assert any(line.startswith(name) for line in TRIED), name
 
 

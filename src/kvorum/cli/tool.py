@@ -29,6 +29,8 @@ class Command(NamedTuple):
     help: str
     run: Callable[..., int | None]
     options: Options = list
+    is_legacy: bool = False
+    """Whether only older releases of etcd's tool have it. Its name cannot be abbreviated."""
 
 
 class Group(NamedTuple):
@@ -119,7 +121,10 @@ class Tool:
             of, _, name = command.name.rpartition(" ")
             if of == group:
                 options = partial(self._options, command.options)
-                found.append(CommandNode(name, options, help_text=command.help, words=command.words))
+                node = CommandNode(
+                    name, options, help_text=command.help, words=command.words, is_legacy=command.is_legacy
+                )
+                found.append(node)
         return found
 
     def _options(self, own: Options) -> list[Option]:

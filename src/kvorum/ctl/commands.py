@@ -1,6 +1,7 @@
 """The table of all commands of ``kvorumctl``."""
 
 from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
         maintenance,
         members,
         mirror,
+        offline,
         transfer,
         txn,
         users,
@@ -42,6 +44,7 @@ else:
     maintenance = _Late("maintenance")
     members = _Late("members")
     mirror = _Late("mirror")
+    offline = _Late("offline")
     transfer = _Late("transfer")
     txn = _Late("txn")
     users = _Late("users")
@@ -59,6 +62,10 @@ GROUPS: Final = {
     "role": Group("Roles, which have permissions."),
     "auth": Group("The check of permissions."),
 }
+
+
+def _offline(name: str, words: str, help_text: str) -> Command:
+    return Command(name, words, help_text, offline.run, partial(offline.options, name), is_legacy=True)
 
 
 _PERMISSION: Final = "ROLE read|write|readwrite KEY [RANGE_END]"
@@ -86,8 +93,7 @@ COMMANDS: Final = (
     _C("diff", "[PREFIX]", "Print which keys differ since a revision.", transfer.run_diff,
        transfer.diff_options),
     _C("move-leader", "MEMBER", "Transfer leadership to another member.", members.run_move_leader),
-    _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag,
-       endpoints.endpoint_options),
+    _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag, offline.defrag_options),
     _C("endpoint health", "", "Check that endpoints are healthy.", endpoints.run_health,
        endpoints.endpoint_options),
     _C("endpoint status", "", "Print endpoints' status.", endpoints.run_status, endpoints.endpoint_options),
@@ -108,6 +114,9 @@ COMMANDS: Final = (
     _C("alarm list", "", "Print the alarms.", maintenance.run_alarm_list),
     _C("alarm disarm", "", "Disarm all alarms.", maintenance.run_alarm_disarm),
     _C("snapshot save", "FILENAME", "Save a member's database.", maintenance.run_snapshot_save),
+    _offline("snapshot status", "BACKUP", "Describe a backup, as kvorumutl does."),
+    _offline("snapshot restore", "BACKUP", "Create a member's directory, as kvorumutl does."),
+    _offline("backup", "", "Copy a member with its v2 keys, as kvorumutl does."),
     _C("downgrade validate", "VERSION", "Ask whether the cluster can be downgraded.",
        maintenance.run_downgrade_validate),
     _C("downgrade enable", "VERSION", "Permit older members to join.", maintenance.run_downgrade_enable),

@@ -29,8 +29,12 @@ def _logger() -> "Logger":
     return Logger([FdOutput(2)])
 
 
-def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> None:
+def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int | None:
     """Run a command with a session, the words and the command's own flags."""
+    if command.is_legacy or params.get("data_dir"):
+        from kvorum.ctl import offline
+
+        return offline.run(line)
     given = frozenset(name.replace("-", "_") for name, _ in line.flags)
     settings = settings_of({key: params.pop(key) for key in GLOBAL_NAMES}, given)
     words = [os.fsencode(word) for word in line.words]
@@ -45,6 +49,7 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> None
         raise
     finally:
         session.close()
+    return None
 
 
 def _print_flags(settings: Settings) -> None:
