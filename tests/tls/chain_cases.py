@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
-from kvorum.tls.chain_link import _fields
+from kvorum.tls.der import fields
 from kvorum.tls.pem import Block
 from tests.support.certificates import DAY
 from tests.tls.test_slow_certificates import der
@@ -64,9 +64,11 @@ def leaf(signer, *extensions, names=(), **options):
     return make(signer, x509.SubjectAlternativeName([HERE, *names]), *extensions, **options)
 
 
-def rewritten(made, *, serial=None, version_1=False, sha1=False):
+def rewritten(made, *, serial=None, version_1=False, sha1=False, extension=""):
     """Return a certificate that ``cryptography`` refuses to make."""
-    version, number, algorithm, *rest = _fields(_fields(made.der)[0])
+    version, number, algorithm, *rest = fields(fields(made.der)[0])
+    if extension:
+        rest[-1] = der(0xA3, der(48, *fields(fields(rest[-1])[0]), der(48, bytes.fromhex(extension))))
     algorithm = der(48, der(6, bytes.fromhex("2a8648ce3d0401"))) if sha1 else algorithm
     signed = der(48, b"" if version_1 else version, der(2, serial) if serial else number, algorithm, *rest)
     signature = made.signer_key.sign(signed, ec.ECDSA(hashes.SHA1() if sha1 else hashes.SHA256()))
@@ -115,10 +117,15 @@ def with_policy(own):
     return through(root(), CA, x509.PolicyConstraints(0, None), policy("1.2.3"), own=[policy(own)])
 
 
+def with_raw(extension):
+    return [ca := root()], [rewritten(leaf(ca), extension=extension)]
+
+
 def with_salt(size):
     return below(root(key=rsa_key(2048)), pss=padding.PSS(padding.MGF1(hashes.SHA256()), size))
 
 
+NO_CA_WITH_LENGTH = "0603551d13 0405 3003 020100"
 ONLY_ENCRYPTS = x509.KeyUsage(False, False, True, True, False, False, False, False, False)
 FOR_MAIL = x509.ExtendedKeyUsage([Usage.EMAIL_PROTECTION])
 ACCEPTED = {
@@ -144,6 +151,10 @@ ACCEPTED = {
     "serial number 0": lambda: ([ca := rewritten(root(), serial=b"\0")], [rewritten(leaf(ca), serial=b"\0")]),
     "any usage": lambda: below(root(), x509.ExtendedKeyUsage([Usage.ANY_EXTENDED_KEY_USAGE])),
     "a key only for encryption": lambda: below(root(), ONLY_ENCRYPTS, key=rsa_key(2048)),
+    "CA:FALSE with a path length": lambda: with_raw(NO_CA_WITH_LENGTH),
+    "CA:FALSE written out": lambda: with_raw("0603551d13 0405 3003 010100"),
+    "not critical written out": lambda: with_raw("0603551d13 010100 0402 3000"),
+    "encipherOnly without keyAgreement": lambda: with_raw("0603551d0f 0404 03020081"),
     "Ed25519": lambda: below(root(key=ed25519.Ed25519PrivateKey.generate())),
     "RSA-PSS": lambda: with_salt(32),
     "an unknown extension": lambda: below(root(), UNKNOWN),
@@ -175,6 +186,15 @@ REFUSED = {
         [ca := root()],
         [leaf(middle := rewritten(make(ca), version_1=True)), middle],
     ),
+    "an intermediate with only a path length": lambda: (
+        [ca := root()],
+        [leaf(middle := rewritten(leaf(ca), extension=NO_CA_WITH_LENGTH)), middle],
+    ),
+    "another RSA key of that name": lambda: (
+        [ca := root(key=rsa_key(2048))],
+        [leaf(replace(ca, key=rsa_key(1024)))],
+    ),
+    "another type of key of that name": lambda: ([ca := root(key=rsa_key(2048))], [leaf(root(name=ca.name))]),
     "a root that is no authority": lambda: below(make(None, UNKNOWN)),
     "a root that may not sign": lambda: below(root(ONLY_ENCRYPTS)),
     "too long": lambda: through(make(None, x509.BasicConstraints(True, 0)), CA),

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.x509.oid import ExtensionOID as Oid
 
 from kvorum.tls import name_constraints
+from kvorum.tls.der import fields
 from kvorum.tls.lazy_x509 import load_certificate
 
 SHORTEST_RSA_BITS: Final = 2048
@@ -31,6 +32,7 @@ _MAY_BE_CRITICAL: Final = (
 _NEVER_CRITICAL: Final = (
     Oid.AUTHORITY_KEY_IDENTIFIER, Oid.SUBJECT_KEY_IDENTIFIER, Oid.AUTHORITY_INFORMATION_ACCESS,
 )  # fmt: skip
+_ED25519: Final = x509.SignatureAlgorithmOID.ED25519
 _VERSION_TAG: Final = 0xA0
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
@@ -42,11 +44,11 @@ class ChainLink:
     def __init__(self, der: bytes) -> None:
         self.der: Final = der
         self.parsed: Final = load_certificate(der)
-        signed, self._algorithm, _ = _fields(der)
-        fields = _fields(signed)
-        fields = fields[1:] if fields[0][0] == _VERSION_TAG else fields
+        self._signed, self._algorithm, _ = fields(der)
+        parts = fields(self._signed)
+        parts = parts[1:] if parts[0][0] == _VERSION_TAG else parts
         # Go compares names as bytes. ``cryptography`` has only decoded ones, and cannot decode Latin-1.
-        _, self._signed_algorithm, self.issuer, _, self.subject, self.key_info = fields[:6]
+        _, self._signed_algorithm, self.issuer, _, self.subject, self.key_info = parts[:6]
 
     def extension(self, kind: type[_Extension]) -> _Extension | None:
         """Return the extension of this class, or None."""
@@ -160,28 +162,21 @@ class ChainLink:
             digest = own.signature_hash_algorithm  # None for Ed25519
             if digest is not None and not isinstance(digest, hashes.SHA256 | hashes.SHA384 | hashes.SHA512):
                 return f"x509: cannot verify signature: insecure algorithm {digest.name.upper()}"
-            own.verify_directly_issued_by(issuer.parsed)
-            if digest is not None and isinstance(own.signature_algorithm_parameters, padding.PSS):
-                only = padding.PSS(padding.MGF1(digest), digest.digest_size)  # Go knows no other parameters
-                key = cast("rsa.RSAPublicKey", issuer.key)
-                key.verify(own.signature, own.tbs_certificate_bytes, only, digest)
+            self._verify(issuer.key, digest)
             return ""
         return "x509: the signature is not that of the authority with this name"
 
-
-def _fields(sequence: bytes) -> list[bytes]:
-    """Return the fields of a valid DER sequence, each with its header."""
-    fields, at = [], _span(sequence, 0)[0]
-    while at < len(sequence):
-        fields.append(sequence[at : _span(sequence, at)[1]])
-        at += len(fields[-1])
-    return fields
-
-
-def _span(der: bytes, at: int) -> tuple[int, int]:
-    """Return where the content of the field at ``at`` begins and ends."""
-    size, start = der[at + 1], at + 2
-    if size > 0x80:  # the number of bytes that hold the size
-        start += size - 0x80
-        size = int.from_bytes(der[at + 2 : start], "big")
-    return start, start + size
+    def _verify(self, key: object, digest: hashes.HashAlgorithm | None) -> None:
+        """Verify the signature over the bytes that were sent. ``parsed`` may have others."""
+        own, scheme = self.parsed, self.parsed.signature_algorithm_parameters
+        if digest and isinstance(key, rsa.RSAPublicKey) and isinstance(scheme, padding.AsymmetricPadding):
+            key.verify(own.signature, self._signed, scheme, digest)
+            if isinstance(scheme, padding.PSS):
+                only = padding.PSS(padding.MGF1(digest), digest.digest_size)  # Go knows no other parameters
+                key.verify(own.signature, self._signed, only, digest)
+        elif isinstance(key, ec.EllipticCurvePublicKey) and isinstance(scheme, ec.ECDSA):
+            key.verify(own.signature, self._signed, scheme)
+        elif isinstance(key, ed25519.Ed25519PublicKey) and own.signature_algorithm_oid == _ED25519:
+            key.verify(own.signature, self._signed)
+        else:
+            raise InvalidSignature

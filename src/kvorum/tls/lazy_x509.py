@@ -5,6 +5,8 @@ import re
 import warnings
 from typing import TYPE_CHECKING, Any, Final, final
 
+from kvorum.tls.der import strict_copy
+
 if TYPE_CHECKING:
     from cryptography import x509 as x509
 else:
@@ -30,6 +32,6 @@ def load_certificate(der: bytes) -> "x509.Certificate":
     if not warnings.filters or warnings.filters[0][3] != _THIS_PACKAGE:
         warnings.filterwarnings("ignore", category=UserWarning, module=_THIS_PACKAGE.pattern)
     try:
-        return x509.load_der_x509_certificate(der)
+        return x509.load_der_x509_certificate(strict_copy(der))
     except x509.InvalidVersion as error:
         raise ValueError(str(error)) from None
