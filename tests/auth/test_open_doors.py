@@ -101,6 +101,10 @@ def test_the_users_of_v2_decide_once_root_has_enabled_them(inside, users):
     assert http_ask("GET", f"{url}/keys/root", user="root:of v2")[0] == 401
     assert http_ask("PUT", f"{url}/auth/enable", user="root:root")[0] == 200
     assert http_ask("GET", f"{url}/keys/root", user="root:of v2")[0] == 200
+    assert http_ask("GET", f"{url}/keys/root")[0] == 401
+    guests = {"role": "guest", "grant": {"kv": {"read": ["/*"]}}}
+    assert http_ask("PUT", f"{url}/auth/roles/guest", json=guests, user="root:of v2")[0] == 200
+    assert http_ask("GET", f"{url}/keys/root")[0] == 200
     status, body = http_ask("GET", f"{url}/keys/root", user="root:root")
     assert (status, json.loads(body)["cause"]) == (401, "Insufficient credentials")
     assert http_ask("DELETE", f"{url}/auth/enable", user="root:of v2")[0] == 200

@@ -188,7 +188,10 @@ class AuthHandlers:
         credentials = self._credentials
         if request.method == "GET":
             return self._responses.json(f'{{"enabled":{"true" if credentials.enabled else "false"}}}\n')
-        await (credentials.enable() if request.method == "PUT" else credentials.disable())
+        if request.method == "PUT":
+            await credentials.enable(admits_guests=self._access.is_open())
+        else:
+            await credentials.disable()
         return self._responses.json("")
 
 

@@ -247,15 +247,15 @@ class Credentials:
 
     # --- authentication on and off ------------------------------------------------------------------------
 
-    async def enable(self) -> None:
-        """Enable authentication. Raises MessageError."""
+    async def enable(self, *, admits_guests: bool) -> None:
+        """Enable authentication. ``admits_guests``: a new role guest gets all keys. Raises MessageError."""
         if self.enabled:
             raise auth_error(409, "already enabled")
         if self._v2.peek(_path("users", ROOT)) is None:
             raise auth_error(409, "No root user available, please create one")
         if self._v2.peek(_path("roles", GUEST)) is None:
             self._log.info("no guest role access found; creating default", role_name=GUEST)
-            await self.create_role(GUEST_ROLE)
+            await self.create_role(GUEST_ROLE if admits_guests else Role(GUEST))
         await self._put(_ENABLED, "true", exists=True)
         self._log.info("enabled auth")
 
