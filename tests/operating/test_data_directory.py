@@ -97,6 +97,21 @@ def test_other_files_in_the_wal_dir_are_kept(tmp_path):
     assert {path.read_text() for path in others} == {"mine"}
 
 
+def test_the_old_log_is_not_replayed_over_a_restored_backup(tmp_path):
+    backup = str(tmp_path / "backup")
+    with member_in(tmp_path, "wal-dir") as member:
+        write(member, b"good")
+        Etcdctl(member.endpoint).run("snapshot", "save", backup)
+        write(member, b"spoiled")
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        Etcdctl(member.endpoint).run("snapshot", "restore", backup, f"--data-dir={member.data_dir}")
+        assert "restore again with --wal-dir" in refusal(member)
+        assert "Traceback" not in member.log_tail()
+        member.flags = ()
+        assert value(member.start()) == b"good"
+
+
 def test_a_log_without_its_member_is_refused(tmp_path):
     member = on_etcds_files(tmp_path, "taken-over-wal-dir")
     shutil.rmtree(member.data_dir / "member")

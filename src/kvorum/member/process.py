@@ -24,6 +24,7 @@ from kvorum.member.garbage import keep_collections_short
 from kvorum.member.join_check import JoinCheckError
 from kvorum.member.member import Member
 from kvorum.member.security import SecurityError
+from kvorum.migrate.member_folders import TakeoverError
 from kvorum.mvcc.backend import BackendError
 from kvorum.out_of_memory import has_ended_callback
 from kvorum.process_end import end_process
@@ -35,7 +36,7 @@ from kvorum.wal.errors import WalError
 
 _UNDERSTOOD: Final = (
     BackendError, BootstrapError, ConfigError, ImportError, InterruptedInstallError, JoinCheckError,
-    OSError, SecurityError, TokenOptionsError, WalError,
+    OSError, SecurityError, TakeoverError, TokenOptionsError, WalError,
 )  # fmt: skip
 """Errors at the start whose text tells the operator what to do."""
 

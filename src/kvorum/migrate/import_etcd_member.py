@@ -20,6 +20,7 @@ Source: etcd ``server/etcdserver/server.go`` (NewServer), ``backend.go`` (recove
 import os
 import re
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, final
@@ -50,6 +51,7 @@ from kvorum.snapshot.snap_file import Snapshotter
 from kvorum.v2.store.dump import load_v2
 from kvorum.wal import segments
 from kvorum.wal.disk import OsDisk
+from kvorum.wal.errors import WalError
 from kvorum.wal.segments import LOCK_NAME
 
 _VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
@@ -112,6 +114,7 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
     log.info("taking over the data directory of an etcd member", path=str(folders.member))
     started = time.monotonic()
     entries = folders.read_log()
+    _check_wal_dir(folders, entries)
     with replacing_database(folders) as database:
         done = _Conversion(folders, database).run(entries)
         keep_original(folders)
@@ -131,6 +134,19 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
             "took": f"{time.monotonic() - started:.3f}s",
         },
     )
+
+
+def _check_wal_dir(folders: MemberFolders, log: MemberLog) -> None:
+    """Refuse to replay an old log over a backup that was restored without ``--wal-dir``."""
+    inner = MemberFolders.of(folders.member.parent, "")
+    if inner == folders or not inner.segments():
+        return
+    with suppress(WalError):  # it is left from a move of the log
+        if inner.read_log().snapshot.metadata.index > log.snapshot.metadata.index:
+            raise TakeoverError(
+                f"{folders.snap} belongs to the log in {inner.wal}, not to that in {folders.wal}: start"
+                " without --wal-dir, or restore again with --wal-dir"
+            )
 
 
 def convert(original: MemberFolders, target: MemberFolders) -> Converted:
