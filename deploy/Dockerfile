@@ -12,9 +12,10 @@ RUN make install INTO=/opt/kvorum
 FROM python:3.12-slim
 COPY --from=build /opt/kvorum /opt/kvorum
 RUN useradd --system --uid 10001 --home-dir /var/lib/kvorum --create-home kvorum
-COPY deploy/entrypoint.sh /usr/local/sbin/kvorum
-RUN for suffix in "" ctl utl; do ln -s /opt/kvorum/bin/kvorum$suffix /usr/local/bin/etcd$suffix; done
-ENV PATH=/usr/local/sbin:/opt/kvorum/bin:$PATH
+RUN cd /opt/kvorum/bin && mv kvorum etcd && ln -s kvorumctl etcdctl && ln -s kvorumutl etcdutl
+RUN ln -s /opt/kvorum/bin/etcd* /usr/local/bin
+COPY deploy/entrypoint.sh /opt/kvorum/bin/kvorum
+ENV PATH=/opt/kvorum/bin:$PATH
 # kubeadm's files belong to root. For its manifest, build with --build-arg RUN_AS=0.
 ARG RUN_AS=10001
 USER $RUN_AS

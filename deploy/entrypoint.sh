@@ -16,4 +16,4 @@ case " $* " in
   *" --data-dir"[=\ ]* | *" -data-dir"[=\ ]*) ;;
   *) export ETCD_DATA_DIR="${ETCD_DATA_DIR:-/var/lib/kvorum/data}" ;;
 esac
-exec /opt/kvorum/bin/kvorum "$@"
+exec /opt/kvorum/bin/etcd "$@"

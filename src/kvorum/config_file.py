@@ -6,6 +6,7 @@ it is typed, and a duration may have Go's format (``100ms``) besides nanoseconds
 file. Source of behaviour: etcd ``embed.ConfigFromFile``.
 """
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -58,7 +59,23 @@ def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
         if key in ETCDS_KEYS:
             log.warn("Kvorum reads this key, but etcd ignores it", key=key, key_of_etcd=ETCDS_KEYS[key])
         settings[name] = key, value
+    _check_data_dir({known_key(key): item for key, item in document.items()})
     return settings
+
+
+def _check_data_dir(document: dict[str, Node]) -> None:
+    """Refuse to start empty beside the member's data. Releases with format 2 read ``name: 010`` as 8."""
+    given = document.get("data-dir")
+    item, suffix = (
+        (given, "") if isinstance(given, Scalar) and given.text else (document.get("name"), ".etcd")
+    )
+    if isinstance(item, Scalar) and not isinstance(item.value, str):
+        typed, converted = item.text + suffix, str(item.value).lower() + suffix
+        if os.path.isdir(converted) and not os.path.exists(typed):
+            raise ConfigFileError(
+                f'data directory {typed} is missing, but {converted} exists: write data-dir: "{converted}"'
+                f' to use it, or data-dir: "{typed}" for an empty member'
+            )
 
 
 def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator[tuple[str, Node]]:

@@ -240,3 +240,12 @@ def test_harmless_mistakes_get_a_warning(flag, warning):
     config.validate()
     assert (config.compact_hash_check_time, config.compaction_batch_limit) == (MINUTE, 1000)
     assert warning in warnings[-1]["msg"]
+
+
+@pytest.mark.parametrize(("text", "folder"), [("name: 010", "8.etcd"), ("data-dir: no", "false")])
+def test_a_member_does_not_start_empty_beside_its_data(text, folder, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / folder / "member").mkdir(parents=True)
+    with pytest.raises(ConfigError, match=f'data-dir: "{folder}"'):
+        read(text)
+    assert read(f'{text}\ndata-dir: "{folder}"')[0].data_dir == folder

@@ -71,7 +71,7 @@ class Machine:
         self.environment = {"PATH": "/usr/local/bin:/usr/bin:/bin"}
         self._network, self._pid = network, pid
         self._started = []
-        for directory in ("opt/kvorum/bin", "usr/local/bin", "usr/local/sbin", "var/lib/kvorum"):
+        for directory in ("opt/kvorum/bin", "usr/local/bin", "var/lib/kvorum"):
             (self.root / directory).mkdir(parents=True)
         for program in ("kvorum", "kvorumctl", "kvorumutl"):
             (self.root / "opt/kvorum/bin" / program).symlink_to(Path(sys.executable).parent / program)

@@ -94,7 +94,7 @@ PACKAGES: Final = {
     "console": _package("web pages for any cluster, which it reaches as a client", "client", "rpc", "config"),
     "embed": _package("members and clients for other programs", "client", "config", "member"),
     "testing": _package("the pytest plugin", "client", "embed", "member"),
-    "ctl": _package("a client, with the commands of utl that etcdctl 3.5 has", "cli", "client", "discovery", "utl"),
+    "ctl": _package("a client, with some commands of utl", "cli", "client", "discovery", "utl"),
     "utl": _package(
         "works on a stopped member's files, and makes them of backups",
         "cli", "raft", "wal", "snapshot", "mvcc", "cluster", "server", "member", "migrate", "v2", "v2/store",
