@@ -44,7 +44,7 @@ class ChainLink:
     def __init__(self, der: bytes) -> None:
         self.der: Final = der
         self.parsed: Final = load_certificate(der)
-        self._signed, self._algorithm, _ = fields(der)
+        self._signed, self._algorithm, self._signature = fields(der)
         parts = fields(self._signed)
         parts = parts[1:] if parts[0][0] == _VERSION_TAG else parts
         # Go compares names as bytes. ``cryptography`` has only decoded ones, and cannot decode Latin-1.
@@ -83,6 +83,8 @@ class ChainLink:
             raise ValueError("negative serial number")
         if self._algorithm != self._signed_algorithm:
             raise ValueError("it names two algorithms for its signature")
+        if self._signature[-len(self.parsed.signature) - 1]:
+            raise ValueError("the signature has unused bits")
         if self.extensions and self.parsed.version != x509.Version.v3:
             raise ValueError("version 1 has no extensions")
         if any(one.critical and one.oid in _NEVER_CRITICAL for one in self.parsed.extensions):
