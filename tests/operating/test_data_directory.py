@@ -97,7 +97,8 @@ def test_other_files_in_the_wal_dir_are_kept(tmp_path):
     assert {path.read_text() for path in others} == {"mine"}
 
 
-def test_the_old_log_is_not_replayed_over_a_restored_backup(tmp_path):
+@pytest.mark.parametrize("tool", ["etcdctl", "kvorumutl"])
+def test_the_old_log_is_not_replayed_over_a_restored_backup(tool, tmp_path):
     backup = str(tmp_path / "backup")
     with member_in(tmp_path, "wal-dir") as member:
         write(member, b"good")
@@ -105,7 +106,11 @@ def test_the_old_log_is_not_replayed_over_a_restored_backup(tmp_path):
         write(member, b"spoiled")
         member.stop()
         shutil.rmtree(member.data_dir)
-        Etcdctl(member.endpoint).run("snapshot", "restore", backup, f"--data-dir={member.data_dir}")
+        restore = ["snapshot", "restore", backup, f"--data-dir={member.data_dir}"]
+        if tool == "etcdctl":
+            Etcdctl(member.endpoint).run(*restore)
+        else:
+            assert main(restore) == 0
         assert "restore again with --wal-dir" in refusal(member)
         assert "Traceback" not in member.log_tail()
         member.flags = ()

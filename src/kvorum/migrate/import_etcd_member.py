@@ -98,6 +98,7 @@ def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
         raise TakeoverError(
             f"`kvorumutl` was interrupted and left {unfinished}: convert or restore the directory again"
         )
+    _check_wal_dir(folders, log)
     if not is_etcd_member(folders):
         return
     if wal_dir and not folders.snap.exists():
@@ -114,7 +115,6 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
     log.info("taking over the data directory of an etcd member", path=str(folders.member))
     started = time.monotonic()
     entries = folders.read_log()
-    _check_wal_dir(folders, entries)
     with replacing_database(folders) as database:
         done = _Conversion(folders, database).run(entries)
         keep_original(folders)
@@ -136,17 +136,18 @@ def _take_over(folders: MemberFolders, log: Logger) -> None:
     )
 
 
-def _check_wal_dir(folders: MemberFolders, log: MemberLog) -> None:
+def _check_wal_dir(folders: MemberFolders, log: Logger) -> None:
     """Refuse to replay an old log over a backup that was restored without ``--wal-dir``."""
     inner = MemberFolders.of(folders.member.parent, "")
-    if inner == folders or not inner.segments():
+    if not inner.segments() or not folders.segments() or inner.wal.samefile(folders.wal):
         return
     with suppress(WalError):  # it is left from a move of the log
-        if inner.read_log().snapshot.metadata.index > log.snapshot.metadata.index:
+        if inner.read_log().snapshot.metadata.index > folders.read_log().snapshot.metadata.index:
             raise TakeoverError(
                 f"{folders.snap} belongs to the log in {inner.wal}, not to that in {folders.wal}: start"
                 " without --wal-dir, or restore again with --wal-dir"
             )
+    log.warn("ignoring a second log; was a backup restored without --wal-dir?", path=str(inner.wal))
 
 
 def convert(original: MemberFolders, target: MemberFolders) -> Converted:
