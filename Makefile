@@ -48,39 +48,13 @@ run: $(VENV)/.run ## serve on 127.0.0.1:2379 with data in ./default.etcd
 # each worker imports all tests and starts members of its own.
 PYTEST := $(BIN)/python -m pytest -n 6 --dist worksteal
 
-# Over half of the processor time goes into tests that a change seldom breaks. First: the simulator, proxies, tools,
-# long comparisons with etcd, and programs of other people.
-LONG := $(addprefix tests/, bench config/test_like_etcd.py ctl differential docs/test_embedding.py docs/test_package.py \
-	docs/test_pages.py ecosystem operating proxy sim soak testing tls/test_verdicts.py utl v2/differential \
-	v2/test_recovery.py)
-# Second: clusters, except those of cluster/test_failures.py, test_locks.py, test_serving.py and test_streams.py.
-LONG += $(filter-out $(patsubst %,tests/cluster/test_%.py,failures locks serving streams), \
-	$(wildcard tests/cluster/test_*.py))
-LONG += $(addprefix tests/, client/test_failover.py client/test_recipes_failures.py embed/test_cluster.py \
-	membership/test_through_followers.py snapshot/test_transfer.py tls/test_clusters.py v2/store/test_cluster.py)
-# Third: full disks, series of kills, floods, requests over very many keys, and whole sessions of etcdctl.
-LONG += $(addprefix tests/, api/test_many_waiters.py crash e2e/test_auth_etcdctl.py e2e/test_disk.py \
-	e2e/test_etcdctl.py e2e/test_hostile.py e2e/test_watch_guarantees.py rpc/test_buffer_limit.py \
-	server/test_defragmentation.py server/test_garbage.py server/test_long_reads.py server/test_long_requests.py \
-	server/test_long_writes.py v2/test_bad_input.py v2/test_slow_clients.py)
-LONG += $(addprefix tests/, api/test_ended_calls.py e2e/test_lease_steps.py gateway/test_websocket.py \
-	rpc/test_engine_floods.py rpc/test_grpc_hostile.py rpc/test_idle_memory.py tls/test_slow_certificates.py \
-	v2/store/test_deep_keys.py wal/test_damage.py watch/test_large_revisions.py)
-# Fourth: tests that start a new interpreter for each case, and further comparisons with etcd and its programs.
-LONG += $(addprefix tests/, config/test_optional_packages.py e2e/test_lifecycle.py e2e/test_wire_differential.py \
-	embed/test_ephemeral.py embed/test_member.py http/test_dashboards.py membership/test_like_etcd.py \
-	peer/test_requests.py server/test_gofail.py tls/test_start.py v2/store/test_dump.py v2/test_examples.py \
-	v2/test_python_etcd.py wal/test_failpoint.py)
-# Fifth: the pages of the console other than that of keys.
-LONG += $(filter-out $(patsubst %,tests/console/test_%.py,access changes command keys served), \
-	$(wildcard tests/console/test_*.py))
-
+# Over half of the processor time goes into tests that a change seldom breaks: the simulator, most clusters, proxies,
+# tools, comparisons with etcd, full disks, floods and very many keys. They have the marker `long`.
 test: $(VENV)/.run $(VENV)/.dev ## the tests, except long ones and those of `make check`; two to six minutes on two cores
-	$(PYTEST) -m 'not slow and not long' --ignore tests/test_tidy.py $(LONG:%=--ignore %)
+	$(PYTEST) -m 'not slow and not long' --ignore tests/test_tidy.py
 
 test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, except slow ones; five to fifteen minutes
-	$(PYTEST) $(LONG)
-	$(PYTEST) -m 'long and not slow' $(LONG:%=--ignore %)
+	$(PYTEST) -m 'long and not slow'
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
 test-compiled: TESTS := $(addprefix tests/, raft wal mvcc apply proto rpc http gateway server watch \

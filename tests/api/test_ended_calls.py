@@ -39,6 +39,8 @@ from tests.support.client import Client
 from tests.support.inside import Inside, running_inside
 from tests.support.waiting import WaitError, wait_until
 
+pytestmark = pytest.mark.long
+
 REPEATS: Final = 12
 """How often each call is made. Fewer objects of a type may stay, because the member has its own work."""
 ASKED: Final[dict[str, Message]] = {

@@ -21,6 +21,8 @@ from tests.support.inside import Inside, running_inside
 from tests.support.turns import fixed_work, watched_turns
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 CALLS: Final = 2000
 
 

@@ -11,6 +11,8 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def _message(body: bytes) -> bytes:
     assert body[:1] == b"\0"

@@ -7,6 +7,8 @@ from bench.h2load import LoadError
 
 from bench import h2load
 
+pytestmark = pytest.mark.long
+
 OUTPUT = """starting benchmark...
 spawning thread #0: 16 total client(s). 50000 total requests
 Application protocol: h2c

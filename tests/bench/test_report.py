@@ -13,6 +13,8 @@ from rich.console import Console
 
 from bench import report
 
+pytestmark = pytest.mark.long
+
 
 def _unmeasured(_: Bench) -> Sample:
     raise AssertionError("not measured here")

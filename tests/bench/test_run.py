@@ -7,12 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+import pytest
 from bench.__main__ import _chosen
 from bench.model import QUICK
 from bench.rows import PARTS, ROWS
 from bench.run import run, turns
 
 from tests.support import peers
+
+pytestmark = pytest.mark.long
 
 ROOT: Final = Path(__file__).parents[2]
 

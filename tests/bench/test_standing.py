@@ -18,6 +18,8 @@ from tests.support import peers
 from tests.support.client import Client
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 TINY: Final[Sizes] = replace(
     QUICK,
     many=2048,

@@ -11,6 +11,8 @@ from bench.h2load import LoadError
 from bench.streams import Streams
 from bench.wire import DATA, END_STREAM, HEADERS, Loop, frame
 
+pytestmark = pytest.mark.long
+
 MARK: Final = b"a/mark/"
 _WINDOW_UPDATE: Final = 8
 _SETTINGS: Final = 4

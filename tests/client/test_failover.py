@@ -41,6 +41,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def endpoints(cluster: Cluster) -> list[str]:
     return [member.endpoint for member in cluster.members]

@@ -21,6 +21,8 @@ from tests.support import process
 from tests.support.cluster import Cluster, forming
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 FAST: Final = ("--heartbeat-interval=50", "--election-timeout=500")
 UNCERTAIN: Final = (UnavailableError, DeadlineExceededError)
 """After these errors, a write may have been executed."""

@@ -25,6 +25,8 @@ from tests.support.process import Member, Program
 from tests.support.streams import Bidi
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 CHEAP = "--bcrypt-cost=4"
 
 

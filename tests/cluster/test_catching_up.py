@@ -12,6 +12,8 @@ from tests.support.load import Load
 from tests.support.process import Member
 from tests.support.workload import everything, large, many, same_everywhere
 
+pytestmark = pytest.mark.long
+
 KEPT: Final = 5000
 SENT: Final = 12
 """Size in MiB of a snapshot that takes a while to send."""

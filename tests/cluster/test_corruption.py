@@ -19,6 +19,8 @@ from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.support.workload import everything, same_everywhere
 
+pytestmark = pytest.mark.long
+
 SOON: Final = "--corrupt-check-time=300ms"
 AFTER_COMPACTIONS: Final = ("--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=300ms")
 

@@ -4,6 +4,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from kvorum import failpoint
 from kvorum.proto import rpc_pb2 as pb
 from tests.server.test_gofail import ask
@@ -13,6 +15,8 @@ from tests.support.ports import free_port
 from tests.support.process import kvorum
 from tests.support.streams import KeepAliveCall, WatchCall
 from tests.support.workload import everything, many
+
+pytestmark = pytest.mark.long
 
 NAMES: Final = (Path(__file__).parents[2] / "facts" / "failpoints.csv").read_text().split()[1:]
 

@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.history import READ, STALE_READ, WRITE, Change, Operation, violations
 
+pytestmark = pytest.mark.long
+
 K = b"k"
 WROTE = Operation("a", WRITE, K, b"1", 0.0, 1.0, 2)
 LOST = Operation("b", WRITE, K, b"2", 2.0, 3.0)

@@ -14,6 +14,8 @@ from kvorum.proto import rpc_pb2 as pb
 from tests.auth.users import Users
 from tests.support.client import Client
 
+pytestmark = pytest.mark.long
+
 
 def test_only_renewals_of_leases_that_the_entries_change_wait_for_them() -> None:
     async def grant(client: AsyncClient, lease: int) -> None:

@@ -24,6 +24,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 ADDED: Final = re.compile(
     r"Member +([0-9a-f]+) added to cluster +([0-9a-f]+)\n\n"
     r'ETCD_NAME="(.*)"\nETCD_INITIAL_CLUSTER="(.*)"\n'

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, final
 
 import grpc
+import pytest
 
 from tests.cluster.conftest import Form, programs
 from tests.support import process
@@ -20,6 +21,8 @@ from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 from tests.support.workload import everything, same_everywhere
+
+pytestmark = pytest.mark.long
 
 ATTEMPT_SECONDS: Final = 1.0
 WRITE_SECONDS: Final = 5.0

@@ -22,6 +22,8 @@ from tests.support.cluster import Cluster
 from tests.support.process import Member, Program
 from tests.support.workload import everything, many, same_everywhere
 
+pytestmark = pytest.mark.long
+
 BEHIND: Final = 6000
 """More entries than etcd 3.5.1 keeps for followers after a snapshot: 5,000, whatever its flags say."""
 SNAPSHOTS: Final = ("--snapshot-count=500",)

@@ -32,6 +32,8 @@ from tests.support.streams import metric
 from tests.support.waiting import wait_until
 from tests.support.workload import everything, same_everywhere
 
+pytestmark = pytest.mark.long
+
 ACTIVATE: Final = pb.AlarmRequest.AlarmAction.ACTIVATE
 ENABLE: Final = pb.DowngradeRequest.DowngradeAction.ENABLE
 

@@ -15,6 +15,8 @@ from tests.support.load import Load
 from tests.support.ports import free_port
 from tests.support.workload import many
 
+pytestmark = pytest.mark.long
+
 DELAY_SECONDS = 3.0
 """Longer than a member waits for a TCP connection: one second and one election timeout."""
 
@@ -49,7 +51,6 @@ class SlowRelay(socketserver.ThreadingTCPServer):
         self.server_close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("program", [process.kvorum, process.etcd37])
 def test_a_member_with_slow_handshakes_gets_its_snapshot_under_load(tmp_path, program):
     authority = Authority(tmp_path)

@@ -8,9 +8,13 @@ from importlib.metadata import packages_distributions
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from tests.docs.pages import ROOT
 from tests.support.client import Client
 from tests.support.process import Member, Program
+
+pytestmark = pytest.mark.long
 
 HIDE: Final = """
 import sys

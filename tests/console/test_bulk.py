@@ -15,6 +15,8 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 class Preview:
     """The messages of a preview, added up as the page does it."""

@@ -16,6 +16,8 @@ from tests.support.cluster import forming
 from tests.support.console import Console, RefusedCallError
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_random_change_agrees_with_a_model(seed: int, console: Console, client: Client) -> None:

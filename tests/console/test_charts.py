@@ -17,6 +17,8 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def now_ms() -> int:
     return time.time_ns() // 1_000_000

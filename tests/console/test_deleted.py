@@ -10,6 +10,8 @@ from tests.console.stores import add_revisions, put_keys
 from tests.support.console import Console
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(autouse=True)
 def _without_history(client: Client) -> None:

@@ -11,6 +11,8 @@ from tests.console.stores import add_revisions, put_keys
 from tests.support.console import Console
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def read(messages: Iterator[Any], until: int) -> tuple[list[Any], Any]:
     """Return the events up to a revision or the end of the stream, and the last message."""

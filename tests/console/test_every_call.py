@@ -20,6 +20,8 @@ from tests.support import process
 from tests.support.console import Console, ServedConsole, console_of
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 HIDDEN: Final = "classified"
 """It is in each key, value, user and role that a stranger must not see."""
 KEY: Final = f"{HIDDEN}/7"

@@ -11,6 +11,8 @@ from tests.support import process
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def whole_history(console: Console, key: str) -> tuple[list[Any], bool]:
     versions = []

@@ -16,6 +16,8 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def fill(client: Client, start: str, count: int, lease: int = 0) -> None:
     for at in range(0, count, 128):

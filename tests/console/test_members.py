@@ -16,6 +16,8 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def by_name(console: Console) -> dict[str, Any]:
     return {member["name"]: member for member in console.call("members")["members"]}

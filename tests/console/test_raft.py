@@ -22,6 +22,8 @@ from tests.support.console import Console, has_ended
 from tests.support.process import Member
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.long
+
 LONG_SEED = 4427
 """Its recording has 10 MB."""
 

@@ -3,11 +3,15 @@
 import asyncio
 import random
 
+import pytest
+
 from kvorum.client import EVERYTHING, AsyncClient, Client, Put, prefix, span
 from kvorum.console import limits
 from kvorum.console.revisions import oldest_revision
 from kvorum.console.scan import scan
 from tests.support.process import Member
+
+pytestmark = pytest.mark.long
 
 
 def test_a_scan_yields_each_key_once_at_one_revision(member: Member, client: Client) -> None:

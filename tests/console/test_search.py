@@ -12,6 +12,8 @@ from tests.console.stores import put_keys
 from tests.support.console import Console
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def search(console: Console, text: bytes, **fields: Any) -> tuple[dict[str, Any], Any]:
     """Return the hits by key, and the last message."""

@@ -8,6 +8,8 @@ import pytest
 from kvorum.console import limits, streams
 from kvorum.console.calls import Answer
 
+pytestmark = pytest.mark.long
+
 
 def test_a_quiet_stream_has_signs_of_life_and_ends_with_its_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SIGN_OF_LIFE_SECONDS", 0.001)

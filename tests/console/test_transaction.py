@@ -15,6 +15,8 @@ from tests.support import process
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 NASTY: Final = b"--help \"'\nEND\n$(exit) `exit` {0} %q\\" + bytes(range(256)) + b"\\"
 EMPTY: Final[dict[str, Any]] = {"when": [], "then": [], "otherwise": []}
 

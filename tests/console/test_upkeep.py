@@ -17,6 +17,8 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("program", process.RELEASES)
 def test_a_member_joins_leads_and_leaves(program: Callable[[], Program], tmp_path: Path) -> None:

@@ -20,6 +20,8 @@ from tests.support.certificates import Authority
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module", params=process.RELEASES)
 def guarded(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:

@@ -16,6 +16,8 @@ from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
 from tests.support.v2_keys import enable_v2_users, v2_get, v2_set
 
+pytestmark = pytest.mark.long
+
 FLAGS = ("--enable-v2", "--bcrypt-cost=4", "--unsafe-no-fsync")
 
 

@@ -10,6 +10,8 @@ import yaml
 from kvorum.console.yaml_text import check
 from tests.support.console import Console
 
+pytestmark = pytest.mark.long
+
 UNTIDY: Final = """\
 \ufeff# shöp 😀
 base:   &base

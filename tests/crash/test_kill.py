@@ -15,6 +15,8 @@ from tests.support import process
 from tests.support.client import Client, op_put
 from tests.support.process import Member, MemberError
 
+pytestmark = pytest.mark.long
+
 WRITERS = 4
 ATTEMPTS = 6
 SEED = int(os.environ.get("KVORUM_TEST_SEED", "20161121"))

@@ -16,6 +16,8 @@ from kvorum.golang import MAX_INT64, MAX_UINT64, MIN_INT64
 from kvorum.proto.pool import POOL
 from tests.ctl.conftest import Run
 
+pytestmark = pytest.mark.long
+
 _INTEGERS: Final = {
     FieldDescriptor.TYPE_INT64: (MIN_INT64, MAX_INT64),
     FieldDescriptor.TYPE_UINT64: (0, MAX_UINT64),

@@ -10,6 +10,8 @@ from tests.support.client import Client
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 VALUES = {b"a": 'gr\u00fcn "\u2028\r\n'.encode(), b"b": b"", b"c\xff": b"\xfe\0\1"}
 MANY = b"".join(b'{"key":"k%04d","value":"v"}\n' % number for number in range(1500))
 

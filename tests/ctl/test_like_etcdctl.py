@@ -16,6 +16,8 @@ from tests.support import peers, process
 from tests.support.cobra import commands_and_flags, flags_of
 from tests.support.process import Member, clean_environment, distro_binary
 
+pytestmark = pytest.mark.long
+
 CHANGED: Final = frozenset(
     {
         "alarm", "check", "defrag", "downgrade", "endpoint", "make-mirror", "member", "snapshot",

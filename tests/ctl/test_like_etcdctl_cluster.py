@@ -23,6 +23,8 @@ from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, clean_environment, distro_binary
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 NUMBERS: Final = re.compile(
     rb"\d{15,}|[0-9a-f]{12,16}|(?<=revision\":)\d+|(?<=Revision\" : )\d+|remaining\(\d+s\)"
     rb"|\"(?:ttl|TTL)\":\d+|\"TTL\" : \d+|(?<=127.0.0.1:)\d+|(?<=took )[0-9.]+m?s"

@@ -21,6 +21,8 @@ from tests.support import process
 from tests.support.process import Member, Program
 from tests.support.waiting import WAIT_SECONDS, wait_until
 
+pytestmark = pytest.mark.long
+
 Command: TypeAlias = subprocess.Popen[bytes]
 Start: TypeAlias = Callable[..., Command]
 

@@ -12,6 +12,8 @@ from tests.support.client import Client
 from tests.support.process import Member, serving
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Member]]:

@@ -10,6 +10,8 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 
 def etcdctl(*words, variables=None):
     """Run etcdctl 3.5."""

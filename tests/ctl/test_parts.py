@@ -29,6 +29,8 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.text_table import render
 from tests.ctl.conftest import Run
 
+pytestmark = pytest.mark.long
+
 
 @given(st.binary())
 def test_a_prefix_ends_where_its_keys_end(prefix: bytes) -> None:

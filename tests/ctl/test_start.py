@@ -6,9 +6,13 @@ A limit for the time would fail on a busy machine. So these tests bound the impo
 import subprocess
 import sys
 
+import pytest
+
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.process import clean_environment
+
+pytestmark = pytest.mark.long
 
 RUN = """
 import sys

@@ -16,6 +16,8 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.process import clean_environment
 
+pytestmark = pytest.mark.long
+
 
 def typed(*words: str, columns: int = 200, **variables: str) -> tuple[int, str]:
     """Run a command on a terminal. Returns its exit code and everything that it wrote."""

@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Final
 
+import pytest
+
 from kvorum.ctl.client import Client as ToolClient
 from kvorum.ctl.settings import Settings
 from kvorum.proto import rpc_pb2 as pb
@@ -13,6 +15,8 @@ from tests.ctl.test_like_etcdctl import etcdctl
 from tests.ctl.test_like_etcdctl_cluster import alike
 from tests.support import process
 from tests.support.client import Client
+
+pytestmark = pytest.mark.long
 
 ROOT: Final = ("--user", "root:secret")
 

@@ -19,6 +19,8 @@ from tests.differential.runner import Pair, shrunk
 from tests.differential.side import Side
 from tests.differential.transcript import MARKER, Item, transcribe
 
+pytestmark = pytest.mark.long
+
 
 def response(*events: tuple[bytes, int], fragment: bool = False, header: int = 9) -> pb.WatchResponse:
     return pb.WatchResponse(

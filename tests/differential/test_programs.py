@@ -14,6 +14,8 @@ from tests.differential.members import Members
 from tests.differential.programs import make
 from tests.differential.runner import Pair, shrunk
 
+pytestmark = pytest.mark.long
+
 STEPS: Final = 40
 PROGRAMS: Final = {"kv": 25, "lease": 15, "watch": 8, "locks": 10, "chosen": 6, "bad": 10, "all": 12}
 

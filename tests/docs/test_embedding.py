@@ -12,6 +12,8 @@ from tests.docs.pages import ROOT, blocks, page
 from tests.support import peers
 from tests.support.process import clean_environment
 
+pytestmark = pytest.mark.long
+
 EXAMPLES = ROOT / "examples" / "ephemeral"
 
 

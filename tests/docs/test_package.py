@@ -15,6 +15,8 @@ from tests.docs.pages import ROOT
 from tests.support import peers
 from tests.support.process import clean_environment
 
+pytestmark = pytest.mark.long
+
 IMPORT_ALL = """
 import importlib, pathlib, pkgutil, sys
 import kvorum

@@ -13,6 +13,8 @@ from tests.docs.pages import ELLIPSIS, ROOT, Block, Command, blocks, commands, m
 from tests.support.ports import free_port
 from tests.support.process import clean_environment
 
+pytestmark = pytest.mark.long
+
 TOUR = frozenset({"A tour of two minutes"})
 PAGES = sorted(
     str(path.relative_to(ROOT))

@@ -14,6 +14,8 @@ from tests.support import process
 from tests.support.etcdctl import Etcdctl, Output
 from tests.support.process import Member, serving
 
+pytestmark = pytest.mark.long
+
 FLOWS: Final[dict[str, Sequence[str]]] = {
     "users": (
         "user list",

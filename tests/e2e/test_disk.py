@@ -26,6 +26,8 @@ from tests.support import process
 from tests.support.client import Client, op_put
 from tests.support.process import Member, Program
 
+pytestmark = pytest.mark.long
+
 FLAGS = ("--snapshot-count=20", "--max-snapshots=1", "--max-wals=1")
 SEED = {"KVORUM_FAILPOINT_SEED": "20161121"}
 STOPPED = "the disk failed; stopping without acknowledging anything that may not be on it"

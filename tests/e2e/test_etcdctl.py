@@ -12,10 +12,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from tests.conftest import StartMember
 from tests.e2e.conftest import Both
 from tests.support import process
 from tests.support.process import Member, clean_environment, distro_binary
+
+pytestmark = pytest.mark.long
 
 Words = tuple[str, ...]
 

@@ -30,6 +30,8 @@ from tests.support.process import Member
 from tests.support.streams import Bidi
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 SEED = 20161121
 MEBIBYTE = 1 << 20
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

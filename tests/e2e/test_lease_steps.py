@@ -16,6 +16,8 @@ from tests.support import process
 from tests.support.client import Client, op_put
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 KEYS: Final = 30_000
 
 

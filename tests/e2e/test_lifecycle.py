@@ -25,6 +25,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 PROGRAMS = pytest.mark.parametrize(
     "program", [process.etcd(), process.kvorum()], ids=lambda program: program.name
 )

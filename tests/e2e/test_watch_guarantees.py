@@ -20,6 +20,8 @@ from tests.support.client import Client, op_delete, op_put
 from tests.support.process import Member
 from tests.support.streams import WatchCall
 
+pytestmark = pytest.mark.long
+
 TRANSACTIONS: Final = 400
 Change = tuple[int, bytes, bool]
 """Revision, key, and whether it was deleted."""

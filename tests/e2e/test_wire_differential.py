@@ -26,6 +26,8 @@ from tests.support import process
 from tests.support.client import Client, op_put, op_range, refused_with
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 Fields = dict[str, str | None]
 Answer = dict[str, str]
 

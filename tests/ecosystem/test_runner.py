@@ -7,11 +7,14 @@ from pathlib import Path
 from typing import Final
 
 import psutil
+import pytest
 
 from tests.ecosystem.program import Outcome, Program, Store
 from tests.ecosystem.runner import Plan, report, run_all
 from tests.support.client import Client
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.long
 
 
 def _greet(installed: Path) -> None:

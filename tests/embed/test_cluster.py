@@ -15,6 +15,8 @@ from tests.support.ports import free_port
 from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[Cluster]:

@@ -17,6 +17,8 @@ from tests.support import process
 from tests.support.process import clean_environment
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 KVORUM = process.kvorum().command[0]
 
 

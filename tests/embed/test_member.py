@@ -32,6 +32,8 @@ from kvorum.mvcc.backend import BackendError
 from kvorum.rpc.sockets import ListenError
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared() -> Iterator[Member]:

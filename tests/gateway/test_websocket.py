@@ -25,6 +25,8 @@ from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 from tests.support.websocket import connect
 
+pytestmark = pytest.mark.long
+
 WATCH = {"create_request": {"key": b64(b"w")}}
 
 

@@ -2,12 +2,16 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.http.test_endpoints import ask
 from tests.http.test_metrics import families
 from tests.support import process
 from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.long
 
 ALERTS = """
     etcd_disk_backend_commit_duration_seconds etcd_disk_wal_fsync_duration_seconds

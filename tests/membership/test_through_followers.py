@@ -20,6 +20,8 @@ from tests.support.client import Client, refused_with
 from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 FAST: Final = (*LOOSE, "--heartbeat-interval=50", "--election-timeout=500")
 GONE: Final = 0x7777
 

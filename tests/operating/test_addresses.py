@@ -16,6 +16,8 @@ from tests.support.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, Program
 
+pytestmark = pytest.mark.long
+
 
 def settled(program: Program, directory: Path, name: str, clients: str, peers: str, cluster: str) -> Member:
     """Return a member that listens on and advertises other URLs than its own ports."""

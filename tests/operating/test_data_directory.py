@@ -20,6 +20,8 @@ from tests.support.client import Client
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Program
 
+pytestmark = pytest.mark.long
+
 both = pytest.mark.parametrize("program", [process.kvorum, process.etcd])
 
 
@@ -123,7 +125,6 @@ def test_a_log_without_its_member_is_refused(tmp_path):
     assert "remove the log's files too" in refusal(member)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("files", ["none", "etcd", "format 2"])
 def test_the_folders_may_be_mount_points(files, tmp_path):
     peers.container()
@@ -162,7 +163,6 @@ def test_a_running_etcd_is_not_taken_over(tmp_path):
         assert names(etcd.data_dir / "member") == {"snap", "wal"}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("action", ["kill", slow("enospc")])
 def test_etcd_can_continue_until_the_last_step_of_a_takeover(action, tmp_path):
     outcomes = []
@@ -182,7 +182,6 @@ def test_etcd_can_continue_until_the_last_step_of_a_takeover(action, tmp_path):
     assert outcomes == [True] * 4 + [False]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("step", [1, slow(2), slow(3)])
 def test_a_conversion_in_place_can_be_killed_at_every_step(step, tmp_path):
     with on_etcds_files(tmp_path, "taken-over-wal-dir", lambda: process.kvorum_as("3.5.1")) as member:
@@ -201,7 +200,6 @@ def test_a_conversion_in_place_can_be_killed_at_every_step(step, tmp_path):
         assert read(member.start()) == b"newer"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("etcd", "version"),
     [slow(process.etcd34, "3.4.0"), slow(process.etcd36, "3.6.0"), (process.etcd37, "3.7.0")],

@@ -12,6 +12,8 @@ from tests.docs.shell import outputs
 from tests.support import peers
 from tests.support.ports import free_port
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.slow
 @pytest.mark.timeout(1500)

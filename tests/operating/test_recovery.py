@@ -29,6 +29,8 @@ from tests.support.replaying import read_start
 from tests.support.waiting import wait_until
 from tests.support.workload import everything
 
+pytestmark = pytest.mark.long
+
 FLAGS: Final = (*LOOSE, "--enable-v2", "--snapshot-count=50")
 PROGRAMS: Final = [process.kvorum, process.killable_etcd]
 NAMES: Final = ["kvorum", "etcd"]

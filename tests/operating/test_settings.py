@@ -12,6 +12,8 @@ from tests.support import process
 from tests.support.ports import free_port
 from tests.support.process import Program, clean_environment
 
+pytestmark = pytest.mark.long
+
 FIELDS: Final = (
     "name",
     "data-dir",

@@ -11,6 +11,8 @@ from kvorum.regular_files import check_regular, read_file
 from tests.support import process
 from tests.support.process import Member
 
+pytestmark = pytest.mark.long
+
 DATA: Final = "member/wal/0000000000000000-0000000000000000.wal", "member/snap/db", "member/lock"
 
 

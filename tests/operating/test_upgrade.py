@@ -15,6 +15,8 @@ from tests.support import process
 from tests.support.cluster import LOOSE, forming
 from tests.support.load import Load
 
+pytestmark = pytest.mark.long
+
 
 def check_upgraded(member, value=b"last"):
     assert read(member) == value
@@ -40,7 +42,6 @@ def test_the_files_of_a_release_open_whole(commit, layout, tmp_path):
     assert main(verify) == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("layout", "removed", "action"),
     [
@@ -140,7 +141,6 @@ def test_a_newer_format_is_refused(kvorum, tmp_path, capsys):
     assert contents(data) == files
 
 
-@pytest.mark.long
 def test_a_rolling_upgrade_under_load_and_the_way_back(tmp_path):
     old = release(FORMAT_2, tmp_path / "src")
     with forming(tmp_path, [old] * 3, (*LOOSE, "--snapshot-count=50")) as cluster:

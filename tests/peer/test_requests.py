@@ -24,6 +24,8 @@ from tests.support.etcdctl import Etcdctl
 from tests.support.ports import free_port
 from tests.support.process import Member, etcd37
 
+pytestmark = pytest.mark.long
+
 COMPARED: Final = ("content-type", "allow", "location", "x-content-type-options", "x-etcd-cluster-id",
                    "x-server-version")  # fmt: skip
 

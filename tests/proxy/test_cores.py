@@ -4,6 +4,7 @@ import random
 import time
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -16,6 +17,8 @@ from kvorum.proxy.grpc.responses import SharedResponse
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from tests.support.examples import examples
 from tests.support.turns import fixed_work
+
+pytestmark = pytest.mark.long
 
 KEYS = [b"a", b"b", b"c", b"\xff" * 70, b"\xff"]
 ENDS = [b"", b"\0", b"b", b"c", b"d", b"\xff" * 80]

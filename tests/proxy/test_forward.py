@@ -17,6 +17,8 @@ from kvorum.rpc.listener import Listener
 from kvorum.urls import Url, parse_url
 from tests.peer.test_hostile import chunk, peer_that, saying
 
+pytestmark = pytest.mark.long
+
 NOWHERE = "http://127.0.0.1:1"
 
 

@@ -23,6 +23,8 @@ from tests.support.ports import free_port, is_probed
 from tests.support.process import Program, kvorum
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def endpoints(cluster: Cluster) -> str:
     return ",".join(f"http://{member.endpoint}" for member in cluster.members)

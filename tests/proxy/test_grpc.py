@@ -31,6 +31,8 @@ from tests.support.process import Member, Program, kvorum
 from tests.support.streams import Bidi, WatchCall, metric
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 
 

@@ -13,6 +13,8 @@ from tests.support.cluster import Cluster
 from tests.support.process import Program, kvorum
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 def initial_cluster(cluster: Cluster) -> str:
     return ",".join(f"{member.name}={member.peer_url}" for member in cluster.members)

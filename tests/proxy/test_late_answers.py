@@ -18,6 +18,8 @@ from tests.proxy.support import grpc_proxy
 from tests.support.client import Client
 from tests.support.process import kvorum
 
+pytestmark = pytest.mark.long
+
 PREFIX: Final = b"owners/"
 FLAG: Final = f"--experimental-leasing-prefix={PREFIX.decode()}"
 

@@ -21,6 +21,8 @@ from tests.support.client import Client, op_put, refused_with
 from tests.support.process import Member, Program, kvorum
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 PREFIX = "--experimental-leasing-prefix=owners/"
 NAMES = [program.name for program in PROGRAMS]
 

@@ -20,6 +20,8 @@ from tests.support.ports import free_port
 from tests.support.process import Member, Program, kvorum
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:

@@ -14,6 +14,8 @@ from tests.support.inside import running_inside
 from tests.support.process import Member, kvorum
 from tests.support.streams import WatchCall
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:

@@ -17,6 +17,8 @@ from kvorum.proxy.grpc.watching import WatchProxy
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.rpc.stream_call import StreamCall
 
+pytestmark = pytest.mark.long
+
 
 class SilentStream:
     """A watch stream to a member, whose responses the test passes to the proxy itself."""

@@ -18,6 +18,8 @@ from tests.http.serving import Serving, serving
 from tests.rpc.engine_kit import REQUEST
 from tests.rpc.grpc_kit import RawClient, prefixed
 
+pytestmark = pytest.mark.long
+
 BOUND: Final = 500_000
 CLIENTS: Final = 30
 

@@ -10,6 +10,8 @@ from kvorum.rpc import frames
 from kvorum.rpc.frames import ENHANCE_YOUR_CALM, frame
 from tests.rpc.engine_kit import END_HEADERS, END_STREAM, REQUEST_BLOCK, TRAILER_BLOCK, Peer, block
 
+pytestmark = pytest.mark.long
+
 CALM: Final = f"connection {ENHANCE_YOUR_CALM}"
 FLOODS: Final[dict[str, Callable[[int], bytes]]] = {
     "settings": lambda n: frames.settings_frame({frames.SETTINGS_ENABLE_PUSH: 0}),

@@ -19,6 +19,8 @@ from tests.rpc.engine_kit import Frame, block, parse_frames
 from tests.rpc.grpc_kit import SECONDS, RawClient, Running, channel, prefixed, running
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 WIDE: Final = frames.settings_frame({frames.SETTINGS_INITIAL_WINDOW_SIZE: MAX_WINDOW})
 
 

@@ -24,6 +24,8 @@ from tests.support.inside import Inside, running_inside
 from tests.support.waiting import wait_until
 from tests.support.websocket import connect
 
+pytestmark = pytest.mark.long
+
 LONG: Final = 1_000_000
 CLIENTS: Final = 8
 PADDED: Final = b'{"create_request":{"key":"aa"}' + b" " * LONG + b"}"

@@ -25,6 +25,8 @@ from tests.support.inside import running_inside
 from tests.support.process import Member
 from tests.support.workload import many
 
+pytestmark = pytest.mark.long
+
 KEYS: Final = 20_000
 ENDLESS_COPY: Final = """
 import os, sys

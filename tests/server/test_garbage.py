@@ -28,6 +28,8 @@ from tests.watch.history import MemoryHistory
 from tests.watch.reader import header
 from tests.watch.test_hub import watch
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def longest_collection(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], float]]:

@@ -23,6 +23,8 @@ from tests.support.process import Member, kvorum
 from tests.support.streams import KeepAliveCall
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 APPLY: Final = "beforeApplyOneEntryNormal"
 RENEW: Final = "beforeCheckpointInLeaseRenew"
 

@@ -29,6 +29,8 @@ from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 KEYS: Final = 50_000
 ORDER: Final = pb.RangeRequest.SortOrder
 TARGET: Final = pb.RangeRequest.SortTarget

@@ -24,6 +24,8 @@ from tests.support.streams import WatchCall
 from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 HOST: Final = b" HTTP/1.1\r\nHost: 127.0.0.1\r\n"
 
 

@@ -32,6 +32,8 @@ from tests.support.streams import WatchCall
 from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 KEYS: Final = 12_000
 LEASE: Final = 7
 DELETE_PATH: Final = "/etcdserverpb.KV/DeleteRange"

@@ -7,6 +7,8 @@ from kvorum.sim.profile import Profile
 from kvorum.sim.run import run
 from tests.support.peers import needs_interpreted_modules
 
+pytestmark = pytest.mark.long
+
 FIRST_SEEDS = {
     "begin-term-again": 9,
     "commit-after-failure": 3,

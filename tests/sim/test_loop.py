@@ -7,6 +7,8 @@ import pytest
 
 from kvorum.sim.loop import DeadlockError, SimulatedLoop
 
+pytestmark = pytest.mark.long
+
 
 def test_time_passes_at_once_and_in_order() -> None:
     loop = SimulatedLoop(lambda error: None)

@@ -10,6 +10,8 @@ from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.memory import Memory
 from kvorum.sim.process import Process
 
+pytestmark = pytest.mark.long
+
 
 class FakeEnvironment:
     def __init__(self) -> None:

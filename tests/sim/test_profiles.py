@@ -3,9 +3,13 @@
 import random
 from pathlib import Path
 
+import pytest
+
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.profile import Profile
+
+pytestmark = pytest.mark.long
 
 
 def test_colliding_ids_share_their_low_bits(tmp_path: Path) -> None:

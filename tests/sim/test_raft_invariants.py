@@ -1,8 +1,12 @@
 """The Raft checker accepts what a correct member does."""
 
+import pytest
+
 from kvorum.raft.types import Entry, HardState
 from kvorum.sim.machine import WrittenBatch
 from kvorum.sim.raft_invariants import SyncedLog
+
+pytestmark = pytest.mark.long
 
 
 def test_an_entry_was_synced_although_a_new_leader_has_replaced_it() -> None:

@@ -11,6 +11,8 @@ from kvorum.sim.profile import Profile
 from kvorum.sim.recording import RunRecorder
 from kvorum.sim.run import Run, Verdict, run
 
+pytestmark = pytest.mark.long
+
 
 def recorded(seed: int, profile: Profile) -> tuple[Verdict, list[Answer]]:
     events: list[Answer] = []

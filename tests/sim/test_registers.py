@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 
 from kvorum.sim.linearizability import Step, explain
 
+pytestmark = pytest.mark.long
+
 
 def brute_force(steps: list[Step]) -> bool:
     """Return whether some order explains all steps. Steps of unknown outcome may be left out."""

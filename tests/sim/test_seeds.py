@@ -12,6 +12,8 @@ from kvorum.sim.profile import Profile, adjusted, draw
 from kvorum.sim.run import run
 from tests.support.peers import needs_interpreted_modules
 
+pytestmark = pytest.mark.long
+
 
 def test_a_storm_of_long_requests() -> None:
     """Every request takes many steps, between which members crash, elect leaders and install snapshots."""

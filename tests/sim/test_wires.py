@@ -10,6 +10,8 @@ from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.peers import connect_to_member
 from tests.support.simulated import simulate
 
+pytestmark = pytest.mark.long
+
 
 def test_a_request_waits_while_its_link_is_cut(tmp_path: Path) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:

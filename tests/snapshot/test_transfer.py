@@ -39,6 +39,8 @@ from kvorum.v2.store.tables import Records
 from tests.support.turns import fixed_work
 from tests.v2.store.clock import Clock
 
+pytestmark = pytest.mark.long
+
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
 open_aside = partial(open_store, beside_loop=True)
 CONF_STATE: Final = ConfState((1, 2, 3), (4,))

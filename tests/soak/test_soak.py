@@ -9,6 +9,8 @@ from tests.cluster.conftest import programs
 from tests.soak.episodes import Plan, soak
 from tests.support import load
 
+pytestmark = pytest.mark.long
+
 SEED = int(os.environ.get("KVORUM_TEST_SEED", "20161121"))
 
 

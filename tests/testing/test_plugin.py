@@ -11,6 +11,8 @@ from kvorum.embed import Cluster, Member
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.testing.shared import Shared
 
+pytestmark = pytest.mark.long
+
 pytest_plugins = ["pytester"]
 
 INI = """

@@ -13,6 +13,8 @@ from tests.support.cluster import LOOSE, Cluster, forming
 from tests.support.process import Member, MemberError
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:

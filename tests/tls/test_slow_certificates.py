@@ -20,6 +20,8 @@ from tests.support.certificates import Authority
 from tests.tls.test_connections import ASK, client_hello, routes, secure
 from tests.tls.test_parts import sized
 
+pytestmark = pytest.mark.long
+
 PRIME: Final = next(p for k in range(2**15 + 1, 2**16, 2) if pow(3, (p := (k << 640) + 1) - 1, p) == 1)
 """A square root modulo this number takes very many steps."""
 LOOP_SECONDS: Final = 0.1

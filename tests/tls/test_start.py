@@ -18,6 +18,8 @@ from tests.support.certificates import Authority
 from tests.support.ports import free_port
 from tests.support.process import Member, Program, clean_environment
 
+pytestmark = pytest.mark.long
+
 SERVED = ["--cert-file=server.pem", "--key-file=server-key.pem"]
 PEERS = ["--listen-peer-urls=https://127.0.0.1:{peer}"]
 PEER_SERVED = [*PEERS, "--peer-cert-file=server.pem", "--peer-key-file=server-key.pem"]

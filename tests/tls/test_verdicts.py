@@ -30,6 +30,8 @@ from tests.support.certificates import DAY, Authority, Pair
 from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 WAIT_SECONDS: Final = 20.0
 ELSEWHERE: Final = ("192.0.2.1",)
 CLIENTS: Final = (

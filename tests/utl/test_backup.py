@@ -24,6 +24,8 @@ from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member, Program, clean_environment, distro_binary, etcd, etcd37, kvorum
 from tests.utl.conftest import Done, Run, write_history
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module", params=["kvorum", "etcd"])
 def backup(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, int]:

@@ -21,6 +21,8 @@ from tests.support.process import Member, Program
 from tests.support.waiting import wait_until
 from tests.utl.conftest import Run, Stopped
 
+pytestmark = pytest.mark.long
+
 FLAGS: Final = ["--snapshot-count=20", "--backend-batch-interval=1h"]
 """With these, a member takes snapshots, and its last writes are only in its log."""
 

@@ -29,6 +29,8 @@ from tests.support.cobra import commands_and_flags, flags_of
 from tests.support.process import Member
 from tests.utl.conftest import Run, Stopped
 
+pytestmark = pytest.mark.long
+
 
 def test_status(original: Stopped, kvorumutl: Run) -> None:
     done = kvorumutl("status", original.root, "-w", "json")

@@ -16,6 +16,8 @@ from tests.support.process import Program
 from tests.support.workload import everything, same_everywhere
 from tests.utl.conftest import Run, Stopped
 
+pytestmark = pytest.mark.long
+
 RELEASES: Final = {
     "3.4.23": process.etcd34,
     "3.5.1": process.etcd,

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 import lmdb
+import pytest
 
 from kvorum.mvcc.revision import revision
 from kvorum.raft.types import Entry, HardState
@@ -15,6 +16,8 @@ from kvorum.wal.recovery import recover, valid_snapshots
 from tests.support import process
 from tests.support.process import Member
 from tests.utl.conftest import Done, Run, Stopped
+
+pytestmark = pytest.mark.long
 
 DATABASE: Final = Path("member", "snap", "db")
 

@@ -20,6 +20,8 @@ from tests.support.waiting import wait_until
 from tests.v2.differential.steps import FORM
 from tests.v2.differential.wire import Answer, Connection
 
+pytestmark = pytest.mark.long
+
 MIB = 1024 * 1024
 IDLE_POLLS = 10_000
 

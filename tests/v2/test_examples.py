@@ -17,6 +17,8 @@ from tests.docs.pages import ROOT
 from tests.support import process
 from tests.support.process import Member, clean_environment
 
+pytestmark = pytest.mark.long
+
 WAIT_SECONDS: Final = 30.0
 DATAGRAM_BYTES: Final = 1 << 18
 END: Final = b""

@@ -17,6 +17,7 @@ from tests.support import process
 from tests.support.process import Member
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.filterwarnings("ignore:.*(getheader|'warn' method).*:DeprecationWarning"),
     pytest.mark.timeout(60),
 ]

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import grpc
+import pytest
 
 from kvorum import limits
 from kvorum.layout import DATABASE_FILE
@@ -22,6 +23,8 @@ from tests.support.process import Member, etcd, etcd37, kvorum
 from tests.support.waiting import wait_until
 from tests.support.workload import many
 from tests.v2.store.test_cluster import Keys, keys_of, same_everywhere
+
+pytestmark = pytest.mark.long
 
 FLAGS: Final = (*LOOSE, "--snapshot-count=100", "--snapshot-catchup-entries=20")
 BEHIND: Final = 400

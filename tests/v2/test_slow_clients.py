@@ -24,6 +24,8 @@ from tests.support.inside import Inside, running_inside
 from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 HOST: Final = b" HTTP/1.1\r\nHost: 127.0.0.1\r\n"
 WAIT: Final = b"GET /v2/keys/awaited?wait=true" + HOST
 

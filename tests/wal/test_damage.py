@@ -23,6 +23,8 @@ from tests.wal.logs import (
     save,
 )
 
+pytestmark = pytest.mark.long
+
 
 def entries_by_offset(disk: MemoryDisk) -> list[tuple[int, int]]:
     """Return each record's end in the last segment, with the number of entries up to there."""

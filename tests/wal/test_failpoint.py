@@ -17,6 +17,8 @@ from kvorum.wal.recovery import recover
 from kvorum.wal.segments import exists
 from tests.support.process import clean_environment
 
+pytestmark = pytest.mark.long
+
 WRITER = """
 import sys
 from kvorum.raft.types import ConfState, Entry, HardState, Snapshot, SnapshotMetadata

@@ -22,6 +22,8 @@ from tests.watch.invariants import check_hub
 from tests.watch.reader import header
 from tests.watch.test_hub import HubWithStore, keys, responses_of, watch
 
+pytestmark = pytest.mark.long
+
 
 def test_large_old_revisions_do_not_delay_a_recent_one() -> None:
     setup = HubWithStore(steps=10)

@@ -7,6 +7,8 @@ import pytest
 from tests.differential.auth.programs import make
 from tests.differential.auth.runner import Runner
 
+pytestmark = pytest.mark.long
+
 
 def test_programs_get_the_same_answers(tmp_path: Path) -> None:
     runner = Runner(tmp_path)

@@ -10,6 +10,8 @@ from tests.v2.differential.programs import SURFACES, make
 from tests.v2.differential.runner import Pair
 from tests.v2.differential.steps import FORM, Ask, Program, Watch
 
+pytestmark = pytest.mark.long
+
 SEEDS = {"keys": 8, "watches": 6, "mistakes": 8, "expiries": 1, "members": 4, "auth": 2}
 
 

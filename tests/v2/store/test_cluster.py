@@ -18,6 +18,8 @@ from tests.support.waiting import wait_until
 from tests.support.workload import many
 from tests.v2.store.test_dump import without_what_is_not_kept
 
+pytestmark = pytest.mark.long
+
 FLAGS: Final = (*LOOSE, "--enable-v2=true", "--snapshot-count=100")
 BEHIND: Final = 6000
 """More entries than etcd keeps for followers after a snapshot (5,000)."""

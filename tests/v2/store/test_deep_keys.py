@@ -16,6 +16,8 @@ from kvorum.v2.store.tables import NODE_TABLE, select_nodes
 from tests.support.tables import MemoryTables
 from tests.v2.store.clock import Clock
 
+pytestmark = pytest.mark.long
+
 PARTS: Final = 20_000
 DEEP: Final = "/1" + "/a" * PARTS
 """The paths of its directories have 400 MB."""

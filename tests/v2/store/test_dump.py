@@ -26,6 +26,8 @@ from tests.support.process import Member, Program, etcd, etcd34
 from tests.support.tables import MemoryTables
 from tests.v2.store.clock import Clock
 
+pytestmark = pytest.mark.long
+
 FAR: Final = 4_000_000_000_000_000_000
 WRITES_OVER_THE_RING: Final = 1_010
 
