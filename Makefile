@@ -57,17 +57,19 @@ test-long: $(VENV)/.run $(VENV)/.dev ## the tests that `make test` leaves out, e
 	$(PYTEST) -m 'long and not slow'
 
 # The compiled modules run instead of the source, because PYTHONPATH comes first.
-test-compiled: TESTS := $(addprefix tests/, raft wal mvcc apply proto rpc http gateway server watch \
-	cluster/test_failures.py console/test_served.py docs/test_pages.py::test_the_simulator_as_a_teacher)
+test-compiled: TESTS := $(addprefix tests/, raft storage/wal storage/mvcc state/apply proto base runtime \
+	net/grpc net/http1 net/http2 net/test_listener.py net/test_receive_queue.py api/http api/json member server \
+	state/watch system/cluster/test_failures.py console/test_served.py \
+	system/docs/test_pages.py::test_the_simulator_as_a_teacher)
 test-compiled: dist/compiled $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
 	rm -rf dist/unpacked
 	$(BIN)/python -m zipfile -e dist/compiled/*.whl dist/unpacked
 	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(TESTS)
-	$(BIN)/python -m pytest -m slow tests/docs/test_wheels.py -k 'both_packages or compiles or a_minute'
+	$(BIN)/python -m pytest -m slow tests/system/docs/test_wheels.py -k 'both_packages or compiles or a_minute'
 
 test-guides: $(VENV)/.run $(VENV)/.dev ## the slow tests of the guides, of the installation, and of the client with each etcd
 	$(PYTEST) -n 4 -m slow -k 'not both_packages and not compiles and not a_minute' \
-		$(addprefix tests/, client console docs discovery operating/test_docs.py)
+		$(addprefix tests/, client console system/docs cluster/discovery system/operating/test_docs.py)
 
 dist/kubernetes:
 	rm -rf $@.new
@@ -75,12 +77,13 @@ dist/kubernetes:
 	mv $@.new $@
 
 test-kubernetes: dist/kubernetes $(VENV)/.dev ## the guide "Kubernetes on Kvorum" (needs micromamba, and make peers with Go)
-	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m slow tests/operating/test_kubernetes.py
+	CI=true PATH=$(CURDIR)/dist/kubernetes/bin:$$PATH $(BIN)/python -m pytest -m slow tests/system/operating/test_kubernetes.py
 
-# tests/portable hides what other systems lack, so that the fallbacks run.
-test-portable: TESTS := $(addprefix tests/, wal log snapshot server cluster/test_failures.py)
+# tests/system/portable hides what other systems lack, so that the fallbacks run.
+test-portable: TESTS := $(addprefix tests/, storage/wal telemetry storage/snapshot runtime member server \
+	system/cluster/test_failures.py)
 test-portable: $(VENV)/.run $(VENV)/.dev ## the tests that touch the system, without what only Linux has
-	PYTHONPATH=$(CURDIR)/tests/portable $(PYTEST) $(TESTS)
+	PYTHONPATH=$(CURDIR)/tests/system/portable $(PYTEST) $(TESTS)
 
 # Python for Windows, with the packages that the client and the console need.
 dist/windows: | $(VENV)/.run
@@ -94,7 +97,7 @@ test-windows: export WINEPREFIX := $(CURDIR)/dist/wine
 test-windows: export WINEDEBUG := -all
 test-windows: dist/windows $(VENV)/.dev ## the tests for Windows (needs wine and micromamba)
 	wine winecfg -v win10
-	WINDOWS_PYTHON=$(CURDIR)/dist/windows/python.exe PYTHONPATH=Z:$(CURDIR)/src $(BIN)/python -m pytest tests/portable
+	WINDOWS_PYTHON=$(CURDIR)/dist/windows/python.exe PYTHONPATH=Z:$(CURDIR)/src $(BIN)/python -m pytest tests/system/portable
 
 # The packages in dist/lowest are used instead of those in .venv, because PYTHONPATH comes first.
 dist/lowest: pyproject.toml | $(VENV)/.run
@@ -102,9 +105,10 @@ dist/lowest: pyproject.toml | $(VENV)/.run
 	$(PIP) install --no-warn-conflicts --target $@.new $$($(BIN)/python scripts/lowest_versions.py)
 	mv $@.new $@
 
-test-lowest: TESTS := $(addprefix tests/, proto mvcc/test_backend.py wal/test_writer.py http/test_http1.py \
-	gateway/test_websocket.py tls/test_clients.py auth/test_tokens.py auth/test_passwords.py discovery/test_dns.py \
-	config/test_config.py v2/test_recovery.py client/test_calls.py peer/test_host_names.py)
+test-lowest: TESTS := $(addprefix tests/, proto storage/mvcc/test_backend.py storage/wal/test_writer.py \
+	net/http1/test_http1.py api/json/test_websocket.py net/tls/test_clients.py state/auth/test_tokens.py \
+	state/auth/test_passwords.py cluster/discovery/test_dns.py config/test_config.py api/v2/test_recovery.py \
+	client/test_calls.py cluster/peer/test_host_names.py)
 test-lowest: dist/lowest $(VENV)/.dev ## some tests with the oldest versions of all dependencies that pyproject.toml allows
 	PYTHONPATH=$(CURDIR)/dist/lowest $(PYTEST) $(TESTS)
 
@@ -115,10 +119,10 @@ dist/browser: requirements-browser.lock | $(VENV)/.run
 	mv $@.new $@
 
 test-browser: dist/browser $(VENV)/.dev ## the pages of the console (needs chromium)
-	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/browser
+	PYTHONPATH=$(CURDIR)/dist/browser $(PYTEST) -n 2 tests/system/browser
 
 screenshot: dist/browser $(VENV)/.dev ## write docs/images again, and pictures of all pages to dist/screenshots (needs chromium)
-	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.browser.screenshot
+	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m tests.system.browser.screenshot
 
 slow: $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all their examples
 	KVORUM_TEST_ALL_EXAMPLES=1 $(BIN)/python -m pytest -n 2 --dist worksteal -m "slow or hypothesis"
@@ -128,7 +132,7 @@ check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy tes
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin src
-	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/ctl
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/tools/ctl
 	$(BIN)/python -m pytest tests/test_tidy.py
 
 bench: $(VENV)/.run $(VENV)/.dev ## compare the speed of Kvorum and etcd (needs h2load)
@@ -138,17 +142,17 @@ bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a mill
 	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m bench.console
 
 differential: $(VENV)/.run $(VENV)/.dev ## send the same random requests to etcd and Kvorum, and compare the answers
-	$(BIN)/python -m tests.differential
-	$(BIN)/python -m tests.v2.differential --seeds 0..199
+	$(BIN)/python -m tests.system.differential
+	$(BIN)/python -m tests.system.differential_v2 --seeds 0..199
 
 sim: $(VENV)/.run $(VENV)/.dev ## a thousand simulated clusters with faults
 	$(BIN)/python -m kvorum.sim --seeds 0..999 --processes 2
 
 soak: $(VENV)/.run $(VENV)/.dev ## ten minutes of real clusters under load, killed and paused at random
-	$(BIN)/python -m tests.soak --minutes 10
+	$(BIN)/python -m tests.system.soak --minutes 10
 
 ecosystem: $(VENV)/.run $(VENV)/.dev ## real programs that use etcd: clients in five languages, Kubernetes, Patroni and others
-	$(BIN)/python -m tests.ecosystem
+	$(BIN)/python -m tests.system.ecosystem
 
 proto: $(VENV)/.run $(VENV)/.dev ## regenerate src/kvorum/proto/*_pb2.py
 	$(BIN)/python scripts/protoc.py

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final, final
 
 import grpc
-from tests.auth.users import Users
+from tests.state.auth.users import Users
 from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member

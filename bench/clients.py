@@ -23,7 +23,7 @@ from kvorum.proto import rpc_pb2 as pb
 
 IN_FLIGHT: Final = 256
 _VALUE: Final = "v" * 100
-_GO_MODULE: Final = Path(__file__).parent.parent / "tests" / "ecosystem" / "go"
+_GO_MODULE: Final = Path(__file__).parent.parent / "tests" / "system" / "ecosystem" / "go"
 _GO_SECONDS: Final = 600.0
 _ETCD3_PACKAGES: Final = ("etcd3==0.12.0", "protobuf==3.20.3")
 _ETCD3_THREADS: Final = 64

@@ -18,11 +18,11 @@ from typing import Final, NamedTuple
 
 import psutil
 from playwright.sync_api import Page, sync_playwright
-from tests.browser import sample
-from tests.browser.pages import PLACES, go_to
 from tests.support import process
 from tests.support.console import console_of
 from tests.support.process import Member
+from tests.system.browser import sample
+from tests.system.browser.pages import PLACES, go_to
 
 from bench import generator, h2load, messages
 from kvorum.client import Client

@@ -207,7 +207,7 @@ def machine() -> dict[str, str]:
 
 def _form() -> str:
     """Return whether the hot modules are compiled or interpreted."""
-    spec = importlib.util.find_spec("kvorum.rpc.http2")
+    spec = importlib.util.find_spec("kvorum.net.http2.engine")
     return "interpreted" if spec is None or str(spec.origin).endswith(".py") else "compiled"
 
 

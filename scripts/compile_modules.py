@@ -18,7 +18,7 @@ from mypyc.build import mypycify
 from setuptools import Distribution
 from setuptools.command.build_ext import build_ext
 
-LIMITS = "src/kvorum/limits.py"
+LIMITS = "src/kvorum/base/limits.py"
 
 
 class CompileHook(BuildHookInterface):  # type: ignore[type-arg]
@@ -76,7 +76,7 @@ def compile_modules(sources: list[str], directory: Path) -> Path:
 
 
 def _variable_limits(directory: Path) -> Path:
-    """Write a copy of limits.py in which the limits are variables, because tests change some of them.
+    """Write a copy of base/limits.py in which the limits are variables, because tests change some of them.
 
     mypyc copies the values of constants into the code that uses them.
     """

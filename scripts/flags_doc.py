@@ -1,4 +1,4 @@
-"""Write the tables of flags in docs/configuration.md from ``kvorum.flag_table``. ``--check`` only compares.
+"""Write the tables of flags in docs/configuration.md from ``flag_table.py``. ``--check`` only compares.
 
 The text between the two marks is generated. All other text is written by hand.
 """
@@ -6,10 +6,10 @@ The text between the two marks is generated. All other text is written by hand.
 import sys
 from pathlib import Path
 
-from kvorum.flag_gates import FLAGS_OF_GATES, GATES
-from kvorum.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
-from kvorum.flag_table import DOCUMENTED, RENAMED_FLAGS
-from kvorum.flags import Flag
+from kvorum.config.feature_gates import FLAGS_OF_GATES, GATES
+from kvorum.config.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPORTED
+from kvorum.config.flag_table import DOCUMENTED, RENAMED_FLAGS
+from kvorum.config.flags import Flag
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 BEGIN, END = "<!-- flags: made by scripts/flags_doc.py -->\n", "<!-- end of flags -->\n"

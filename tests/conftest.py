@@ -26,7 +26,7 @@ settings.register_profile(
 )
 settings.load_profile("kvorum")
 
-collect_ignore = [] if find_spec("playwright") else ["browser"]  # `make test-browser` installs it
+collect_ignore = [] if find_spec("playwright") else ["system/browser"]  # `make test-browser` installs it
 
 _POSITION: Final = pytest.StashKey[int]()
 

@@ -15,17 +15,17 @@ from pathlib import Path
 from typing import Final
 
 from kvorum import ETCD_VERSION, __version__
-from kvorum.config import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
-from kvorum.config_sources import load
-from kvorum.discovery.errors import FullClusterError
-from kvorum.flag_table import DOCUMENTED, FLAGS
-from kvorum.flags import CommandLine, Flag, FlagError, parse_command_line
-from kvorum.golang import quote
-from kvorum.log_outputs import FdOutput
-from kvorum.logging import WARN, Logger, capture_standard_logging
-from kvorum.optional_packages import NOT_ON_WINDOWS
-from kvorum.redaction import without_credentials, without_secrets
-from kvorum.standard_streams import open_standard_streams
+from kvorum.base.golang import quote
+from kvorum.cluster.discovery.errors import FullClusterError
+from kvorum.config.flag_table import DOCUMENTED, FLAGS
+from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
+from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
+from kvorum.config.sources import load
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
+from kvorum.runtime.system.standard_streams import open_standard_streams
+from kvorum.telemetry.log_outputs import FdOutput
+from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
+from kvorum.telemetry.redaction import without_credentials, without_secrets
 
 USAGE: Final = """Usage:
 
@@ -91,7 +91,7 @@ def _serve(arguments: list[str]) -> int:
     if sys.platform == "win32":
         sys.stderr.write(f"kvorum: {NOT_ON_WINDOWS}\n")
         return EXIT_FAILURE
-    from kvorum.rpc.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
+    from kvorum.net.connection_limit import raise_descriptor_limit  # Windows lacks the modules that it needs
 
     early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
     capture_standard_logging(early)

@@ -31,9 +31,9 @@ from kvorum.errors import (
     ERR_INVALID_AUTH_TOKEN,
     ERR_NOT_SUPPORTED_FOR_LEARNER,
 )
+from kvorum.net.http2 import frames
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.rpc import frames
 from tests.client.scripted import Served, serving
 
 

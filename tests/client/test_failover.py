@@ -17,7 +17,8 @@ import grpc
 import pytest
 import uvloop
 
-from kvorum import embed, limits
+from kvorum import embed
+from kvorum.base import limits
 from kvorum.client import (
     AsyncClient,
     AuthenticationError,

@@ -7,9 +7,9 @@ from typing import Final
 import pytest
 
 from kvorum.client import AsyncClient, Client, EtcdError, Put, prefix
+from kvorum.net.http2 import frames
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.rpc import frames
 from tests.client.scripted import Served, serving
 from tests.conftest import StartMember
 from tests.support import process

@@ -10,14 +10,15 @@ from typing import Any, Final
 
 import pytest
 
-from kvorum import embed, limits
+from kvorum import embed
+from kvorum.base import limits
 from kvorum.client.address import Address, parse_address
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions, MemberConnection
 from kvorum.client.errors import UnavailableError
+from kvorum.net.http2 import frames
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3lock_pb2 import LockRequest
-from kvorum.rpc import frames
 from tests.client.scripted import serving
 from tests.support import process
 from tests.support.certificates import Authority

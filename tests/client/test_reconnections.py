@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum.client import AsyncClient, EtcdError, limits
-from kvorum.rpc import frames
+from kvorum.net.http2 import frames
 
 
 @pytest.mark.parametrize("last_bytes", [b"", frames.goaway_frame(0, 0)], ids=["closes", "GOAWAY"])

@@ -6,14 +6,14 @@ import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvorum.config import Config, ConfigError
-from kvorum.config_file import ConfigFileError, parse_config_file
-from kvorum.config_sources import load
-from kvorum.flag_table import FLAGS
-from kvorum.flags import FlagError, parse_command_line
-from kvorum.log_outputs import RotationConfig
-from kvorum.logging import Logger
-from kvorum.urls import parse_cluster, parse_url
+from kvorum.base.urls import parse_cluster, parse_url
+from kvorum.config.file import ConfigFileError, parse_config_file
+from kvorum.config.flag_table import FLAGS
+from kvorum.config.flags import FlagError, parse_command_line
+from kvorum.config.settings import Config, ConfigError
+from kvorum.config.sources import load
+from kvorum.telemetry.log_outputs import RotationConfig
+from kvorum.telemetry.logging import Logger
 
 NAMES = st.sampled_from(sorted(FLAGS))
 TEXTS = st.one_of(

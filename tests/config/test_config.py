@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.config import Config, ConfigError, ShadowedVariableError
-from kvorum.config_sources import load
-from kvorum.duration import HOUR, MILLISECOND, MINUTE, SECOND
-from kvorum.flag_support import UNSUPPORTED
-from kvorum.flag_table import FLAGS
-from kvorum.flags import BOOL, DURATION, INT, UINT, FlagError
-from kvorum.logging import Logger
+from kvorum.base.duration import HOUR, MILLISECOND, MINUTE, SECOND
+from kvorum.config.flag_support import UNSUPPORTED
+from kvorum.config.flag_table import FLAGS
+from kvorum.config.flags import BOOL, DURATION, INT, UINT, FlagError
+from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
+from kvorum.config.sources import load
+from kvorum.telemetry.logging import Logger
 
 
 class Lines:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import yaml
 
-from kvorum.config_sources import load
-from kvorum.logging import Logger
+from kvorum.config.sources import load
+from kvorum.telemetry.logging import Logger
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "configuration.md"

@@ -4,14 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.config import Config, ConfigError
-from kvorum.config_sources import load
-from kvorum.flag_gates import GATES, FeatureGates
-from kvorum.flag_support import GATES_WITHOUT_EFFECT
-from kvorum.flags import FlagError
-from kvorum.logging import Logger
+from kvorum.config.feature_gates import GATES, FeatureGates
+from kvorum.config.flag_support import GATES_WITHOUT_EFFECT
+from kvorum.config.flags import FlagError
+from kvorum.config.settings import Config, ConfigError
+from kvorum.config.sources import load
 from kvorum.member.local_address import choose_local_address
-from tests.http.test_endpoints import ask
+from kvorum.telemetry.logging import Logger
+from tests.api.http.test_endpoints import ask
 from tests.support import process
 from tests.support.process import Member
 

@@ -8,12 +8,12 @@ from urllib.request import urlopen
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from kvorum.config import ConfigError
-from kvorum.config_keys import KEYS, KEYS_WITHOUT_EFFECT
-from kvorum.config_sources import load
-from kvorum.duration import MINUTE
-from kvorum.flags import FlagError
-from kvorum.logging import Logger
+from kvorum.base.duration import MINUTE
+from kvorum.config.flags import FlagError
+from kvorum.config.keys import KEYS, KEYS_WITHOUT_EFFECT
+from kvorum.config.settings import ConfigError
+from kvorum.config.sources import load
+from kvorum.telemetry.logging import Logger
 from tests.config.test_config import Lines
 from tests.support import process
 from tests.support.certificates import Authority

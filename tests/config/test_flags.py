@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.config import Config, flag_of
-from kvorum.flag_gates import FLAGS_OF_GATES
-from kvorum.flag_support import NO_EFFECT, UNSUPPORTED
-from kvorum.flag_table import DOCUMENTED, FLAGS, RENAMED_FLAGS, SETTINGS
-from kvorum.flags import IGNORED, FlagError, parse_command_line
+from kvorum.config.feature_gates import FLAGS_OF_GATES
+from kvorum.config.flag_support import NO_EFFECT, UNSUPPORTED
+from kvorum.config.flag_table import DOCUMENTED, FLAGS, RENAMED_FLAGS, SETTINGS
+from kvorum.config.flags import IGNORED, FlagError, parse_command_line
+from kvorum.config.settings import Config, flag_of
 
 FACTS = Path(__file__).parents[2] / "facts" / "flags.csv"
 
@@ -123,7 +123,7 @@ READ_THROUGH = {
 
 def obeyed() -> set[str]:
     """Return the flags whose fields are used by some package."""
-    modules = [path for path in SOURCE.rglob("*.py") if not path.name.startswith(("config", "flag"))]
+    modules = [path for path in SOURCE.rglob("*.py") if path.parent.name != "config"]
     text = "\n".join(path.read_text() for path in modules)
     for options in (Config.client_tls, Config.peer_tls):
         text += inspect.getsource(options.fget).replace("self.", "config.")  # type: ignore[attr-defined]

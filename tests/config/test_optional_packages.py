@@ -10,9 +10,9 @@ from typing import Final
 
 import pytest
 
-from tests.docs.pages import ROOT
 from tests.support.client import Client
 from tests.support.process import Member, Program
+from tests.system.docs.pages import ROOT
 
 pytestmark = pytest.mark.long
 

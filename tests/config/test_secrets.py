@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.flag_table import FLAGS
-from kvorum.redaction import without_credentials, without_secrets
-from tests.auth.users import http_ask
+from kvorum.config.flag_table import FLAGS
+from kvorum.telemetry.redaction import without_credentials, without_secrets
+from tests.state.auth.users import http_ask
 from tests.support import process
 from tests.support.process import Member
 

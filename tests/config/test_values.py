@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.duration import HOUR, MILLISECOND, MINUTE, SECOND, Duration, format_duration, parse_duration
-from kvorum.golang import GoRangeError, GoSyntaxError, parse_bool, parse_int, parse_uint, quote
+from kvorum.base.duration import HOUR, MILLISECOND, MINUTE, SECOND, Duration, format_duration, parse_duration
+from kvorum.base.golang import GoRangeError, GoSyntaxError, parse_bool, parse_int, parse_uint, quote
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,8 @@ import pytest
 
 from kvorum.client import Client
 from kvorum.console.readings import from_metrics, from_sample, point
-from kvorum.metrics import histogram
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
+from kvorum.telemetry.metrics import histogram
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.cluster import forming

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from kvorum.console.command import FLAGS
-from tests.docs.pages import matches, page, page_commands
 from tests.support import process
 from tests.support.console import Console, RefusedCallError
 from tests.support.process import Member
+from tests.system.docs.pages import matches, page, page_commands
 
 
 def run(*words: str) -> tuple[int, str, str]:

@@ -24,12 +24,12 @@ from unittest import mock
 import psutil
 import pytest
 
-from kvorum import failpoint
 from kvorum.client import Client, DeadlineExceededError, EtcdError, Put
+from kvorum.config.flags import FlagError
 from kvorum.embed import Cluster, LoopMember, Member, StartError
-from kvorum.flags import FlagError
-from kvorum.mvcc.backend import BackendError
-from kvorum.rpc.sockets import ListenError
+from kvorum.net.sockets import ListenError
+from kvorum.runtime import failpoint
+from kvorum.storage.mvcc.backend import BackendError
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -477,7 +477,7 @@ def test_a_program_starts_and_ends_with(before: str, after: str) -> None:
     program = f"""
 import multiprocessing.pool, os, pathlib, signal, sys
 import kvorum
-from kvorum.rpc.connection_limit import raise_descriptor_limit
+from kvorum.net.connection_limit import raise_descriptor_limit
 {before}
 with kvorum.embed.Member() as etcd:
     etcd.client().put("a", "1")

@@ -16,11 +16,11 @@ from importlib import import_module
 from pathlib import Path
 
 from kvorum import client, embed, proto
-from kvorum.ctl.main import TOOL as CTL
-from kvorum.flag_table import FLAGS
-from kvorum.metrics.catalogue import CATALOGUE
+from kvorum.config.flag_table import FLAGS
+from kvorum.telemetry.metrics.catalogue import CATALOGUE
 from kvorum.testing import plugin
-from kvorum.utl.main import TOOL as UTL
+from kvorum.tools.ctl.main import TOOL as CTL
+from kvorum.tools.utl.main import TOOL as UTL
 from tests.support.inside import running_inside
 from tests.support.process import clean_environment
 

@@ -16,10 +16,10 @@ from h2.connection import H2Connection
 from h2.events import DataReceived
 
 import kvorum
-from kvorum.config_sources import load
-from kvorum.logging import ERROR, Logger
+from kvorum.config.sources import load
 from kvorum.member.member import Member
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.telemetry.logging import ERROR, Logger
 from tests.support.peers import needs_interpreted_modules
 from tests.support.ports import free_port
 

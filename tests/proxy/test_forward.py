@@ -6,16 +6,16 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from kvorum.logging import Logger
-from kvorum.peer.client import PeerClient
+from kvorum.base.urls import Url, parse_url
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.listener import Listener
 from kvorum.proxy.director import Director
 from kvorum.proxy.forward import Forwarder
 from kvorum.proxy.metrics import HttpProxyMetrics
-from kvorum.rpc.grpc import GrpcOptions, GrpcServer
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.listener import Listener
-from kvorum.urls import Url, parse_url
-from tests.peer.test_hostile import chunk, peer_that, saying
+from kvorum.telemetry.logging import Logger
+from tests.cluster.peer.test_hostile import chunk, peer_that, saying
 
 pytestmark = pytest.mark.long
 

@@ -17,12 +17,13 @@ import grpc
 import grpc.aio
 import pytest
 
-from kvorum import errors, limits
+from kvorum import errors
+from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited
 from tests.conftest import StartMember
+from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.proxy.support import PROGRAMS, ask, grpc_proxy
-from tests.rpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_put, op_range, refused_with
 from tests.support.cluster import Cluster
 from tests.support.etcdctl import Etcdctl

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import errors
-from tests.auth.users import Users
 from tests.proxy.support import grpc_proxy
+from tests.state.auth.users import Users
 from tests.support.client import Client, refused_with
 from tests.support.inside import running_inside
 from tests.support.process import Member, kvorum

@@ -7,6 +7,7 @@ from typing import Any, Final, cast
 
 import pytest
 
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import kv_pb2
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.grpc.cache import Cache
@@ -15,7 +16,6 @@ from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.upstream import Upstream
 from kvorum.proxy.grpc.watching import WatchProxy
 from kvorum.proxy.metrics import GrpcProxyMetrics
-from kvorum.rpc.stream_call import StreamCall
 
 pytestmark = pytest.mark.long
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.raft.core import LEADER
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import (
@@ -23,7 +23,7 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
-from kvorum.wal.memdisk import MemoryDisk
+from kvorum.storage.wal.memdisk import MemoryDisk
 from tests.raft.cluster import Cluster, Disk, Machine
 from tests.server.test_ready import Follower
 

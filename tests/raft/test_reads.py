@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.raft.types import (
     CONF_CHANGE_ADD_LEARNER_NODE,
     MSG_APP,

@@ -5,7 +5,7 @@ from typing import Final
 
 import pytest
 
-from kvorum.limits import MAX_PLAUSIBLE_TERM
+from kvorum.base.limits import MAX_PLAUSIBLE_TERM
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
@@ -28,11 +28,11 @@ from kvorum.raft.types import (
     SnapshotMetadata,
 )
 from kvorum.raft.validity import is_valid
-from kvorum.wal.memdisk import MemoryDisk
-from kvorum.wal.recovery import valid_snapshots
+from kvorum.storage.wal.memdisk import MemoryDisk
+from kvorum.storage.wal.recovery import valid_snapshots
 from tests.server.test_ready import MESSAGES, VOTERS, Follower
-from tests.wal.logs import WAL_DIR, reopen
-from tests.wal.logs import entry as normal
+from tests.storage.wal.logs import WAL_DIR, reopen
+from tests.storage.wal.logs import entry as normal
 
 ODD: Final = (0, 1, 2, 3, 4, 5, 50, 51, MAX_PLAUSIBLE_TERM - 1, MAX_PLAUSIBLE_TERM, 1 << 63, (1 << 64) - 1)
 ADDITION: Final = encode_conf_change(ConfChange(0, 9, b"{}"))

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from kvorum import errors
-from kvorum.apply.applier import Result
-from kvorum.duration import HOUR, MINUTE, Duration
-from kvorum.logging import Logger
+from kvorum.base.duration import HOUR, MINUTE, Duration
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.server import requests
-from kvorum.server.auto_compaction import AutoCompaction, ByRevision, Periodic
+from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
+from kvorum.state.apply.applier import Result
+from kvorum.telemetry.logging import Logger
 from tests.support.client import Client, refused_with
 from tests.support.process import Member, Program, etcd, kvorum
 from tests.support.waiting import wait_until

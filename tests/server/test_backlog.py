@@ -8,16 +8,17 @@ from typing import Any
 
 import pytest
 
-from kvorum import failpoint, limits
+from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_TIMEOUT, EtcdError
 from kvorum.proto.rpc_pb2 import PutRequest
+from kvorum.runtime import failpoint
 from kvorum.server import requests
+from kvorum.server.v2.store import FULL, Outcome
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
-from kvorum.v2.server import FULL, Outcome
-from kvorum.v2.store.errors import V2Error
-from kvorum.v2.store.event import V2Event
-from kvorum.v2.store.request import V2Request
+from kvorum.storage.v2.errors import V2Error
+from kvorum.storage.v2.event import V2Event
+from kvorum.storage.v2.request import V2Request
 from tests.support.client import Client, op_put, refused_with
 from tests.support.inside import Inside, running_inside
 from tests.support.simulated import leader_of, propose, simulate

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.logging import Logger
-from kvorum.mvcc.store import Store
-from kvorum.server.background_jobs import BackgroundJobs
+from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.options import NodeOptions
-from kvorum.watch.hub import WatchHub
-from tests.watch.history import MemoryHistory
-from tests.watch.reader import header
+from kvorum.state.watch.hub import WatchHub
+from kvorum.storage.mvcc.store import Store
+from kvorum.telemetry.logging import Logger
+from tests.state.watch.history import MemoryHistory
+from tests.state.watch.reader import header
 
 CHANGES = 10_000
 BATCH = 1000

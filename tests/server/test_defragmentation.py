@@ -14,10 +14,10 @@ import grpc
 import pytest
 
 from kvorum import embed
-from kvorum.mvcc.defragment import Change, DatabaseCopy
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.grpc_health_v1_pb2 import HealthCheckResponse
-from kvorum.snapshot.pending_install import TEMPORARY_PREFIX
+from kvorum.storage.mvcc.defragment import Change, DatabaseCopy
+from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
 from tests.conftest import StartMember
 from tests.support import process
 from tests.support.client import Client, op_put
@@ -31,7 +31,7 @@ KEYS: Final = 20_000
 ENDLESS_COPY: Final = """
 import os, sys
 
-if "kvorum.snapshot.compact_copy" in sys.orig_argv:
+if "kvorum.storage.snapshot.compact_copy" in sys.orig_argv:
     os.read(0, 1)  # until the member ends
     os._exit(1)
 """

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.raft.types import MSG_PROP, Entry, Message
 from kvorum.server.forwarded import ForwardedRequests
 from tests.raft.cluster import Cluster

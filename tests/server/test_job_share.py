@@ -2,8 +2,8 @@
 
 import pytest
 
-from kvorum import limits
-from kvorum.server.job_share import JobShare
+from kvorum.base import limits
+from kvorum.server.maintenance.job_share import JobShare
 
 
 @pytest.mark.parametrize(

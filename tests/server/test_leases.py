@@ -7,14 +7,14 @@ from typing import Any, Final
 import pytest
 
 from kvorum import errors
-from kvorum.apply.applier import Result
-from kvorum.lease.lessor import Lessor
-from kvorum.limits import LEASE_REVOKE_RETRY_SECONDS
-from kvorum.mvcc.scan import StoreReplacedError
+from kvorum.base.limits import LEASE_REVOKE_RETRY_SECONDS
 from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 from kvorum.server import requests
-from kvorum.server.leases import LeaseClock, Leases, NotPrimaryError
+from kvorum.server.leases.keeper import LeaseClock, Leases, NotPrimaryError
 from kvorum.server.propose import Done
+from kvorum.state.apply.applier import Result
+from kvorum.state.lease.lessor import Lessor
+from kvorum.storage.mvcc.scan import StoreReplacedError
 from tests.support.tables import MemoryTable
 
 TIMEOUT_SECONDS: Final = 7.0

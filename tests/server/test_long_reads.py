@@ -15,15 +15,16 @@ import pytest
 from google.protobuf.message import Message
 from h2.events import ResponseReceived
 
-from kvorum import errors, limits
-from kvorum.apply import range as ranges
-from kvorum.apply.range import STEP_KEYS
+from kvorum import errors
+from kvorum.base import limits
+from kvorum.base.steps import Steps
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
-from kvorum.server.long_reads import LongReads
-from kvorum.steps import Steps
-from tests.rpc.grpc_kit import RawClient, prefixed
+from kvorum.server.reads.long_reads import LongReads
+from kvorum.state.apply import range as ranges
+from kvorum.state.apply.range import STEP_KEYS
+from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.turns import watched_turns

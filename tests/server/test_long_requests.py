@@ -12,12 +12,13 @@ from urllib.request import Request, urlopen
 import grpc
 import pytest
 
-from kvorum import ETCD_VERSION, errors, limits
+from kvorum import ETCD_VERSION, errors
+from kvorum.base import limits
 from kvorum.cluster.remote_lease_renewal import BATCH_PATH
+from kvorum.net.http2 import frames
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.rpc import frames
-from tests.rpc.engine_kit import block
-from tests.rpc.grpc_kit import RawClient, prefixed
+from tests.net.grpc.grpc_kit import RawClient, prefixed
+from tests.net.http2.engine_kit import block
 from tests.support.client import Client, refused_with
 from tests.support.inside import Inside, running_inside
 from tests.support.streams import WatchCall

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.mvcc.store import Store
+from kvorum.storage.mvcc.store import Store
 from tests.support.client import Client
 from tests.support.inside import Inside, running_inside
 

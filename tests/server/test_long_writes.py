@@ -13,19 +13,19 @@ from typing import Final
 
 import grpc
 import pytest
+from bench import generator
 from google.protobuf.message import Message
 
-from bench import generator
-from kvorum import limits
 from kvorum.api.v3.service import apply_request
-from kvorum.apply.applier import Result
+from kvorum.base import limits
 from kvorum.errors import ERR_KEY_NOT_FOUND, ERR_TIMEOUT, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.server import requests
 from kvorum.server.passwords import matches_now
-from kvorum.watch.stream import WatchStream
-from tests.rpc.grpc_kit import prefixed
+from kvorum.state.apply.applier import Result
+from kvorum.state.watch.stream import WatchStream
+from tests.net.grpc.grpc_kit import prefixed
 from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
 from tests.support.streams import WatchCall

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.logging import Logger
-from kvorum.mvcc.keyvalue import encode, encode_key
+from kvorum.base.steps import finish
 from kvorum.server.key_observers import KeyObserver, KeyObservers
-from kvorum.steps import finish
+from kvorum.storage.mvcc.keyvalue import encode, encode_key
+from kvorum.telemetry.logging import Logger
 from tests.support.examples import examples
 
 KEYS = st.sampled_from([b"a/", b"a/1", b"a/2", b"a/1/x", b"ab/1", b"a", b"\xff/1"])

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import failpoint
-from kvorum.peer.client import PeerClient
-from kvorum.peer.headers import MemberIdentity
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_SNAP, ConfState, Message, Snapshot, SnapshotMetadata
+from kvorum.runtime import failpoint
 from tests.support.client import Client
 from tests.support.inside import Inside, running_inside
 from tests.support.turns import watched_turns

@@ -4,12 +4,13 @@ from typing import Final
 
 import pytest
 
-from kvorum import errors, limits
-from kvorum.apply.applier import Result
-from kvorum.logging import Logger
-from kvorum.request_ids import RequestIdGenerator
+from kvorum import errors
+from kvorum.base import limits
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.server import requests
 from kvorum.server.propose import Proposals
+from kvorum.state.apply.applier import Result
+from kvorum.telemetry.logging import Logger
 from tests.support.logs import Lines
 
 

@@ -7,7 +7,7 @@ import grpc
 from kvorum import errors
 from kvorum.member.metrics import NodeHealth
 from kvorum.proto import rpc_pb2 as pb
-from tests.rpc.grpc_kit import RawClient, prefixed
+from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.inside import running_inside
 

@@ -6,13 +6,18 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import errors
+from kvorum.base.limits import MAX_QUEUED_REQUEST_BYTES
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import EtcdError
-from kvorum.limits import MAX_QUEUED_REQUEST_BYTES
-from kvorum.logging import Logger
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderRequest
-from kvorum.request_ids import RequestIdGenerator
-from kvorum.server.reads import READ_INDEX_RETRY_SECONDS, READS_PER_ROUND, HealthCheck, LinearizableReads
+from kvorum.server.reads.linearizable import (
+    READ_INDEX_RETRY_SECONDS,
+    READS_PER_ROUND,
+    HealthCheck,
+    LinearizableReads,
+)
+from kvorum.telemetry.logging import Logger
 from tests.support.client import Client
 from tests.support.inside import running_inside
 from tests.support.turns import fixed_work, least_time

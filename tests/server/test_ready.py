@@ -6,9 +6,7 @@ from typing import Final, final
 
 import pytest
 
-from kvorum import failpoint
-from kvorum.apply.applier import Result
-from kvorum.logging import Logger
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import (
@@ -21,17 +19,19 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
-from kvorum.request_ids import RequestIdGenerator
+from kvorum.runtime import failpoint
 from kvorum.server import requests
 from kvorum.server.propose import Proposals
-from kvorum.server.reads import LinearizableReads
+from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import ReadyLoop, Written
-from kvorum.wal.memdisk import MemoryDisk
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.recovery import valid_snapshots
-from kvorum.wal.wal import Batch, Wal
+from kvorum.state.apply.applier import Result
+from kvorum.storage.wal.memdisk import MemoryDisk
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.recovery import valid_snapshots
+from kvorum.storage.wal.wal import Batch, Wal
+from kvorum.telemetry.logging import Logger
+from tests.storage.wal.logs import WAL_DIR, create, reopen
 from tests.support.logs import silent_log
-from tests.wal.logs import WAL_DIR, create, reopen
 
 VOTERS: Final = ConfState((1, 2, 3))
 RECEIVED: Final = 50

@@ -7,7 +7,7 @@ from time import time_ns
 import pytest
 
 from kvorum.proto.inspect_pb2 import Sample, SamplesResponse
-from kvorum.server.recent import REVISION_LEVELS, SAMPLES, RecentPast, RevisionTimes
+from kvorum.server.observe.recent import REVISION_LEVELS, SAMPLES, RecentPast, RevisionTimes
 
 
 class Recording:

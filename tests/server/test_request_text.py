@@ -3,14 +3,14 @@
 import pytest
 from google.protobuf.message import Message
 
-from kvorum import limits
-from kvorum.auth.identity import Identity
+from kvorum.base import limits
 from kvorum.proto import raft_internal_pb2 as raft_pb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.etcdserver_pb2 import Request
 from kvorum.proto.wire import varint
 from kvorum.server import requests
-from kvorum.server.request_text import text_of, text_of_entry, type_of
+from kvorum.server.observe.request_text import text_of, text_of_entry, type_of
+from kvorum.state.auth.identity import Identity
 
 PUT = pb.RequestOp(request_put=pb.PutRequest(key=b"n", value=b"secret2"))
 RANGE = pb.RequestOp(request_range=pb.RangeRequest(key=b"n"))

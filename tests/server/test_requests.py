@@ -4,8 +4,6 @@ from google.protobuf.message import DecodeError
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.auth import identity
-from kvorum.auth.identity import Identity
 from kvorum.proto.membership_pb2 import (
     Attributes,
     ClusterMemberAttrSetRequest,
@@ -16,7 +14,9 @@ from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, RangeRequest
 from kvorum.proto.wire import varint
 from kvorum.server import requests
-from kvorum.v2.store.request import V2Request
+from kvorum.state.auth import identity
+from kvorum.state.auth.identity import Identity
+from kvorum.storage.v2.request import V2Request
 
 IDS = st.integers(min_value=1, max_value=(1 << 64) - 1)
 

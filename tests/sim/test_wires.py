@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.peer.client import PeerClient
+from kvorum.cluster.peer.client import PeerClient
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.peers import connect_to_member
 from tests.support.simulated import simulate

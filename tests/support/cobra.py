@@ -3,7 +3,7 @@
 import re
 import subprocess
 
-from kvorum.cli.tool import Tool
+from kvorum.tools.cli.tool import Tool
 
 
 def commands_and_flags(program: str) -> dict[str, set[str]]:

@@ -11,10 +11,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, TypeVar, final
 
-from kvorum.config_sources import load
-from kvorum.logging import ERROR, Logger
+from kvorum.config.sources import load
 from kvorum.member.member import Member
 from kvorum.server.node import Node
+from kvorum.telemetry.logging import ERROR, Logger
 from tests.support.ports import free_port
 from tests.support.replaying import check_replay
 

@@ -2,7 +2,7 @@
 
 from typing import final
 
-from kvorum.logging import DEBUG, Logger
+from kvorum.telemetry.logging import DEBUG, Logger
 
 
 @final

@@ -5,15 +5,15 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from kvorum.layout import DATABASE_FILE, member_folder
-from kvorum.mvcc.backend import BackendError
-from kvorum.mvcc.store import Store
 from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.server.replay import Replica
-from kvorum.wal.errors import WalError
-from kvorum.wal.reader import LogReader
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.recovery import read_log
+from kvorum.server.checks.replay import Replica
+from kvorum.storage.layout import DATABASE_FILE, member_folder
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.wal.errors import WalError
+from kvorum.storage.wal.reader import LogReader
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.recovery import read_log
 from tests.support.logs import silent_log
 
 _MAX_LOG_BYTES: Final = 1 << 20

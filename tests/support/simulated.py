@@ -8,11 +8,11 @@ from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
-from kvorum.apply.applier import Result
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.profile import Profile
+from kvorum.state.apply.applier import Result
 
 Scenario: TypeAlias = Callable[[SimulatedCluster], Coroutine[Any, Any, None]]
 _LONGEST_SECONDS: Final = 600.0

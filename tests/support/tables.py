@@ -1,4 +1,4 @@
 """The backend's tables, in memory."""
 
-from kvorum.tables import MemoryTable as MemoryTable
-from kvorum.tables import MemoryTables as MemoryTables
+from kvorum.base.tables import MemoryTable as MemoryTable
+from kvorum.base.tables import MemoryTables as MemoryTables

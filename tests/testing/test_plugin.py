@@ -4,8 +4,8 @@ import time
 from functools import partial
 
 import pytest
-
 from bench import first_minute
+
 from kvorum.client import EtcdError
 from kvorum.embed import Cluster, Member
 from kvorum.proto import rpc_pb2 as pb

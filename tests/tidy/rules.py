@@ -43,7 +43,7 @@ PACKAGES: Final = {
     "auth": _package("users, roles and tokens as values"),
     "metrics": _package("counters, without the code that counts"),
     "config": _package("flags are values; some name TLS versions and cipher suites", "tls"),
-    "v2/store": _package("the tree of the v2 API, which only v2/apply.py changes"),
+    "v2/store": _package("the tree of the v2 API, which only state/apply/v2.py changes"),
     "v2": _package(
         "the v2 API has a part at each level, from the log entry to the HTTP route",
         "v2/store", "apply", "cluster", "server", "api", "rpc", "discovery",
@@ -132,21 +132,21 @@ class Core:
 
 CORES: Final = (
     Core(
-        ("raft/", "wal/record", "mvcc/index", "keyset", "watch/", "lease/", "v2/store/", "auth/"),
-        IO | TIME_AND_CHANCE,
-        "a sans-IO core",
+        ("raft/", "storage/wal/record", "storage/mvcc/index", "base/keyset", "state/watch/", "state/lease/",
+        "storage/v2/", "state/auth/"), IO | TIME_AND_CHANCE, "a sans-IO core",
     ),
     Core(
         (
-            "rpc/http2", "rpc/frames", "rpc/header_blocks", "rpc/requests", "rpc/abuse_limits", "rpc/streams",
-            "rpc/outbound", "rpc/control_frames", "rpc/messages", "client/http2",
+            "net/http2/engine", "net/http2/frames",
+            "net/http2/header_blocks", "net/http2/requests", "net/http2/abuse_limits", "net/http2/streams",
+            "net/http2/outbound", "net/http2/control_frames", "net/grpc/messages", "client/http2",
         ),
         IO | TIME_AND_CHANCE,
         "the protocol is a sans-IO core",
     ),
-    Core(("apply/",), IO | TIME_AND_CHANCE, "apply is the same on every member"),
+    Core(("state/apply/",), IO | TIME_AND_CHANCE, "apply is the same on every member"),
     Core(
-        ("mvcc/",),
+        ("storage/mvcc/",),
         frozenset({"asyncio", "socket", "ssl", "http", "subprocess", "uvloop"}) | TIME_AND_CHANCE,
         "storage never waits, and time is an argument",
     ),
@@ -166,18 +166,24 @@ class OnlyIn:
 ONLY_IN: Final = (
     OnlyIn(
         r"\b_?wal\.(?:prepare|flush)\(",
-        ("server/ready.py", "migrate/", "wal/", "utl/backup.py", "sim/"),
+        ("server/ready.py", "member/migrate/", "storage/wal/", "tools/utl/backup.py", "sim/"),
         "only the Ready loop writes the WAL of a running member; the others write one before a member starts,"
         " and the simulator damages it",
     ),
-    OnlyIn(r"\bstore\.write\(", ("apply/", "utl/", "mvcc/", "sim/"), "only apply writes to mvcc"),
+    OnlyIn(
+        r"\bstore\.write\(",
+        ("state/apply/", "tools/utl/", "storage/mvcc/", "sim/"),
+        "only apply writes to mvcc",
+    ),
     OnlyIn(r"\bnode\.store\b", ("server/", "member/", "sim/"), "the API calls the member, not its store"),
-    OnlyIn(r"\bWriteTxn\b", ("apply/", "utl/", "mvcc/", "sim/"), "only apply writes to mvcc"),
-    OnlyIn(r"(?<![\w.])print\(", ("ctl/", "utl/", "sim/"), "a server logs; it does not print"),
+    OnlyIn(
+        r"\bWriteTxn\b", ("state/apply/", "tools/utl/", "storage/mvcc/", "sim/"), "only apply writes to mvcc"
+    ),
+    OnlyIn(r"(?<![\w.])print\(", ("tools/ctl/", "tools/utl/", "sim/"), "a server logs; it does not print"),
     OnlyIn(r"\bNotImplementedError\b", (), "a method that does not exist is not declared"),
     OnlyIn(
         r"\bset\[(?:asyncio|[A-Z])",
-        ("proxy/", "rpc/health.py", "rpc/listener.py", "tls/"),
+        ("proxy/", "net/grpc/health.py", "net/listener.py", "net/tls/"),
         "the order of such a set depends on memory addresses, so that a simulated run cannot be repeated; use"
         " a dict with the value None",
     ),

@@ -7,8 +7,8 @@ checks cost one look at ``users.enabled``.
 As in etcd, the v2 and the v3 API have separate users. This module checks those of v3. A call identifies its
 user by a token or by the certificate of its connection. Rules that need no key are checked before the handler
 runs. Permissions for keys are checked by the handler, and again when a log entry is applied
-(``apply/auth.py``). The v2 API keeps its users in its own tree; its handlers check them
-(``v2/api/credentials.py``).
+(``state/apply/auth.py``). The v2 API keeps its users in its own tree; its handlers check them
+(``api/v2/credentials.py``).
 
 The rules are those of etcd 3.7.1. etcd 3.5.1 answered MemberList, Status, Alarm and the lease calls without a
 login, and let every user compact, move the leader and raise alarms (CVE-2026-33413).
@@ -20,19 +20,19 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.http.access_control import TransportInfo
-from kvorum.apply.auth import refuses_txn
-from kvorum.apply.txn import ParsedTxn
-from kvorum.auth.identity import ANONYMOUS, Identity, decode
-from kvorum.auth.store import LENIENT_VERSIONS, AuthStore
 from kvorum.errors import EtcdError
-from kvorum.logging import Logger
-from kvorum.rpc.grpc import StreamCall, UnaryCall
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.server.auth import Auth
 from kvorum.server.node import Node
 from kvorum.server.requests import LEASE_REVOKE
+from kvorum.state.apply.auth import refuses_txn
+from kvorum.state.apply.txn import ParsedTxn
+from kvorum.state.auth.identity import ANONYMOUS, Identity, decode
+from kvorum.state.auth.store import LENIENT_VERSIONS, AuthStore
+from kvorum.telemetry.logging import Logger
 
 COMMON_NAME: Final = "common_name"
-"""The connection's field with the name in the client's certificate (``tls/identity.py``)."""
+"""The connection's field with the name in the client's certificate (``net/tls/identity.py``)."""
 OPEN: Final = "open"
 """No login needed: login itself, and calls that expose no data."""
 USER: Final = "user"

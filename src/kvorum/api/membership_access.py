@@ -9,11 +9,11 @@ with ``--enable-v2``, any client may enable authentication for v2, and so become
 from typing import Any, Final, final
 
 from kvorum.api.http.v3_users import V3Users
+from kvorum.api.v2.credentials import UpToDate, V2Access
 from kvorum.errors import ERR_PERMISSION_DENIED, EtcdError
-from kvorum.logging import Logger
-from kvorum.rpc.grpc import UnaryCall
-from kvorum.rpc.http1_types import HttpRequest
-from kvorum.v2.api.credentials import UpToDate, V2Access
+from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.http1.types import HttpRequest
+from kvorum.telemetry.logging import Logger
 
 
 @final

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple, final
 
-from kvorum.urls import split_host_port
+from kvorum.base.urls import split_host_port
 
 DEFAULT_PORT = 2379
 

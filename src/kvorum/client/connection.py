@@ -8,7 +8,6 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, cast, final
 
-from kvorum import host_names
 from kvorum.client.address import Address
 from kvorum.client.http2 import ClientCall, ClientEngine
 from kvorum.client.limits import (
@@ -19,7 +18,8 @@ from kvorum.client.limits import (
     KEEPALIVE_TIMEOUT_SECONDS,
 )
 from kvorum.client.security import context_of, server_name_of
-from kvorum.rpc.frames import encode_fields
+from kvorum.net import host_names
+from kvorum.net.http2.frames import encode_fields
 
 _USER_AGENT: Final = "kvorum"
 _POLLRDHUP: Final[int] = getattr(select, "POLLRDHUP", 0)

@@ -4,9 +4,9 @@ import os
 from collections.abc import Mapping
 from typing import NotRequired, TypedDict
 
+from kvorum.base.duration import parse_duration
+from kvorum.base.golang import parse_bool
 from kvorum.client.security import Tls
-from kvorum.duration import parse_duration
-from kvorum.golang import parse_bool
 
 
 class Arguments(TypedDict):

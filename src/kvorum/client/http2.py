@@ -19,7 +19,7 @@ import struct
 from collections import deque
 from typing import Final, NamedTuple, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.client.limits import FRAME_BYTES, MESSAGE_BYTES, STREAM_WINDOW, UNSENT_CALLS
 from kvorum.errors import (
     CANCELLED,
@@ -32,8 +32,9 @@ from kvorum.errors import (
     UNIMPLEMENTED,
     UNKNOWN,
 )
-from kvorum.rpc import frames
-from kvorum.rpc.frames import (
+from kvorum.net.grpc.messages import PREFIX_BYTES, decode_status_message, is_grpc_content_type
+from kvorum.net.http2 import frames
+from kvorum.net.http2.frames import (
     DEFAULT_MAX_FRAME_SIZE,
     DEFAULT_WINDOW,
     HEADER_SIZE,
@@ -42,8 +43,7 @@ from kvorum.rpc.frames import (
     PROTOCOL_ERROR,
     ConnectionFailed,
 )
-from kvorum.rpc.header_blocks import Field, HeaderDecoder
-from kvorum.rpc.messages import PREFIX_BYTES, decode_status_message, is_grpc_content_type
+from kvorum.net.http2.header_blocks import Field, HeaderDecoder
 
 _END_STREAM: Final = frames.END_STREAM
 _END_HEADERS: Final = frames.END_HEADERS

@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple, TypeAlias, final
 
-from kvorum.key_range import prefix_end
+from kvorum.base.key_range import prefix_end
 
 Text: TypeAlias = str | bytes
 """A key or a value. A ``str`` is encoded as UTF-8."""

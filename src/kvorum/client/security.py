@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, final
 
-from kvorum.changing_files import FileSource
 from kvorum.client.address import Address
+from kvorum.runtime.system.changing_files import FileSource
 
 _LOGGER: Final = logging.getLogger(__name__)
 
@@ -49,8 +49,10 @@ def context_for(tls: Tls, protocol: str) -> ssl.SSLContext:
     Raises:
         OSError: A file cannot be read, or is no certificate.
     """
-    from kvorum.tls.contexts import client_context  # loaded late, so that clients without TLS start sooner
-    from kvorum.tls.info import TlsError, TlsInfo
+    from kvorum.net.tls.contexts import (
+        client_context,  # loaded late, so that clients without TLS start sooner
+    )
+    from kvorum.net.tls.info import TlsError, TlsInfo
 
     ca, cert, key = (os.fspath(name or "") for name in (tls.ca, tls.cert, tls.key))
     info = TlsInfo(cert, cert and (key or cert), trusted_ca_file=ca, self_signed=not tls.verify)

@@ -26,8 +26,8 @@ from kvorum.errors import (
     INTERNAL,
     PERMISSION_DENIED,
 )
+from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.rpc.frames import encode_fields
 
 R = TypeVar("R", bound=Message)
 

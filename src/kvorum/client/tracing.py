@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.errors import GRPC_NAMES, OK, EtcdError
-from kvorum.rpc.frames import encode_fields
+from kvorum.net.http2.frames import encode_fields
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Span, Tracer

@@ -12,9 +12,9 @@ messages between members were notices and their responses.
 from collections.abc import Sequence
 from typing import Final, Protocol, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_READ_INDEX, Message
-from kvorum.timers import Timers
+from kvorum.runtime.timers import Timers
 
 
 class MessageTransport(Protocol):

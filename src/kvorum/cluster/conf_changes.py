@@ -14,8 +14,9 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, final
 
 from kvorum import errors
+from kvorum.base.golang import json_text
+from kvorum.base.urls import parse_urls
 from kvorum.errors import known_error
-from kvorum.golang import json_text
 from kvorum.raft.types import (
     CONF_CHANGE_ADD_LEARNER_NODE,
     CONF_CHANGE_ADD_NODE,
@@ -24,7 +25,6 @@ from kvorum.raft.types import (
     ConfChange,
     ConfChangeV2,
 )
-from kvorum.urls import parse_urls
 
 KIND_NAMES: Final = (
     "ConfChangeAddNode",

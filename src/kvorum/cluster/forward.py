@@ -13,13 +13,14 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Any, Final, Protocol, final
 
-from kvorum import errors, limits
+from kvorum import errors
+from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.membership import Cluster
+from kvorum.cluster.peer.connection import NotSentError
+from kvorum.cluster.peer.headers import PROTOBUF_CONTENT as PROTOBUF_CONTENT
 from kvorum.errors import EtcdError
-from kvorum.peer.connection import NotSentError
-from kvorum.peer.headers import PROTOBUF_CONTENT as PROTOBUF_CONTENT
-from kvorum.timers import Timers, pause
+from kvorum.runtime.timers import Timers, pause
 
 PROMOTE_PATH: Final = "/members/promote/"
 _NEXT_URL_SECONDS: Final = 0.25

@@ -13,8 +13,8 @@ from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfig_check import Connections
 from kvorum.cluster.reconfigure import longest_connected
 from kvorum.errors import EtcdError, known_error
-from kvorum.logging import Logger, hex_id
-from kvorum.timers import Timers, pause
+from kvorum.runtime.timers import Timers, pause
+from kvorum.telemetry.logging import Logger, hex_id
 
 ERR_TIMEOUT_LEADER_TRANSFER: Final = known_error(
     errors.UNKNOWN, "etcdserver: request timed out, leader transfer took too long"

@@ -14,13 +14,14 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Protocol, final
 
-from kvorum import ETCD_VERSION, failpoint
+from kvorum import ETCD_VERSION
+from kvorum.base.golang import json_text
+from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY, BackendTables
 from kvorum.cluster.conf_changes import Change, MemberInfo, adding, check, members_after
 from kvorum.errors import EtcdError
-from kvorum.golang import json_text
-from kvorum.logging import Logger, hex_id
 from kvorum.raft.types import CONF_CHANGE_REMOVE_NODE, CONF_CHANGE_UPDATE_NODE
-from kvorum.tables import CLUSTER_TABLE, V2_MEMBERS_KEY, BackendTables
+from kvorum.runtime import failpoint
+from kvorum.telemetry.logging import Logger, hex_id
 
 __all__ = ["Cluster", "MemberInfo", "Mirror"]
 

@@ -11,13 +11,13 @@ mayRemoveMember, mayPromoteMember), ``membership/cluster.go`` (IsReadyTo...), ``
 from collections.abc import Sequence
 from typing import Final, Protocol, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import ERR_MEMBER_NOT_ENOUGH_STARTED, ERR_UNHEALTHY, EtcdError
-from kvorum.logging import Logger, hex_id
 from kvorum.raft.quorum import majority
-from kvorum.timers import Timers
+from kvorum.runtime.timers import Timers
+from kvorum.telemetry.logging import Logger, hex_id
 
 
 class Connections(Protocol):

@@ -24,15 +24,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol, final
 
-from kvorum import errors, failpoint, limits, request_ids
-from kvorum.callbacks import call_back, settle
-from kvorum.cluster import conf_changes
+from kvorum import errors
+from kvorum.base import limits
+from kvorum.base.urls import is_valid_for_etcd, parse_urls
+from kvorum.cluster import conf_changes, request_ids
 from kvorum.cluster.conf_changes import BadContextError, Change, MemberInfo
 from kvorum.cluster.forward import LeaderClient, UnknownOutcomeError
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfig_check import Connections, StrictCheck
 from kvorum.errors import EtcdError
-from kvorum.logging import Logger, hex_id
 from kvorum.raft.codec import CodecError, conf_change_of, encode_conf_change, encode_conf_state
 from kvorum.raft.confchange import ConfChangeError
 from kvorum.raft.core import ProposalDropped
@@ -49,8 +49,10 @@ from kvorum.raft.types import (
     ConfState,
     Entry,
 )
-from kvorum.timers import Timers
-from kvorum.urls import is_valid_for_etcd, parse_urls
+from kvorum.runtime import failpoint
+from kvorum.runtime.callbacks import call_back, settle
+from kvorum.runtime.timers import Timers
+from kvorum.telemetry.logging import Logger, hex_id
 
 Done = Callable[[EtcdError | None], None]
 Confirm = Callable[[], Awaitable[None]]

@@ -3,7 +3,7 @@
 etcd sends one HTTP request for each renewal. Kvorum's members collect the renewals that arrive during a
 request, and send them together in the next one, to a path of their own. A leader that does not know this path
 gets single requests. Nothing here waits for a leader: a call without an answer returns None, and
-``server/leases.py`` retries it. That module also limits the number of single requests.
+``server/leases/keeper.py`` retries it. That module also limits the number of single requests.
 Source: etcd ``server/lease/leasehttp/http.go``.
 """
 
@@ -14,8 +14,7 @@ from typing import Final, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum import limits
-from kvorum.callbacks import settle
+from kvorum.base import limits
 from kvorum.cluster.forward import LeaderClient, PeerResponse, is_unknown_lease
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from kvorum.proto.rpc_pb2 import (
@@ -26,6 +25,7 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
+from kvorum.runtime.callbacks import settle
 
 LEASES_PATH: Final = "/leases"
 INTERNAL_PATH: Final = "/leases/internal"

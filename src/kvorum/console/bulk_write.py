@@ -7,6 +7,7 @@ The answer has the number of changed ``keys``, and the ``revision``.
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import (
     Comparison,
     Delete,
@@ -23,7 +24,6 @@ from kvorum.client import (
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError, console_error
 from kvorum.console.clusters import PageCall
-from kvorum.golang import MAX_INT64
 
 _CHANGED: Final = "a key has changed since the preview"
 

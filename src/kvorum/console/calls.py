@@ -12,6 +12,7 @@ import re
 from collections.abc import Collection
 from typing import Any, Final, TypeAlias, TypeVar, final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import (
     AuthenticationError,
     CompactedError,
@@ -22,7 +23,6 @@ from kvorum.client import (
 )
 from kvorum.client.channel import is_from_learner
 from kvorum.errors import CANCELLED, INTERNAL, UNKNOWN
-from kvorum.golang import MAX_INT64
 
 Answer: TypeAlias = dict[str, Any]
 _Choice = TypeVar("_Choice", bound=str)

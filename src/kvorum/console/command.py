@@ -11,16 +11,16 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Final, final
 
+from kvorum.base.urls import join_host_port, split_host_port
 from kvorum.client import from_environment
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
+from kvorum.config.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
 from kvorum.console import ROOT, limits
 from kvorum.console.clusters import ShownCluster
 from kvorum.console.server import ConsoleServer
-from kvorum.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, parse_command_line
-from kvorum.redaction import without_credentials
-from kvorum.rpc.http1 import HttpServer
-from kvorum.urls import join_host_port, split_host_port
+from kvorum.net.http1.server import HttpServer
+from kvorum.telemetry.redaction import without_credentials
 
 _ENDPOINTS: Final = Flag("endpoints", STRING, "127.0.0.1:2379", "Members of the cluster, with commas.")
 _CLUSTER_FLAGS: Final = (

@@ -15,6 +15,7 @@ import time
 from collections.abc import AsyncGenerator, Sequence
 from typing import Final, final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncWatch, EtcdError, Event, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
@@ -22,7 +23,6 @@ from kvorum.console.changes import kind_of
 from kvorum.console.clusters import PageCall
 from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.errors import RESOURCE_EXHAUSTED
-from kvorum.golang import MAX_INT64
 
 
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:

@@ -6,6 +6,7 @@ Each write compares the key's revision, so it never replaces a value that the pa
 import time
 from os.path import commonprefix
 
+from kvorum.base.key_range import prefix_end
 from kvorum.client import (
     AsyncClient,
     Delete,
@@ -24,7 +25,6 @@ from kvorum.console.clusters import PageCall
 from kvorum.console.logins import readable_ranges
 from kvorum.console.revisions import current_revision, oldest_revision
 from kvorum.errors import RESOURCE_EXHAUSTED
-from kvorum.key_range import prefix_end
 
 
 async def list_branch(call: PageCall) -> Answer:

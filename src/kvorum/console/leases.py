@@ -11,13 +11,13 @@ from functools import partial
 from math import inf
 from typing import NamedTuple, final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, EtcdError, PermissionDeniedError
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import PacedReads, changed_fields, read_each
 from kvorum.errors import RESOURCE_EXHAUSTED
-from kvorum.golang import MAX_INT64
 from kvorum.proto import rpc_pb2 as pb
 
 

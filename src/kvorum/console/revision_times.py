@@ -3,12 +3,12 @@
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import EtcdError
 from kvorum.console import inspect
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.members import locate
-from kvorum.golang import MAX_INT64
 from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
 
 

@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import (
     AsyncClient,
     CompactedError,
@@ -24,7 +25,6 @@ from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.logins import permitted_ranges
 from kvorum.console.scan import scan
-from kvorum.golang import MAX_INT64
 
 _NO_END: Final = b"\0"
 

@@ -23,9 +23,9 @@ from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limit
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.console.tickets import WriteTickets
-from kvorum.logging import Logger
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.telemetry.logging import Logger
 
 _CALLS: Final = f"{ROOT}api/"
 _TYPES: Final = {

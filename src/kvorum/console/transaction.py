@@ -9,13 +9,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeAlias, final
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import Delete, DeleteResult, EtcdError, Get, KeyValues, Operation, Put, prefix
 from kvorum.client.operations import Comparison, Subject
 from kvorum.console import limits
 from kvorum.console.calls import Answer, CallArguments, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.keys import previewed
-from kvorum.golang import MAX_INT64
 
 _Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 _TARGETS: Final[tuple[_Target, ...]] = ("value", "version", "create_revision", "mod_revision", "lease")

@@ -3,12 +3,12 @@
 import hashlib
 from collections.abc import AsyncGenerator, Sequence
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import CompactedError, DeadlineExceededError, UnavailableError
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.members import LocatedMember, leader_of, locate, voters_of
-from kvorum.golang import MAX_INT64
 from kvorum.proto import rpc_pb2 as pb
 
 

@@ -9,13 +9,13 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, Final, TypeVar
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, AuthenticationError, EtcdError, KeyRange, PermissionDeniedError, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import read_each
 from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
-from kvorum.golang import MAX_INT64
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.go_strings import with_bytes
 

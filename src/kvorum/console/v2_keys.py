@@ -3,11 +3,11 @@
 import asyncio
 from collections.abc import AsyncGenerator
 
+from kvorum.base.golang import MAX_INT64
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.v2_client import FoundNode, V2Key
-from kvorum.golang import MAX_INT64
 
 
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:

@@ -9,7 +9,7 @@ from queue import SimpleQueue
 from typing import Final, Self
 
 from kvorum.embed.endpoints import Served
-from kvorum.own_thread import in_own_thread
+from kvorum.runtime.system.own_thread import in_own_thread
 
 _INTERRUPT_SECONDS: Final = 0.1
 """How often a cancelled start is interrupted. The first time, there may be no process yet."""

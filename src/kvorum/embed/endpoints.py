@@ -4,7 +4,7 @@ import sys
 from collections.abc import Sequence
 
 from kvorum.client import AsyncClient, Client, Tls
-from kvorum.optional_packages import NOT_ON_WINDOWS
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 
 
 class Served:

@@ -14,7 +14,7 @@ from kvorum.embed.endpoints import Served
 from kvorum.embed.flags import FlagValue, check_client_urls, kept_directory, merge_flags
 from kvorum.embed.member import StartError
 from kvorum.member.processes import temporary_directory
-from kvorum.own_thread import in_own_thread
+from kvorum.runtime.system.own_thread import in_own_thread
 
 if TYPE_CHECKING:
     from kvorum.member.member import Member as ServerMember
@@ -100,10 +100,10 @@ class LoopMember(Served):
             raise
 
     async def _start(self) -> None:
-        from kvorum.config_sources import load  # imported here, because only this class needs the server
-        from kvorum.logging import Logger, parse_level
+        from kvorum.config.sources import load  # imported here, because only this class needs the server
         from kvorum.member.ephemeral import complete_flags
         from kvorum.member.member import Member as ServerMember
+        from kvorum.telemetry.logging import Logger, parse_level
 
         data_dir = self._kept_dir
         if data_dir is None:

@@ -251,7 +251,7 @@ class Member(Started):
         Raises:
             ValueError: There is no such failpoint, or the terms are invalid.
         """
-        from kvorum import failpoint  # imported here, because it reads settings from the environment
+        from kvorum.runtime import failpoint  # imported here, because it reads settings from the environment
 
         if name not in failpoint.ETCD_NAMES:
             raise ValueError(f"no failpoint is named {name!r}; there are {', '.join(failpoint.ETCD_NAMES)}")

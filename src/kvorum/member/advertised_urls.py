@@ -10,11 +10,12 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 
-from kvorum import host_names, limits
-from kvorum.config import Config, ConfigError
-from kvorum.golang import quote
-from kvorum.logging import Logger
-from kvorum.urls import Url, is_ip_address, join_host_port
+from kvorum.base import limits
+from kvorum.base.golang import quote
+from kvorum.base.urls import Url, is_ip_address, join_host_port
+from kvorum.config.settings import Config, ConfigError
+from kvorum.net import host_names
+from kvorum.telemetry.logging import Logger
 
 
 class _DifferentError(Exception):

@@ -14,33 +14,34 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from typing import Final, final
 
-from kvorum import failpoint, request_ids
+from kvorum.base.limits import WAL_SEGMENT_BYTES
+from kvorum.cluster import request_ids
 from kvorum.cluster.membership import Cluster, MemberInfo
-from kvorum.config import Config
-from kvorum.limits import WAL_SEGMENT_BYTES
-from kvorum.logging import Logger, hex_id
+from kvorum.config.settings import Config
 from kvorum.member.file_system import warn_if_on_nfs
 from kvorum.member.files import make_private
 from kvorum.member.join_check import expect_members
-from kvorum.metrics import histogram
-from kvorum.migrate import force_new_cluster
-from kvorum.mvcc.lmdb_files import check_format
-from kvorum.mvcc.store import Store
+from kvorum.member.migrate import force_new_cluster
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import EMPTY_SNAPSHOT, ConfState, Snapshot
-from kvorum.server.log_check import find_mismatch
-from kvorum.snapshot import pending_install
-from kvorum.snapshot.snap_file import SaveDurations, Snapshotter
-from kvorum.wal import segments
-from kvorum.wal.disk import Disk, OsDisk
-from kvorum.wal.errors import SnapshotNotFoundError
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.recovery import Recovered, recover, valid_snapshots
-from kvorum.wal.segments import DirectoryLock
-from kvorum.wal.wal import Wal
+from kvorum.runtime import failpoint
+from kvorum.server.checks.log_check import find_mismatch
+from kvorum.storage.mvcc.lmdb_files import check_format
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot import pending_install
+from kvorum.storage.snapshot.snap_file import SaveDurations, Snapshotter
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.disk import Disk, OsDisk
+from kvorum.storage.wal.errors import SnapshotNotFoundError
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.recovery import Recovered, recover, valid_snapshots
+from kvorum.storage.wal.segments import DirectoryLock
+from kvorum.storage.wal.wal import Wal
+from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.metrics import histogram
 
 
 class BootstrapError(Exception):

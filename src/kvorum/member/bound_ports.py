@@ -7,8 +7,8 @@ advertises port 0 itself, where no client can connect.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from kvorum.config import Config
-from kvorum.urls import Url, format_cluster, join_host_port
+from kvorum.base.urls import Url, format_cluster, join_host_port
+from kvorum.config.settings import Config
 
 
 def advertise_bound_ports(config: Config, peers: Sequence[Url], clients: Sequence[Url]) -> Config:

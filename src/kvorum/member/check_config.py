@@ -11,19 +11,19 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, final
 
-from kvorum.auth.tokens import TokenOptionsError
-from kvorum.config import Config, ConfigError, ShadowedVariableError
-from kvorum.discovery.registry_client import settings_of
-from kvorum.flag_table import REMOVED, SETTINGS
-from kvorum.flags import FlagError
-from kvorum.golang import quote
-from kvorum.logging import WARN, Logger
+from kvorum.base.golang import quote
+from kvorum.cluster.discovery.registry_client import settings_of
+from kvorum.config.flag_table import REMOVED, SETTINGS
+from kvorum.config.flags import FlagError
+from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
 from kvorum.member.security import Security, SecurityError
 from kvorum.member.tokens import Tokens
-from kvorum.redaction import shown_value, without_credentials
-from kvorum.rpc.sockets import ListenError
-from kvorum.tls.files import unusable_certificates
-from kvorum.tls.info import TlsError
+from kvorum.net.sockets import ListenError
+from kvorum.net.tls.files import unusable_certificates
+from kvorum.net.tls.info import TlsError
+from kvorum.state.auth.tokens import TokenOptionsError
+from kvorum.telemetry.logging import WARN, Logger
+from kvorum.telemetry.redaction import shown_value, without_credentials
 
 _REFUSALS: Final = (ConfigError, FlagError, ListenError, OSError, SecurityError, TlsError, TokenOptionsError)
 

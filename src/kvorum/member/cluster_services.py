@@ -8,33 +8,34 @@ import time
 from collections.abc import AsyncIterator, Callable
 from typing import Final, final
 
-from kvorum import failpoint, limits
+from kvorum.base import limits
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.leader_transfer import LeaderTransfer
+from kvorum.cluster.peer.headers import MemberIdentity
+from kvorum.cluster.peer.interfaces import SnapshotToSend
+from kvorum.cluster.peer.peer_context import Tasks
+from kvorum.cluster.peer.transport import PeerTransport
 from kvorum.cluster.remote_lease_renewal import LeaderLeases
-from kvorum.config import Config
-from kvorum.host_names import Connect, connect
-from kvorum.lease.types import minimum_ttl
-from kvorum.logging import Logger
+from kvorum.config.settings import Config
 from kvorum.member.bootstrap import MemberParts
 from kvorum.member.fast_forward import FastForward
-from kvorum.mvcc.store import Store
-from kvorum.peer.headers import MemberIdentity
-from kvorum.peer.interfaces import SnapshotToSend
-from kvorum.peer.peer_context import Tasks
-from kvorum.peer.transport import PeerTransport
+from kvorum.net.host_names import Connect, connect
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import MSG_SNAP, Message
-from kvorum.rpc.http1 import HttpServer
-from kvorum.server.corruption import CorruptionChecks
+from kvorum.runtime import failpoint
+from kvorum.runtime.timers import pause
+from kvorum.server.maintenance.corruption import CorruptionChecks
 from kvorum.server.node import Node
-from kvorum.server.snapshot_transfer import SnapshotSink, SnapshotSource
-from kvorum.server.versions import VersionMonitor
-from kvorum.timers import pause
-from kvorum.tls.dial import ClientTls
-from kvorum.v2.recovery import TreeHandlers, TreeRecovery
-from kvorum.v2.store.dump import lacks_after
+from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
+from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
+from kvorum.server.versions.cluster_version import VersionMonitor
+from kvorum.state.lease.types import minimum_ttl
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.v2.dump import lacks_after
+from kvorum.telemetry.logging import Logger
 
 _POLL_SECONDS: Final = 0.01
 

@@ -14,18 +14,18 @@ from tempfile import TemporaryDirectory
 from typing import Final, final
 
 from kvorum.api.http.access_control import is_loopback
-from kvorum.config import Config
+from kvorum.base.limits import HTTP1_REQUEST_SECONDS
+from kvorum.base.urls import Url, join_host_port
+from kvorum.cluster.peer.client import PeerClient, Response
+from kvorum.config.settings import Config
 from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
-from kvorum.limits import HTTP1_REQUEST_SECONDS
-from kvorum.logging import Logger
 from kvorum.member.ports import Ports
-from kvorum.peer.client import PeerClient, Response
-from kvorum.rpc.http1_router import NOT_FOUND
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse, error_response
-from kvorum.rpc.sockets import ListeningSocket
-from kvorum.snapshot import process
-from kvorum.tls.info import TlsInfo
-from kvorum.urls import Url, join_host_port
+from kvorum.net.http1.router import NOT_FOUND
+from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
+from kvorum.net.sockets import ListeningSocket
+from kvorum.net.tls.info import TlsInfo
+from kvorum.storage.snapshot import process
+from kvorum.telemetry.logging import Logger
 
 _TO_CONSOLE: Final = HttpResponse(302, b"", (("Location", ROOT),))
 _REQUEST_HEADERS: Final = {

@@ -15,7 +15,7 @@ from kvorum.client.environment import Arguments
 from kvorum.console import limits
 from kvorum.console.clusters import ShownCluster
 from kvorum.console.server import ConsoleServer
-from kvorum.snapshot.child import end_with_member
+from kvorum.storage.snapshot.child import end_with_member
 
 
 def main() -> None:

@@ -24,15 +24,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kvorum import failpoint, layout
-from kvorum.config import DEFAULT_NAME, Config
-from kvorum.flag_table import FLAGS
-from kvorum.flags import FlagError, Value, parse_command_line
+from kvorum.config.flag_table import FLAGS
+from kvorum.config.flags import FlagError, Value, parse_command_line
+from kvorum.config.settings import DEFAULT_NAME, Config
 from kvorum.member import clock_steps
 from kvorum.member.lifetime import end_with, remove_at_end
 from kvorum.member.processes import FAILPOINTS_FROM_INPUT
-from kvorum.wal.errors import WalLockedError
-from kvorum.wal.segments import LOCK_NAME, wait_for_lock
+from kvorum.runtime import failpoint
+from kvorum.storage import layout
+from kvorum.storage.wal.errors import WalLockedError
+from kvorum.storage.wal.segments import LOCK_NAME, wait_for_lock
 
 CLOCK: Final = "clock"
 """The name for steps of the wall clock, among those of failpoints."""

@@ -8,10 +8,10 @@ Two ticks remain, so that an existing leader can send a heartbeat. Source: etcd
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum import limits
-from kvorum.config import Config
-from kvorum.logging import Logger
+from kvorum.base import limits
+from kvorum.config.settings import Config
 from kvorum.server.node import Node
+from kvorum.telemetry.logging import Logger
 
 _REMAINING_TICKS: Final = 2
 

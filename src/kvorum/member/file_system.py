@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from kvorum.logging import Logger
+from kvorum.telemetry.logging import Logger
 
 
 def warn_if_on_nfs(path: Path, log: Logger, mounts: Path = Path("/proc/self/mountinfo")) -> None:

@@ -8,17 +8,17 @@ import stat
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.config import Config
-from kvorum.golang import quote
-from kvorum.logging import Logger
+from kvorum.base.golang import quote
+from kvorum.config.settings import Config
 from kvorum.raft.types import Snapshot
-from kvorum.server.snapshot_transfer import SnapshotSink
-from kvorum.server.snapshots import LoadedState
-from kvorum.snapshot.snap_file import SaveDurations, Snapshotter
-from kvorum.wal import segments
-from kvorum.wal.disk import OsDisk
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.wal import Wal
+from kvorum.server.snapshots.local import LoadedState
+from kvorum.server.snapshots.transfer import SnapshotSink
+from kvorum.storage.snapshot.snap_file import SaveDurations, Snapshotter
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.disk import OsDisk
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Wal
+from kvorum.telemetry.logging import Logger
 
 PRIVATE_MODE: Final = 0o700
 

@@ -121,7 +121,7 @@ def _tell(pipe: int, number: int) -> None:
 
 def _become(arguments: list[str], env: dict[str, str], directory: str, standard: Sequence[int]) -> None:
     """Set up the fork like a new process."""
-    from kvorum import failpoint
+    from kvorum.runtime import failpoint
 
     for number, descriptor in enumerate(standard):
         os.dup2(descriptor, number)

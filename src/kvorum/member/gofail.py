@@ -12,7 +12,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final, final
 
-from kvorum import failpoint
+from kvorum.runtime import failpoint
 
 MAX_BODY_BYTES: Final = 64 * 1024
 """Largest accepted request body."""

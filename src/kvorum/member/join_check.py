@@ -18,12 +18,12 @@ from typing import Final, final
 
 from kvorum.cluster.conf_changes import BadContextError, decode_steps
 from kvorum.cluster.membership import Cluster, MemberInfo
-from kvorum.config import Config
-from kvorum.file_sync import sync_file, sync_path
-from kvorum.logging import hex_id
+from kvorum.config.settings import Config
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_CONF_CHANGE
+from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.telemetry.logging import hex_id
 
 _MEMBER_ID: Final = re.compile(rb"^([0-9a-f]{1,16})\n", re.MULTILINE)
 

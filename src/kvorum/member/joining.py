@@ -10,18 +10,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, final
 
-from kvorum import limits, request_ids
+from kvorum.base import limits
+from kvorum.base.urls import Url, parse_url
+from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo, read_answer
+from kvorum.cluster.discovery import resolve_cluster
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.config import Config, ConfigError
-from kvorum.discovery import resolve_cluster
-from kvorum.logging import Logger, hex_id
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.config.settings import Config, ConfigError
 from kvorum.member import advertised_urls
 from kvorum.member.bootstrap import BootstrapError, JoinedCluster
-from kvorum.peer.client import PeerClient
-from kvorum.server import versions
-from kvorum.tls.dial import ClientTls
-from kvorum.urls import Url, parse_url
+from kvorum.net.tls.dial import ClientTls
+from kvorum.server.versions import cluster_version as versions
+from kvorum.telemetry.logging import Logger, hex_id
 
 CLUSTER_ID_HEADER: Final = "X-Etcd-Cluster-ID"
 MEMBERS_PATH: Final = "/members"

@@ -6,8 +6,8 @@ certificate for one address is then refused. Source of behaviour: etcd ``embed.C
 
 import ipaddress
 
-from kvorum.config import Config
-from kvorum.logging import Logger
+from kvorum.config.settings import Config
+from kvorum.telemetry.logging import Logger
 
 
 def choose_local_address(config: Config, log: Logger) -> str:

@@ -13,25 +13,27 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
-from kvorum import ETCD_VERSION, limits
+from kvorum import ETCD_VERSION
 from kvorum.api.gate import Gate
 from kvorum.api.http.debug import PATH as PPROF_PATH
 from kvorum.api.http.debug import Profiles, install_vars
 from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
+from kvorum.api.json.handlers import JsonGateway
+from kvorum.api.v2.install import V2Api, discovery_service
 from kvorum.api.v3.call_reports import CallReports
 from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.request_checks import CheckedMethods
 from kvorum.api.v3.tracing import Traces, open_traces
-from kvorum.config import MILLION, Config
-from kvorum.discovery import resolve_cluster
-from kvorum.duration import MILLISECOND, Duration
+from kvorum.base import limits
+from kvorum.base.duration import MILLISECOND, Duration
+from kvorum.cluster.discovery import resolve_cluster
+from kvorum.cluster.request_ids import RequestIdGenerator
+from kvorum.config.settings import MILLION, Config
 from kvorum.errors import EtcdError
-from kvorum.gateway.handlers import JsonGateway
-from kvorum.logging import Logger, hex_id
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
@@ -42,29 +44,28 @@ from kvorum.member.joining import find_cluster
 from kvorum.member.local_address import choose_local_address
 from kvorum.member.memory import lock_memory
 from kvorum.member.metrics import NodeHealth, bind_metrics, take_sample
+from kvorum.member.migrate import import_etcd_member
 from kvorum.member.ports import Ports
 from kvorum.member.security import Security
 from kvorum.member.tokens import Tokens
-from kvorum.migrate import import_etcd_member
-from kvorum.request_ids import RequestIdGenerator
-from kvorum.rpc.grpc import GrpcServer
-from kvorum.rpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse, error_response
-from kvorum.rpc.reflection import ReflectionService
-from kvorum.server import versions
-from kvorum.server.auto_compaction import AutoCompaction, ByRevision, Periodic
+from kvorum.net.grpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
+from kvorum.net.grpc.reflection import ReflectionService
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
+from kvorum.net.tls.identity import common_name
+from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.node import Node, NodeOptions
+from kvorum.server.observe.raft_trace import RaftTracer
+from kvorum.server.observe.recent import RecentPast
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.server.publish import Publisher
-from kvorum.server.raft_trace import RaftTracer
 from kvorum.server.ready import ReadyLoop
-from kvorum.server.recent import RecentPast
-from kvorum.server.snapshot_transfer import SnapshotSink
-from kvorum.server.snapshots import SnapshotOptions, Snapshots
-from kvorum.tls.identity import common_name
-from kvorum.v2.api.install import V2Api, discovery_service
-from kvorum.wal import segments
-from kvorum.wal.writer import WalWriter
+from kvorum.server.snapshots.local import SnapshotOptions, Snapshots
+from kvorum.server.snapshots.transfer import SnapshotSink
+from kvorum.server.versions import cluster_version as versions
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.writer import WalWriter
+from kvorum.telemetry.logging import Logger, hex_id
 
 _CERTIFICATE_IGNORED: Final = (
     "CommonName of client sending a request against gateway will be ignored and not used as expected"

@@ -6,14 +6,22 @@ from typing import Any, Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.api.http.health import HealthHandlers
-from kvorum.flag_gates import GATES, FeatureGates
-from kvorum.logging import hex_id
+from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.member.bootstrap import DiskMetrics, MemberParts
-from kvorum.metrics import Histogram, Labels, Metrics, MetricValue, bind_calls, bind_process, histogram
+from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
-from kvorum.rpc.call_counters import RpcCounters
 from kvorum.server.node import Node
-from kvorum.v2.store.stats import EXPIRE_COUNT
+from kvorum.storage.v2.stats import EXPIRE_COUNT
+from kvorum.telemetry.logging import hex_id
+from kvorum.telemetry.metrics import (
+    Histogram,
+    Labels,
+    Metrics,
+    MetricValue,
+    bind_calls,
+    bind_process,
+    histogram,
+)
 
 
 @final

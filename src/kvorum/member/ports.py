@@ -7,17 +7,17 @@ Every port supports HTTP/1.1 and HTTP/2; they differ in their routes. Source: et
 import asyncio
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.api.http.access_control import AccessController, BrowserGuard, refuse_browsers
-from kvorum.config import Config
-from kvorum.logging import Logger
+from kvorum.base import limits
+from kvorum.base.urls import Url
+from kvorum.config.settings import Config
 from kvorum.member.security import Security
-from kvorum.rpc.connection_limit import ConnectionLimit
-from kvorum.rpc.grpc import GrpcOptions, GrpcServer
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.listener import Listener
-from kvorum.tls.handshake_queue import ServerTls
-from kvorum.urls import Url
+from kvorum.net.connection_limit import ConnectionLimit
+from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.listener import Listener
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.telemetry.logging import Logger
 
 
 def browser_guard(config: Config) -> BrowserGuard:

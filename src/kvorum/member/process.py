@@ -13,26 +13,26 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from kvorum import limits
-from kvorum.auth.tokens import TokenOptionsError
-from kvorum.config import Config, ConfigError
-from kvorum.discovery.errors import DiscoveryError, FullClusterError, log_startup_failure
-from kvorum.log_outputs import STREAMS
-from kvorum.logging import CONSOLE, Logger
+from kvorum.base import limits
+from kvorum.cluster.discovery.errors import DiscoveryError, FullClusterError, log_startup_failure
+from kvorum.config.settings import Config, ConfigError
 from kvorum.member.bootstrap import BootstrapError
-from kvorum.member.garbage import keep_collections_short
 from kvorum.member.join_check import JoinCheckError
 from kvorum.member.member import Member
+from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.member.security import SecurityError
-from kvorum.migrate.member_folders import TakeoverError
-from kvorum.mvcc.backend import BackendError
-from kvorum.out_of_memory import has_ended_callback
-from kvorum.process_end import end_process
-from kvorum.rpc.sockets import ListenError
-from kvorum.server.corruption import CorruptionError
-from kvorum.snapshot.pending_install import InterruptedInstallError
-from kvorum.systemd import notify_ready
-from kvorum.wal.errors import WalError
+from kvorum.net.sockets import ListenError
+from kvorum.runtime.garbage import keep_collections_short
+from kvorum.runtime.out_of_memory import has_ended_callback
+from kvorum.runtime.system.process_end import end_process
+from kvorum.runtime.system.systemd import notify_ready
+from kvorum.server.maintenance.corruption import CorruptionError
+from kvorum.state.auth.tokens import TokenOptionsError
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.snapshot.pending_install import InterruptedInstallError
+from kvorum.storage.wal.errors import WalError
+from kvorum.telemetry.log_outputs import STREAMS
+from kvorum.telemetry.logging import CONSOLE, Logger
 
 _UNDERSTOOD: Final = (
     BackendError, BootstrapError, ConfigError, ImportError, InterruptedInstallError, JoinCheckError,

@@ -8,16 +8,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, final
 
-from kvorum.config import Config
-from kvorum.logging import Logger
+from kvorum.base.urls import Url
+from kvorum.config.settings import Config
 from kvorum.member.files import make_private
-from kvorum.rpc.sockets import ListenError
-from kvorum.tls.dial import ClientTls
-from kvorum.tls.files import readable_by_others, unusable_certificates
-from kvorum.tls.handshake_queue import ServerTls
-from kvorum.tls.info import TlsError, TlsInfo
-from kvorum.tls.names import check_cipher_suites
-from kvorum.urls import Url
+from kvorum.net.sockets import ListenError
+from kvorum.net.tls.dial import ClientTls
+from kvorum.net.tls.files import readable_by_others, unusable_certificates
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsError, TlsInfo
+from kvorum.net.tls.names import check_cipher_suites
+from kvorum.telemetry.logging import Logger
 
 
 class SecurityError(Exception):
@@ -76,7 +76,7 @@ class Security:
         hosts = [url.host for url in urls]
         try:
             make_private(str(directory), self._log)
-            from kvorum.tls.selfsigned import (
+            from kvorum.net.tls.selfsigned import (
                 self_signed,
             )  # imported here, because few members need the cryptography
 

@@ -15,14 +15,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum import limits
-from kvorum.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
-from kvorum.logging import Logger
-from kvorum.regular_files import read_file
-from kvorum.tls.pem import blocks_of, text_of
+from kvorum.base import limits
+from kvorum.net.tls.pem import blocks_of, text_of
+from kvorum.runtime.system.regular_files import read_file
+from kvorum.state.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
+from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
-    from kvorum.auth.jwt_tokens import JwtKeys, JwtTokens
+    from kvorum.state.auth.jwt_tokens import JwtKeys, JwtTokens
 
 _NAMES: Final = ("pub-key", "priv-key")
 
@@ -53,7 +53,7 @@ class Tokens:
             self.provider = NoTokens()
         else:
             # Imported here, because members with simple tokens don't need the cryptography.
-            from kvorum.auth.jwt_tokens import KNOWN_OPTIONS, JwtTokens, parse_ttl
+            from kvorum.state.auth.jwt_tokens import KNOWN_OPTIONS, JwtTokens, parse_ttl
 
             unknown = sorted(set(options) - KNOWN_OPTIONS)
             if unknown:
@@ -87,7 +87,7 @@ class Tokens:
             )
 
     def _read_keys(self) -> JwtKeys:
-        from kvorum.auth.jwt_tokens import make_keys  # imported here for the same reason
+        from kvorum.state.auth.jwt_tokens import make_keys  # imported here for the same reason
 
         public, private = (
             read_file(self._options[name]) if self._options.get(name) else b"" for name in _NAMES

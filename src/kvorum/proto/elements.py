@@ -9,7 +9,7 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from kvorum.limits import UNCOUNTED_REQUEST_BYTES
+from kvorum.base.limits import UNCOUNTED_REQUEST_BYTES
 from kvorum.proto.wire import read_varint
 
 _FIXED_BYTES: Final = {1: 8, 5: 4}

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, final
 
-from kvorum import limits
-from kvorum.config import Config, ConfigError
-from kvorum.discovery import resolve_cluster
-from kvorum.file_sync import sync_file
-from kvorum.logging import Logger
-from kvorum.peer.client import PeerClient
-from kvorum.regular_files import read_file
-from kvorum.urls import parse_cluster
+from kvorum.base import limits
+from kvorum.base.urls import parse_cluster
+from kvorum.cluster.discovery import resolve_cluster
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.config.settings import Config, ConfigError
+from kvorum.runtime.system.file_sync import sync_file
+from kvorum.runtime.system.regular_files import read_file
+from kvorum.telemetry.logging import Logger
 
 DIRECTORY: Final = "proxy"
 """Below the data directory. If it exists, the process starts as a proxy again."""
@@ -112,7 +112,7 @@ async def _cluster_of(config: Config, log: Logger) -> str:
     if config.value("discovery"):
         return await resolve_cluster.fetch_members(config, log)
     if config.value("discovery-srv"):
-        from kvorum.discovery import dns_bootstrap
+        from kvorum.cluster.discovery import dns_bootstrap
 
         return await dns_bootstrap.fetch_members(config, log)
     return config.initial_cluster

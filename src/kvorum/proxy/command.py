@@ -9,11 +9,11 @@ from collections.abc import Coroutine, Mapping, Sequence
 from itertools import takewhile
 from typing import Any, Final
 
-from kvorum.flags import Flag, FlagError, Value, parse_command_line
-from kvorum.log_outputs import FdOutput
-from kvorum.logging import Logger, capture_standard_logging, parse_level
+from kvorum.config.flags import Flag, FlagError, Value, parse_command_line
 from kvorum.proxy.process import serve
-from kvorum.redaction import without_credentials, without_secrets
+from kvorum.telemetry.log_outputs import FdOutput
+from kvorum.telemetry.logging import Logger, capture_standard_logging, parse_level
+from kvorum.telemetry.redaction import without_credentials, without_secrets
 
 NAMES: Final = ("gateway", "grpc-proxy")
 

@@ -8,7 +8,7 @@ restores endpoints that failed before. Sans-IO. Source of behaviour: etcd
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.urls import Url, parse_url
+from kvorum.base.urls import Url, parse_url
 
 
 @final

@@ -11,11 +11,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import urlsplit
 
-from kvorum.logging import Logger
+from kvorum.base.urls import split_host_port
+from kvorum.net.tls.dial import ClientHandshake, ClientTls
+from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proxy.load_balancer import GatewayEndpoint
-from kvorum.tls.dial import ClientHandshake, ClientTls
-from kvorum.tls.info import TlsError, TlsInfo
-from kvorum.urls import split_host_port
+from kvorum.telemetry.logging import Logger
 
 _DIAL_SECONDS: Final = 5.0
 
@@ -52,7 +52,7 @@ async def discover(discovery: SrvDiscovery, log: Logger) -> list[DiscoveredEndpo
     if not discovery.domain:
         return []
     # imported late, because members and most proxies do not need the DNS library
-    from kvorum.discovery.srv import LookupFailedError, Resolver, client_targets
+    from kvorum.cluster.discovery.srv import LookupFailedError, Resolver, client_targets
 
     try:
         names = Resolver(os.environ)

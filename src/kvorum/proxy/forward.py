@@ -15,14 +15,14 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final, final
 from urllib.parse import parse_qsl, urlencode
 
-from kvorum.logging import Logger
-from kvorum.peer.client import SAFE_METHODS, PeerClient, Response
-from kvorum.peer.connection import NotSentError
+from kvorum.cluster.peer.client import SAFE_METHODS, PeerClient, Response
+from kvorum.cluster.peer.connection import NotSentError
+from kvorum.net.http1.router import path_of_absolute
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.proxy.director import Director, Endpoint
 from kvorum.proxy.limits import GATEWAY_PIECE_BYTES, PROXY_RETRY_SECONDS, PROXY_WHOLE_BODY_BYTES
 from kvorum.proxy.metrics import HttpProxyMetrics
-from kvorum.rpc.http1_router import path_of_absolute
-from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.telemetry.logging import Logger
 
 _HOP_BY_HOP: Final = frozenset(
     (

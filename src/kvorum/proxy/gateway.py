@@ -6,15 +6,15 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
-from kvorum.duration import Duration
-from kvorum.flags import BOOL, DURATION, LIST, STRING, Flag, Value
-from kvorum.logging import Logger
+from kvorum.base.duration import Duration
+from kvorum.config.flags import BOOL, DURATION, LIST, STRING, Flag, Value
+from kvorum.net.sockets import listen_tcp
 from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover, gateway_endpoints, host_and_port
 from kvorum.proxy.load_balancer import GatewayEndpoint
 from kvorum.proxy.tcp import Gateway
-from kvorum.redaction import without_credentials
-from kvorum.rpc.sockets import listen_tcp
-from kvorum.systemd import notify_ready
+from kvorum.runtime.system.systemd import notify_ready
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.redaction import without_credentials
 
 _CA: Final = "CA that verifies endpoints from SRV records."
 FLAGS: Final = {

@@ -11,12 +11,17 @@ import sys
 from pathlib import Path
 from typing import Final, final
 
-from kvorum import limits
 from kvorum.api.http.access_control import AccessController, BrowserGuard
-from kvorum.config import Config, ConfigError
-from kvorum.flags import FlagError
-from kvorum.logging import Logger
-from kvorum.peer.client import PeerClient
+from kvorum.base import limits
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.config.flags import FlagError
+from kvorum.config.settings import Config, ConfigError
+from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
+from kvorum.net.listener import Listener
+from kvorum.net.sockets import ListenError
+from kvorum.net.tls.info import TlsError
 from kvorum.proxy.cluster import ClusterFile, fetch_members, find_peers
 from kvorum.proxy.director import Director
 from kvorum.proxy.forward import Forwarder
@@ -24,14 +29,9 @@ from kvorum.proxy.limits import PROXY_EMPTY_REFRESH_SECONDS, PROXY_GRACE_SECONDS
 from kvorum.proxy.metrics import HttpProxyMetrics
 from kvorum.proxy.process import serve
 from kvorum.proxy.security import member_tls, serving_tls
-from kvorum.redaction import without_credentials
-from kvorum.rpc.grpc import GrpcServer
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse, json_response
-from kvorum.rpc.listener import Listener
-from kvorum.rpc.sockets import ListenError
-from kvorum.systemd import notify_ready
-from kvorum.tls.info import TlsError
+from kvorum.runtime.system.systemd import notify_ready
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.redaction import without_credentials
 
 READONLY: Final = "readonly"
 _MS: Final = 1000
@@ -43,7 +43,7 @@ def run(config: Config, log: Logger) -> int:
     Call this outside of any event loop. ``--proxy off`` counts as ``on`` here, because discovery or an
     existing proxy directory also start a proxy.
     """
-    from kvorum.discovery.errors import DiscoveryError
+    from kvorum.cluster.discovery.errors import DiscoveryError
 
     async def serving() -> int:
         proxy = HttpProxy(config, log)

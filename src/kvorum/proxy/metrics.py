@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final, final
 
-from kvorum.metrics import Histogram, Labels, Metrics, MetricValue, bind_process, histogram
+from kvorum.telemetry.metrics import Histogram, Labels, Metrics, MetricValue, bind_process, histogram
 
 
 @final

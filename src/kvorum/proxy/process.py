@@ -9,8 +9,8 @@ import signal
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, NoReturn
 
-from kvorum.logging import Logger
-from kvorum.process_end import end_process
+from kvorum.runtime.system.process_end import end_process
+from kvorum.telemetry.logging import Logger
 
 _SIGNALS: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"}
 """The signals with Go's names."""

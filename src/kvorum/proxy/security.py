@@ -7,11 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from kvorum.config import Config
-from kvorum.logging import Logger
-from kvorum.tls.dial import ClientTls
-from kvorum.tls.handshake_queue import ServerTls
-from kvorum.tls.info import TlsInfo
+from kvorum.config.settings import Config
+from kvorum.net.tls.dial import ClientTls
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsInfo
+from kvorum.telemetry.logging import Logger
 
 _PRIVATE: Final = 0o700
 
@@ -45,7 +45,7 @@ def serving_tls(config: Config, directory: Path, log: Logger) -> ServerTls | Non
 
 def own_certificate(info: TlsInfo, directory: Path, hosts: list[str], years: int, log: Logger) -> TlsInfo:
     """Add the self-signed certificate in a directory, creating it if missing. Raises TlsError or OSError."""
-    from kvorum.tls.selfsigned import self_signed  # loads cryptography, which few proxies need
+    from kvorum.net.tls.selfsigned import self_signed  # loads cryptography, which few proxies need
 
     directory.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
     return self_signed(info, directory, hosts, years, log)

@@ -11,12 +11,13 @@ import socket
 from collections.abc import Sequence
 from typing import Final, cast, final
 
-from kvorum import host_names, limits
-from kvorum.logging import Logger
+from kvorum.base import limits
+from kvorum.net import host_names
+from kvorum.net.connection_limit import connections_allowed
+from kvorum.net.sockets import keep_alive
 from kvorum.proxy.limits import GATEWAY_CONNECT_SECONDS, GATEWAY_CONNECTIONS, GATEWAY_PIECE_BYTES
 from kvorum.proxy.load_balancer import GatewayEndpoint, LoadBalancer
-from kvorum.rpc.connection_limit import connections_allowed
-from kvorum.rpc.sockets import keep_alive
+from kvorum.telemetry.logging import Logger
 
 _DEFAULT_RETRY_SECONDS: Final = 300.0
 """etcd's meaning of a delay of zero."""

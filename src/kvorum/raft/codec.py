@@ -14,8 +14,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from google.protobuf.message import DecodeError as ProtobufDecodeError
 from google.protobuf.message import Message as ProtobufMessage
 
-from kvorum.limits import RAFT_MAX_FIELDS_PER_MESSAGE, RAFT_MAX_SIZE_PER_MESSAGE
-from kvorum.out_of_memory import raise_if_out_of_memory
+from kvorum.base.limits import RAFT_MAX_FIELDS_PER_MESSAGE, RAFT_MAX_SIZE_PER_MESSAGE
 from kvorum.proto import raft_pb2
 from kvorum.proto.elements import has_more_fields
 from kvorum.proto.wire import SHORT_VARINTS, varint
@@ -33,6 +32,7 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
+from kvorum.runtime.out_of_memory import raise_if_out_of_memory
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import final
 
-from kvorum import limits
+from kvorum.base import limits
 
 
 def _no_trace(_text: str) -> None:

@@ -25,7 +25,7 @@ Sources: Raft (extended version) §5-§8, Ongaro's thesis §3, §4, §6.4, §9.6
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.raft import confchange, quorum
 from kvorum.raft.codec import decode_conf_change_v2, entries_size
 from kvorum.raft.confchange import ConfChangeError, Configuration

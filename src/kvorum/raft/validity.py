@@ -7,7 +7,7 @@ next start. So invalid messages are ignored, as if they were lost.
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kvorum.limits import MAX_PLAUSIBLE_INDEX, MAX_PLAUSIBLE_TERM, RAFT_MAX_TERM_STEP
+from kvorum.base.limits import MAX_PLAUSIBLE_INDEX, MAX_PLAUSIBLE_TERM, RAFT_MAX_TERM_STEP
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.log import RaftLog
 from kvorum.raft.types import (

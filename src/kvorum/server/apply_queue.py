@@ -12,18 +12,19 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum import failpoint, limits
-from kvorum.apply.applier import Applier, LongRequest, Result
-from kvorum.freezer import Freezer
-from kvorum.mvcc.scan import STEP_KEYS
+from kvorum.base import limits
+from kvorum.base.freezer import Freezer
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
+from kvorum.runtime import failpoint
 from kvorum.server import requests
-from kvorum.server.durations import ApplyTimes
-from kvorum.server.lease_backlog import LeaseBacklog
+from kvorum.server.leases.backlog import LeaseBacklog
+from kvorum.server.observe.durations import ApplyTimes
 from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshots import Snapshots
+from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.step_pauses import StepPauses
+from kvorum.state.apply.applier import Applier, LongRequest, Result
+from kvorum.storage.mvcc.scan import STEP_KEYS
 
 if TYPE_CHECKING:
     from kvorum.server.node import Node

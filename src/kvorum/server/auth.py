@@ -8,18 +8,18 @@ token's entry. Such a call waits here until the entry is applied.
 from collections.abc import Callable
 from typing import Final, Protocol, final
 
-from kvorum import limits
-from kvorum.apply.auth import AuthApplier, LeaseKeys
-from kvorum.auth.identity import Identity
-from kvorum.auth.store import ROOT, AuthStore
-from kvorum.auth.tokens import PREFIX_LENGTH, PREFIX_LETTERS, SimpleTokens, TokenProvider
-from kvorum.callbacks import call_back
+from kvorum.base import limits
 from kvorum.cluster.membership import Cluster
-from kvorum.logging import Logger
-from kvorum.mvcc.store import Store
+from kvorum.runtime.callbacks import call_back
+from kvorum.runtime.timers import Timers
 from kvorum.server.options import NodeOptions
 from kvorum.server.passwords import hash_in_steps
-from kvorum.timers import Timers
+from kvorum.state.apply.auth import AuthApplier, LeaseKeys
+from kvorum.state.auth.identity import Identity
+from kvorum.state.auth.store import ROOT, AuthStore
+from kvorum.state.auth.tokens import PREFIX_LENGTH, PREFIX_LETTERS, SimpleTokens, TokenProvider
+from kvorum.storage.mvcc.store import Store
+from kvorum.telemetry.logging import Logger
 
 _POLL_SECONDS: Final = 0.005
 

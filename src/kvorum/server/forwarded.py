@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.raft.codec import entries_size
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Message

@@ -10,13 +10,13 @@ turns. A callback that is registered meanwhile may be called for a change that t
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.callbacks import call_back
-from kvorum.key_range import prefix_end
-from kvorum.logging import Logger
-from kvorum.mvcc.keyvalue import is_delete, key_of
-from kvorum.mvcc.scan import STEP_KEYS
-from kvorum.steps import Steps
-from kvorum.watch.ranges import RangeIndex
+from kvorum.base.key_range import prefix_end
+from kvorum.base.steps import Steps
+from kvorum.runtime.callbacks import call_back
+from kvorum.state.watch.ranges import RangeIndex
+from kvorum.storage.mvcc.keyvalue import is_delete, key_of
+from kvorum.storage.mvcc.scan import STEP_KEYS
+from kvorum.telemetry.logging import Logger
 
 OnChange = Callable[[bytes, bytes | None], None]
 """Called with a key and its new value: the serialized KeyValue, or None if the key was deleted.

@@ -14,13 +14,12 @@ from copy import copy
 from functools import partial
 from typing import Final, final
 
-from kvorum import failpoint, limits
-from kvorum.apply.alarms import NOSPACE, Alarms
-from kvorum.apply.applier import Applier, Result
-from kvorum.callbacks import settle
+from kvorum.base import limits
+from kvorum.base.duration import SECOND, Duration
+from kvorum.base.steps import Steps
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.reconfigure import PeerConnections, Reconfigure
-from kvorum.duration import SECOND, Duration
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import (
     ERR_LEADER_CHANGED,
     ERR_REQUEST_TOO_MANY_REQUESTS,
@@ -30,10 +29,6 @@ from kvorum.errors import (
     ERR_TIMEOUT_DUE_TO_LEADER_FAIL,
     EtcdError,
 )
-from kvorum.lease.lessor import Lessor
-from kvorum.logging import Logger, hex_id
-from kvorum.mvcc.hash import HashKvResult as HashKvResult
-from kvorum.mvcc.store import ReadView, Store
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.core import ProposalDropped
@@ -45,26 +40,32 @@ from kvorum.raft.types import (
     Message,
     Snapshot,
 )
-from kvorum.request_ids import RequestIdGenerator
+from kvorum.runtime import failpoint
+from kvorum.runtime.callbacks import settle
+from kvorum.runtime.timers import Timers
 from kvorum.server import requests
 from kvorum.server.apply_queue import ApplyQueue
 from kvorum.server.auth import Auth
-from kvorum.server.background_jobs import BackgroundJobs
-from kvorum.server.durations import NodeTimes
 from kvorum.server.forwarded import ForwardedRequests
 from kvorum.server.header import Header
 from kvorum.server.key_observers import KeyObservers
-from kvorum.server.leases import LeaseClock, Leases
+from kvorum.server.leases.keeper import LeaseClock, Leases
+from kvorum.server.maintenance.background_jobs import BackgroundJobs
+from kvorum.server.observe.durations import NodeTimes
 from kvorum.server.options import NodeOptions as NodeOptions
 from kvorum.server.propose import Done, Proposals
-from kvorum.server.reads import HealthCheck, LinearizableReads, Read
+from kvorum.server.reads.linearizable import HealthCheck, LinearizableReads, Read
 from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshots import Snapshots
+from kvorum.server.snapshots.local import Snapshots
+from kvorum.server.v2.store import V2Server
 from kvorum.server.watch_driver import WatchDriver
-from kvorum.steps import Steps
-from kvorum.timers import Timers
-from kvorum.v2.server import V2Server
-from kvorum.watch.hub import WatchHub
+from kvorum.state.apply.alarms import NOSPACE, Alarms
+from kvorum.state.apply.applier import Applier, Result
+from kvorum.state.lease.lessor import Lessor
+from kvorum.state.watch.hub import WatchHub
+from kvorum.storage.mvcc.hash import HashKvResult as HashKvResult
+from kvorum.storage.mvcc.store import ReadView, Store
+from kvorum.telemetry.logging import Logger, hex_id
 
 
 def _ignore(_result: Result) -> None:

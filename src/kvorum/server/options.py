@@ -5,9 +5,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import final
 
-from kvorum import limits
-from kvorum.auth.tokens import TokenProvider
-from kvorum.lease.types import minimum_ttl
+from kvorum.base import limits
+from kvorum.state.auth.tokens import TokenProvider
+from kvorum.state.lease.types import minimum_ttl
 
 
 @final

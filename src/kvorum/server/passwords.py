@@ -1,11 +1,11 @@
 """Password hashing with bcrypt, in low-priority threads and with a fair queue.
 
 By design, one check takes about 60 ms of CPU time. Checks run in threads, because bcrypt releases the
-interpreter lock. The threads yield to other work that needs the processor. ``auth/fair_queue.py`` decides
-whose password is next. Successful pairs of password and hash are cached as keyed hashes, which are only valid
-in this process. So a client that logs in repeatedly costs one check. A new password has a new hash in the
-store, and therefore forms a new pair. Source of behaviour: etcd ``server/auth/store.go`` (CheckPassword),
-Go's ``golang.org/x/crypto/bcrypt``.
+interpreter lock. The threads yield to other work that needs the processor. ``state/auth/fair_queue.py``
+decides whose password is next. Successful pairs of password and hash are cached as keyed hashes, which are
+only valid in this process. So a client that logs in repeatedly costs one check. A new password has a new hash
+in the store, and therefore forms a new pair. Source of behaviour: etcd ``server/auth/store.go``
+(CheckPassword), Go's ``golang.org/x/crypto/bcrypt``.
 """
 
 import asyncio
@@ -21,11 +21,11 @@ from typing import Final, TypeVar, final
 
 import bcrypt
 
-from kvorum import limits
-from kvorum.auth.fair_queue import FairQueue
+from kvorum.base import limits
+from kvorum.base.steps import Steps
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
-from kvorum.logging import Logger
-from kvorum.steps import Steps
+from kvorum.state.auth.fair_queue import FairQueue
+from kvorum.telemetry.logging import Logger
 
 DEFAULT_COST: Final = 10
 """Go's ``bcrypt.DefaultCost``."""

@@ -17,13 +17,14 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice, takewhile
 from typing import Final, final
 
-from kvorum import errors, limits
-from kvorum.apply.applier import Result
-from kvorum.callbacks import ERR_CALLBACK_FAILED, call_back
-from kvorum.logging import Logger
-from kvorum.request_ids import RequestIdGenerator
+from kvorum import errors
+from kvorum.base import limits
+from kvorum.cluster.request_ids import RequestIdGenerator
+from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED, call_back
 from kvorum.server import requests
-from kvorum.server.durations import Arrivals, RequestTimes
+from kvorum.server.observe.durations import Arrivals, RequestTimes
+from kvorum.state.apply.applier import Result
+from kvorum.telemetry.logging import Logger
 
 Done = Callable[[Result], None]
 

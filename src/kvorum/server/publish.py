@@ -7,15 +7,15 @@ import asyncio
 from functools import partial
 from typing import Final, Protocol, final
 
-from kvorum import failpoint
-from kvorum.apply.applier import Result
-from kvorum.callbacks import settle
-from kvorum.config import Config
+from kvorum.config.settings import Config
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
-from kvorum.logging import Logger, hex_id
 from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
+from kvorum.runtime import failpoint
+from kvorum.runtime.callbacks import settle
 from kvorum.server import requests
 from kvorum.server.propose import Done
+from kvorum.state.apply.applier import Result
+from kvorum.telemetry.logging import Logger, hex_id
 
 _RETRY_SECONDS: Final = 0.5
 

@@ -5,11 +5,11 @@ adds the PUT to the entry, so that each release finds a form that it can apply. 
 ``server/etcdserver/server.go`` (publish, publishV3), ``apply_v2.go``.
 """
 
+from kvorum.base.golang import json_text
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.golang import json_text
-from kvorum.logging import hex_id
 from kvorum.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
-from kvorum.v2.store.request import V2Request
+from kvorum.storage.v2.request import V2Request
+from kvorum.telemetry.logging import hex_id
 
 
 def version_put(body: bytes) -> bytes:

@@ -26,14 +26,15 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol, final
 
-from kvorum import failpoint, limits
+from kvorum.base import limits
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode, Ready
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Message, Snapshot
+from kvorum.runtime import failpoint
 from kvorum.server.propose import Proposals
-from kvorum.server.reads import LinearizableReads
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.wal import Batch
+from kvorum.server.reads.linearizable import LinearizableReads
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Batch
 
 Written = Callable[[BaseException | None, float], None]
 """Called with the error, or None, and the duration in seconds."""
@@ -42,7 +43,7 @@ Observer = Callable[[Sequence[Message]], None]
 
 
 class BatchWriter(Protocol):
-    """Makes batches durable, one at a time (``wal/writer.py``)."""
+    """Makes batches durable, one at a time (``storage/wal/writer.py``)."""
 
     @property
     def busy(self) -> bool:
@@ -84,7 +85,7 @@ class StateMachine(Protocol):
 
 
 class DurableLog(Protocol):
-    """The log on disk, as the loop uses it (``wal/wal.py``)."""
+    """The log on disk, as the loop uses it (``storage/wal/wal.py``)."""
 
     @property
     def failure(self) -> BaseException | None:
@@ -163,7 +164,7 @@ class ReadyLoop:
         self._machine = machine
 
     def set_observer(self, observer: Observer | None) -> None:
-        """Attach an observer (``server/raft_trace.py``), or detach it."""
+        """Attach an observer (``server/observe/raft_trace.py``), or detach it."""
         self._observer = observer
         self._transport = self._plain_transport
         if observer is not None:

@@ -14,63 +14,63 @@ apply:
 
 from typing import Final
 
-from kvorum.apply.auth import (
-    AUTH_DISABLE as AUTH_DISABLE,
-)
-from kvorum.apply.auth import (
-    AUTH_ENABLE as AUTH_ENABLE,
-)
-from kvorum.apply.auth import (
-    AUTH_ROLE_ADD as AUTH_ROLE_ADD,
-)
-from kvorum.apply.auth import (
-    AUTH_ROLE_DELETE as AUTH_ROLE_DELETE,
-)
-from kvorum.apply.auth import (
-    AUTH_ROLE_GET as AUTH_ROLE_GET,
-)
-from kvorum.apply.auth import (
-    AUTH_ROLE_GRANT_PERMISSION as AUTH_ROLE_GRANT_PERMISSION,
-)
-from kvorum.apply.auth import (
-    AUTH_ROLE_LIST as AUTH_ROLE_LIST,
-)
-from kvorum.apply.auth import (
-    AUTH_ROLE_REVOKE_PERMISSION as AUTH_ROLE_REVOKE_PERMISSION,
-)
-from kvorum.apply.auth import (
-    AUTH_STATUS as AUTH_STATUS,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_ADD as AUTH_USER_ADD,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_CHANGE_PASSWORD as AUTH_USER_CHANGE_PASSWORD,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_DELETE as AUTH_USER_DELETE,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_GET as AUTH_USER_GET,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_GRANT_ROLE as AUTH_USER_GRANT_ROLE,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_LIST as AUTH_USER_LIST,
-)
-from kvorum.apply.auth import (
-    AUTH_USER_REVOKE_ROLE as AUTH_USER_REVOKE_ROLE,
-)
-from kvorum.apply.auth import (
-    AUTHENTICATE as AUTHENTICATE,
-)
-from kvorum.auth.identity import Identity
-from kvorum.auth.identity import decode as decode_identity
 from kvorum.proto.go_strings import text
 from kvorum.proto.wire import fields, read_varint, varint
 from kvorum.server import published
-from kvorum.v2.store.request import is_raw
+from kvorum.state.apply.auth import (
+    AUTH_DISABLE as AUTH_DISABLE,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ENABLE as AUTH_ENABLE,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ROLE_ADD as AUTH_ROLE_ADD,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ROLE_DELETE as AUTH_ROLE_DELETE,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ROLE_GET as AUTH_ROLE_GET,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ROLE_GRANT_PERMISSION as AUTH_ROLE_GRANT_PERMISSION,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ROLE_LIST as AUTH_ROLE_LIST,
+)
+from kvorum.state.apply.auth import (
+    AUTH_ROLE_REVOKE_PERMISSION as AUTH_ROLE_REVOKE_PERMISSION,
+)
+from kvorum.state.apply.auth import (
+    AUTH_STATUS as AUTH_STATUS,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_ADD as AUTH_USER_ADD,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_CHANGE_PASSWORD as AUTH_USER_CHANGE_PASSWORD,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_DELETE as AUTH_USER_DELETE,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_GET as AUTH_USER_GET,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_GRANT_ROLE as AUTH_USER_GRANT_ROLE,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_LIST as AUTH_USER_LIST,
+)
+from kvorum.state.apply.auth import (
+    AUTH_USER_REVOKE_ROLE as AUTH_USER_REVOKE_ROLE,
+)
+from kvorum.state.apply.auth import (
+    AUTHENTICATE as AUTHENTICATE,
+)
+from kvorum.state.auth.identity import Identity
+from kvorum.state.auth.identity import decode as decode_identity
+from kvorum.storage.v2.request import is_raw
 
 # Field numbers of InternalRaftRequest (facts/wire.json), named after their requests.
 V2: Final = 2

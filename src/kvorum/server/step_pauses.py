@@ -2,8 +2,8 @@
 
 from typing import Final, final
 
-from kvorum import limits
-from kvorum.timers import Timers
+from kvorum.base import limits
+from kvorum.runtime.timers import Timers
 
 
 @final

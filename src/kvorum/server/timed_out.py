@@ -29,7 +29,7 @@ def is_timeout(error: errors.EtcdError | None) -> bool:
 
 
 class ReadQueue(Protocol):
-    """Reads that wait until the store is current (``server/reads.py``)."""
+    """Reads that wait until the store is current (``server/reads/linearizable.py``)."""
 
     def wait(self, read: Callable[[errors.EtcdError | None], None], request_bytes: int) -> None:
         """Call ``read`` once: without an error when the store is current. Meanwhile it keeps a request."""

@@ -7,8 +7,8 @@ New events need no timer, because applying an entry queues them. Source: etcd
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.timers import Timers
-from kvorum.watch.hub import WatchHub
+from kvorum.runtime.timers import Timers
+from kvorum.state.watch.hub import WatchHub
 
 
 @final

@@ -40,5 +40,6 @@ links fail. The same seed always gives the same trace.
 | ``bug_patches.py`` | the patches that cause these bugs |
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
-HTTP/2: ``tests/cluster`` runs those with real processes. Production code has no flag for the simulation.
+HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the
+simulation.
 """

@@ -8,13 +8,9 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any, TypeAlias
 
-from kvorum.apply.applier import Result
-from kvorum.apply.txn import parse_txn
 from kvorum.cluster.forward import UnknownOutcomeError
 from kvorum.cluster.reconfigure import _Waiter
-from kvorum.mvcc.backend import BackendError
-from kvorum.mvcc.revision import after_main
-from kvorum.mvcc.store import Store
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.raft.core import LEADER, Raft
 from kvorum.raft.log import NOT_MATCHING, RaftLog
@@ -29,7 +25,11 @@ from kvorum.raft.types import (
     HardState,
     Message,
 )
-from kvorum.request_ids import RequestIdGenerator
+from kvorum.state.apply.applier import Result
+from kvorum.state.apply.txn import parse_txn
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.revision import after_main
+from kvorum.storage.mvcc.store import Store
 
 Function: TypeAlias = Callable[..., Any]
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, final
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
-from kvorum.callbacks import ERR_CALLBACK_FAILED
 from kvorum.proto.rpc_pb2 import AuthenticateRequest, AuthenticateResponse
+from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.sim.history_checker import Operation
 from kvorum.sim.model_auth import OLD_REVISION, USER_EMPTY
 from kvorum.sim.services import Call

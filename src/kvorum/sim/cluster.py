@@ -6,11 +6,10 @@ import random
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, final
 
-from kvorum import request_ids
+from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.config import Config
-from kvorum.config_sources import load
-from kvorum.logging import FATAL, Logger
+from kvorum.config.settings import Config
+from kvorum.config.sources import load
 from kvorum.member.bootstrap import JoinedCluster
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.sim.handshakes import SimulatedTls
@@ -24,6 +23,7 @@ from kvorum.sim.profile import Profile
 from kvorum.sim.raft_invariants import RaftChecker
 from kvorum.sim.trace import Trace
 from kvorum.sim.wires import Wires
+from kvorum.telemetry.logging import FATAL, Logger
 
 if TYPE_CHECKING:
     from kvorum.sim.leasing import Holder

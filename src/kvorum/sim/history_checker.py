@@ -30,7 +30,6 @@ from typing import Any, Final, final
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
-from kvorum.apply.txn import for_lenient_members, parse_txn, refuse_lost_keys
 from kvorum.cluster.conf_changes import decode_steps
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import (
@@ -51,6 +50,7 @@ from kvorum.server import requests
 from kvorum.sim.entries import request_of
 from kvorum.sim.model import COMPACTED, FUTURE, Answer, Model
 from kvorum.sim.trace import ViolationError
+from kvorum.state.apply.txn import for_lenient_members, parse_txn, refuse_lost_keys
 
 FIELDS: Final = {
     "put": "put",

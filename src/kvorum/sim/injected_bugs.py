@@ -16,44 +16,45 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
 from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.queues import Queues
-from kvorum.apply import alarms, applier, auth, txn
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
-from kvorum.lease.lessor import Lessor
-from kvorum.logging import Logger
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.member import bootstrap
-from kvorum.migrate import force_new_cluster
-from kvorum.mvcc import index, store
-from kvorum.mvcc.backend import Backend
-from kvorum.mvcc.hash import HashKvJob, KeyHasher
-from kvorum.mvcc.store import Store
-from kvorum.mvcc.write import WriteTxn
-from kvorum.peer.client import PeerClient
+from kvorum.member.migrate import force_new_cluster
 from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
-from kvorum.request_ids import RequestIdGenerator
-from kvorum.server import propose, publish, reads
-from kvorum.server.background_jobs import BackgroundJobs, Hashes
-from kvorum.server.leases import Leases
+from kvorum.server import propose, publish
+from kvorum.server.leases.keeper import Leases
+from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
 from kvorum.server.node import Node
 from kvorum.server.propose import Proposals
-from kvorum.server.reads import LinearizableReads
+from kvorum.server.reads import linearizable as reads
+from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshot_transfer import SnapshotSink, SnapshotSource
-from kvorum.server.snapshots import Snapshots
+from kvorum.server.snapshots.local import Snapshots
+from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim import bug_patches, process
 from kvorum.sim import profile as profiles
 from kvorum.sim.bug_patches import Function
 from kvorum.sim.run import Verdict, run
-from kvorum.snapshot import export_bbolt
-from kvorum.v2.store.hub import WatcherHub
-from kvorum.wal.decoder import SegmentDecoder
-from kvorum.wal.wal import Wal
-from kvorum.watch import hub
-from kvorum.watch.hub import WatchHub
-from kvorum.watch.response import EventBatch
-from kvorum.watch.stream import WatchStream
+from kvorum.state.apply import alarms, applier, auth, txn
+from kvorum.state.lease.lessor import Lessor
+from kvorum.state.watch import hub
+from kvorum.state.watch.hub import WatchHub
+from kvorum.state.watch.response import EventBatch
+from kvorum.state.watch.stream import WatchStream
+from kvorum.storage.mvcc import index, store
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.mvcc.hash import HashKvJob, KeyHasher
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.write import WriteTxn
+from kvorum.storage.snapshot import export_bbolt
+from kvorum.storage.v2.hub import WatcherHub
+from kvorum.storage.wal.decoder import SegmentDecoder
+from kvorum.storage.wal.wal import Wal
+from kvorum.telemetry.logging import Logger
 
 
 @final

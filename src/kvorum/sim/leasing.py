@@ -11,12 +11,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.apply.alarms import CORRUPT
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from kvorum.server.node import Node
 from kvorum.sim.client import REFUSED, UNKNOWN, Answered, Outcome, SimulatedClient
 from kvorum.sim.trace import ViolationError
+from kvorum.state.apply.alarms import CORRUPT
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster

@@ -1,10 +1,10 @@
 """The machine of one member: a clock with drift, a disk that can lose data, and power that can fail.
 
-The log and the ``.snap`` files are on the disk of ``wal/memdisk.py``, the worst that POSIX allows: after a
-power cut, each sector that was not synced may or may not be there. The database is a real LMDB file in a
-temporary directory. LMDB promises that the last commit survives a crash, so a simulated crash closes the file
-without committing. Stalled and failed syncs are therefore simulated for the log only, and a commit of LMDB is
-never undone. A commit can fail (``fail_next_commit``).
+The log and the ``.snap`` files are on the disk of ``storage/wal/memdisk.py``, the worst that POSIX allows:
+after a power cut, each sector that was not synced may or may not be there. The database is a real LMDB file
+in a temporary directory. LMDB promises that the last commit survives a crash, so a simulated crash closes the
+file without committing. Stalled and failed syncs are therefore simulated for the log only, and a commit of
+LMDB is never undone. A commit can fail (``fail_next_commit``).
 
 A process can end in two ways. After a kill, its writes stay in the kernel's cache: the next process reads
 them, although a power cut could still destroy them. After a power cut, only synced data is certain to be
@@ -17,14 +17,14 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
-from kvorum.mvcc.backend import Backend
 from kvorum.raft.types import Entry, HardState
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.process import Process
-from kvorum.wal.memdisk import MemoryDisk
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.wal import Batch, Wal
-from kvorum.wal.writer import Done
+from kvorum.storage.mvcc.backend import Backend
+from kvorum.storage.wal.memdisk import MemoryDisk
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Batch, Wal
+from kvorum.storage.wal.writer import Done
 
 SEGMENT_BYTES: Final = 16 * 1024
 """Small, so that a run cuts many segments."""
@@ -202,7 +202,7 @@ class RecordingWal:
 
 @final
 class SimulatedWriter:
-    """Writes a batch at once and syncs it after the disk's delay (``wal/writer.py`` with the kernel's sync).
+    """Writes a batch at once and syncs it after the disk's delay (``storage/wal/writer.py``).
 
     ``durable`` receives what a finished sync made durable, before the member does.
     """

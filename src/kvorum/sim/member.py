@@ -12,18 +12,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, cast, final
 
-from kvorum.config import Config
+from kvorum.cluster.request_ids import RequestIdGenerator
+from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
 from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
-from kvorum.mvcc.store import Store
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
-from kvorum.request_ids import RequestIdGenerator
 from kvorum.server.node import Node, NodeOptions
 from kvorum.server.publish import Publisher
 from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshots import SnapshotOptions, Snapshots
-from kvorum.server.versions import LOCAL_VERSION
+from kvorum.server.snapshots.local import SnapshotOptions, Snapshots
+from kvorum.server.versions.cluster_version import LOCAL_VERSION
 from kvorum.sim import programs
 from kvorum.sim.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
 from kvorum.sim.memory import Memory, is_injected
@@ -39,8 +38,9 @@ from kvorum.sim.peers import MemberPeers, MessagePeers, StreamPeers
 from kvorum.sim.process import Process
 from kvorum.sim.services import ObservedIds, Services
 from kvorum.sim.trace import Trace, ViolationError
-from kvorum.wal.recovery import read_log
-from kvorum.watch.stream import WatchStream
+from kvorum.state.watch.stream import WatchStream
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.wal.recovery import read_log
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster

@@ -18,7 +18,8 @@ _PRODUCT: Final = os.path.dirname(kvorum.__file__) + os.sep
 _NOT_THE_MEMBER: Final = tuple(
     _PRODUCT + name
     for name in (
-        "wal/memdisk", "sim/history_checker", "sim/leasing", "sim/network", "sim/raft_invariants", "sim/v2",
+        "storage/wal/memdisk", "sim/history_checker",
+        "sim/leasing", "sim/network", "sim/raft_invariants", "sim/v2",
         "sim/watching",
     )
 )  # fmt: skip
@@ -48,7 +49,7 @@ class Memory:
         self._package = ""
 
     def fail_after(self, calls: int, package: str) -> None:
-        """Make a function of a package, such as "mvcc", fail after some more calls of such functions."""
+        """Make a function of a package, such as "raft", fail after some more calls of such functions."""
         self._calls_left = calls + 1
         self._package = _PRODUCT + package + os.sep
 

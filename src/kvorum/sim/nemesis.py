@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
 
 _PACKAGES: Final = (
-    "api", "apply", "auth", "cluster", "lease", "member", "mvcc", "peer", "raft", "server", "snapshot", "v2",
-    "wal", "watch",
+    "api", "state/apply", "state/auth", "cluster", "state/lease", "member", "storage/mvcc", "cluster/peer",
+    "raft", "server", "storage/snapshot", "storage/v2", "storage/wal", "state/watch",
 )  # fmt: skip
 """Where the memory can run out. A package is drawn first, because some have far more calls than others."""
 

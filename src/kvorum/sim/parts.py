@@ -7,22 +7,22 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.config import Config
-from kvorum.logging import ERROR, Logger
-from kvorum.mvcc.backend import BackendError
+from kvorum.config.settings import Config
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
 from kvorum.server.ready import MessageSender, StateMachine
-from kvorum.server.snapshot_transfer import SnapshotSink
-from kvorum.server.snapshots import LoadedState
+from kvorum.server.snapshots.local import LoadedState
+from kvorum.server.snapshots.transfer import SnapshotSink
 from kvorum.sim.machine import SimulatedMachine
 from kvorum.sim.memory import InjectedMemoryError
 from kvorum.sim.process import Process
 from kvorum.sim.trace import ViolationError
-from kvorum.snapshot.snap_file import Snapshotter
-from kvorum.wal import segments
-from kvorum.wal.errors import WalError
-from kvorum.wal.record import WalSnapshot
-from kvorum.wal.wal import Wal
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.snapshot.snap_file import Snapshotter
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.errors import WalError
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Wal
+from kvorum.telemetry.logging import ERROR, Logger
 
 DISK_ERRORS: Final = (OSError, BackendError, WalError)
 """Errors that a disk can cause. A member that gets one ends and starts again."""

@@ -1,14 +1,14 @@
 """How a member reaches the other members. Each run of the simulator uses one of two ways.
 
-``StreamPeers`` is the product's own transport (``member/cluster_services.py`` and all of ``peer/``): HTTP
-streams, POSTs and uploads over the connections of ``wires.py``. Messages are delayed or lost only as TCP
+``StreamPeers`` is the product's own transport (``member/cluster_services.py`` and all of ``cluster/peer/``):
+HTTP streams, POSTs and uploads over the connections of ``wires.py``. Messages are delayed or lost only as TCP
 connections delay or lose them.
 
 ``MessagePeers`` passes single messages to ``network.py``, which also duplicates and reorders them: Raft must
 tolerate more than TCP does. A snapshot travels the same way, together with its database, and may arrive
 twice.
 
-Both create and install snapshots with the real code (``server/snapshot_transfer.py``,
+Both create and install snapshots with the real code (``server/snapshots/transfer.py``,
 ``member/cluster_services.py``).
 """
 
@@ -19,26 +19,26 @@ from typing import TYPE_CHECKING, Final, Protocol, cast, final
 
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_version
+from kvorum.base.urls import Url
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.leader_transfer import LeaderTransfer
+from kvorum.cluster.peer.snapshots import with_snapshot
 from kvorum.cluster.reconfigure import PeerConnections
-from kvorum.config import Config
-from kvorum.lease.types import minimum_ttl
-from kvorum.logging import Logger
+from kvorum.config.settings import Config
 from kvorum.member.bootstrap import MemberParts
 from kvorum.member.cluster_services import ClusterServices, MemberTransport, PeerCallbacks
-from kvorum.mvcc.backend import BackendError
-from kvorum.mvcc.store import Store
-from kvorum.peer.snapshots import with_snapshot
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
-from kvorum.rpc.http1 import HttpServer
 from kvorum.server.node import Node
-from kvorum.server.snapshot_transfer import SnapshotSink, SnapshotSource
+from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim.handshakes import SimulatedTls
 from kvorum.sim.process import Process
-from kvorum.tls.dial import ClientTls
-from kvorum.urls import Url
+from kvorum.state.lease.types import minimum_ttl
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.store import Store
+from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
     from kvorum.sim.network import Network
@@ -206,7 +206,7 @@ class MessagePeers:
                 self._network.send(message)
 
     async def _send_snapshot(self, message: Message) -> None:
-        """Send a snapshot of the current state, and report the result to Raft (``peer/snapshots.py``)."""
+        """Send a current snapshot, and report the result to Raft (``cluster/peer/snapshots.py``)."""
         node, network = self.peering.node, self._network
         try:
             snapshot = await self.peering.open_snapshot(message.to)

@@ -16,7 +16,7 @@ from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
 
-from kvorum.out_of_memory import has_ended_callback
+from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.memory import Memory, is_injected
 

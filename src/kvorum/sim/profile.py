@@ -8,7 +8,7 @@ import random
 from dataclasses import dataclass, fields, replace
 from typing import Any, Final, final
 
-from kvorum import limits
+from kvorum.base import limits
 
 FAULTS: Final = (
     "kill", "stop", "power_cut", "blackout", "pause", "isolate", "split", "one_way", "bridge", "loss",

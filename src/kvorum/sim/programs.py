@@ -1,4 +1,4 @@
-"""The helper programs that a member starts (``snapshot/process.py``), run in the simulator's process.
+"""The helper programs that a member starts (``storage/snapshot/process.py``), run in the simulator's process.
 
 LMDB cannot open a database twice in one process. The export therefore reads a copy of the file. The copy
 holds what is committed at this moment, as another process would see it.
@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from typing import Final
 
-from kvorum.mvcc.backend import lock_path
-from kvorum.mvcc.lmdb_files import FileIdentity
-from kvorum.snapshot import child, compact_copy, export_bbolt, import_bbolt
+from kvorum.storage.mvcc.backend import lock_path
+from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.snapshot import child, compact_copy, export_bbolt, import_bbolt
 
 
 def run(arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
@@ -58,7 +58,7 @@ def _readable(path: str) -> Iterator[tuple[str, tuple[str, ...]]]:
 
 
 _PROGRAMS: Final[dict[str, Callable[[Sequence[str]], int]]] = {
-    "kvorum.snapshot.export_bbolt": _export,
-    "kvorum.snapshot.compact_copy": _compact,
-    "kvorum.snapshot.import_bbolt": import_bbolt.main,
+    "kvorum.storage.snapshot.export_bbolt": _export,
+    "kvorum.storage.snapshot.compact_copy": _compact,
+    "kvorum.storage.snapshot.import_bbolt": import_bbolt.main,
 }

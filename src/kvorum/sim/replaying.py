@@ -7,12 +7,12 @@ import os
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from kvorum.mvcc.store import Store
 from kvorum.raft.types import Entry
-from kvorum.server.replay import Replica, digest
+from kvorum.server.checks.replay import Replica, digest
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.parts import silent_log
 from kvorum.sim.trace import ViolationError
+from kvorum.storage.mvcc.store import Store
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster

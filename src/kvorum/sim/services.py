@@ -7,21 +7,21 @@ calls are served here. Watches use the hub directly (``watching.py``).
 from collections.abc import Callable, Hashable
 from typing import Final, cast, final
 
-from kvorum import limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.install import install_services
-from kvorum.callbacks import ERR_CALLBACK_FAILED
+from kvorum.base import limits
+from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
-from kvorum.logging import Logger
+from kvorum.net.grpc.call_counters import BIDI_STREAM
+from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
+from kvorum.net.grpc.server import GrpcServer, UnaryCall
+from kvorum.net.http2.streams import OPEN
 from kvorum.proto.wire import read_varint
-from kvorum.request_ids import RequestIdGenerator
-from kvorum.rpc.call_counters import BIDI_STREAM
-from kvorum.rpc.connection import StreamHandler, UnaryHandler
-from kvorum.rpc.grpc import GrpcServer, UnaryCall
-from kvorum.rpc.streams import OPEN
+from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
 from kvorum.sim.memory import InjectedMemoryError
+from kvorum.telemetry.logging import Logger
 
 Answer = Callable[[str, bytes], None]
 """Called with an error's text, or with an empty text and the response."""
@@ -69,7 +69,7 @@ class ObservedIds:
 
 @final
 class Call:
-    """A unary call as services see it (``rpc/unary_call.py``).
+    """A unary call as services see it (``net/grpc/unary_call.py``).
 
     It gets one response, or none after a cancellation.
     """

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Final
 
-from kvorum import limits
-from kvorum.apply import applier, kv, txn
-from kvorum.apply import range as ranges
-from kvorum.mvcc import scan, store, view, write
-from kvorum.server import snapshots
-from kvorum.v2.store import store as v2_store
+from kvorum.base import limits
+from kvorum.server.snapshots import local as snapshots
+from kvorum.state.apply import applier, kv, txn
+from kvorum.state.apply import range as ranges
+from kvorum.storage.mvcc import scan, store, view, write
+from kvorum.storage.v2 import store as v2_store
 
 _MODULES: Final = (limits, applier, kv, txn, ranges, scan, snapshots, store, view, write, v2_store)
 _SIZES: Final[dict[str, float]] = {

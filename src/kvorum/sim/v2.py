@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.sim.client import REFUSED, UNKNOWN, Answered, Connection, Outcome
 from kvorum.sim.linearizability import Step
-from kvorum.v2.store.errors import KEY_NOT_FOUND, V2Error
-from kvorum.v2.store.event import V2Event
-from kvorum.v2.store.request import V2Request
+from kvorum.storage.v2.errors import KEY_NOT_FOUND, V2Error
+from kvorum.storage.v2.event import V2Event
+from kvorum.storage.v2.request import V2Request
 
 if TYPE_CHECKING:
+    from kvorum.server.v2.store import Outcome as V2Outcome
     from kvorum.sim.cluster import SimulatedCluster
     from kvorum.sim.member import Running
-    from kvorum.v2.server import Outcome as V2Outcome
 
 PATIENCE_SECONDS: Final = 8.0
 TTL_NANOSECONDS: Final = 2_000_000_000

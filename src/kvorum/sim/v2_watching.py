@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final, final
 
 from kvorum.sim.client import Answered, Connection, Outcome
 from kvorum.sim.trace import ViolationError
-from kvorum.v2.store.errors import V2Error
-from kvorum.v2.store.hub import V2Watcher
-from kvorum.v2.store.request import V2Request
+from kvorum.storage.v2.errors import V2Error
+from kvorum.storage.v2.hub import V2Watcher
+from kvorum.storage.v2.request import V2Request
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster

@@ -16,7 +16,7 @@ from kvorum.proto.kv_pb2 import Event, KeyValue
 from kvorum.proto.rpc_pb2 import WatchCreateRequest, WatchResponse
 from kvorum.sim.model import COMPACTED, KeyChange, in_range, message_of
 from kvorum.sim.trace import ViolationError
-from kvorum.watch.stream import INVALID_WATCH_ID, WatchStream
+from kvorum.state.watch.stream import INVALID_WATCH_ID, WatchStream
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster

@@ -1,4 +1,4 @@
-"""TCP connections between members, for the real peer protocol (``peer/``).
+"""TCP connections between members, for the real peer protocol (``cluster/peer/``).
 
 Data arrives complete and in order, or the connection breaks. While a link is cut, nothing arrives. The data
 is kept and arrives late, as after a TCP retransmission. A killed process resets its connections. A machine
@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.sim.process import Process
 
 if TYPE_CHECKING:

@@ -22,9 +22,9 @@ from collections.abc import Callable, Collection, Iterable
 from ipaddress import ip_address
 from typing import Any, Final, Protocol, final
 
-from kvorum.golang import quote
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse, error_response
-from kvorum.urls import is_ip_address
+from kvorum.base.golang import quote
+from kvorum.base.urls import is_ip_address
+from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 
 ANY: Final = "*"
 

@@ -21,9 +21,9 @@ from collections.abc import Callable, Mapping
 from types import FrameType
 from typing import Final, final
 
-from kvorum.redaction import without_secrets
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import TEXT_PLAIN, HttpRequest, HttpResponse, error_response, parse_query
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse, error_response, parse_query
+from kvorum.telemetry.redaction import without_secrets
 
 PATH: Final = "/debug/pprof/"
 _JSON: Final = ("Content-Type", "application/json; charset=utf-8")

@@ -11,10 +11,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, Protocol, TypeAlias, final
 
 from kvorum.errors import EtcdError
-from kvorum.logging import Logger
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_router import Handler
-from kvorum.rpc.http1_types import NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse, error_response
+from kvorum.net.http1.router import Handler
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse, error_response
+from kvorum.telemetry.logging import Logger
 
 NOSPACE: Final = "NOSPACE"
 CORRUPT: Final = "CORRUPT"

@@ -1,8 +1,9 @@
 """HTTP requests from other members on the peer port: the member list, lease renewals, learner promotion.
 
-Raft's own messages are in ``peer/handlers.py``, and requests for the v2 tree in ``v2/recovery.py``. Answers
-carry no gRPC codes: the other member sees only an HTTP status and a text. Source: etcd ``etcdhttp/peer.go``,
-``server/lease/leasehttp/http.go``, ``corrupt.go`` (hashKVHandler), ``server.go`` (downgradeEnabledHandler).
+Raft's own messages are in ``cluster/peer/handlers.py``, and requests for the v2 tree in
+``server/v2/recovery.py``. Answers carry no gRPC codes: the other member sees only an HTTP status and a text.
+Source: etcd ``etcdhttp/peer.go``, ``server/lease/leasehttp/http.go``, ``corrupt.go`` (hashKVHandler),
+``server.go`` (downgradeEnabledHandler).
 """
 
 import json
@@ -12,7 +13,9 @@ from typing import Any, Final, final
 
 from google.protobuf.message import DecodeError
 
-from kvorum import failpoint, limits
+from kvorum.base import limits
+from kvorum.base.golang import MAX_UINT64, json_text
+from kvorum.base.steps import Steps
 from kvorum.cluster.forward import (
     LEASE_NOT_FOUND,
     NOT_CAUGHT_UP,
@@ -25,8 +28,8 @@ from kvorum.cluster.membership import MemberInfo
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.cluster.remote_lease_renewal import BATCH_PATH, GONE, INTERNAL_PATH, LEASES_PATH, RENEW_SINGLY
 from kvorum.errors import EtcdError
-from kvorum.golang import MAX_UINT64, json_text
-from kvorum.logging import Logger, hex_id
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
 from kvorum.proto.elements import has_more_fields
 from kvorum.proto.lease_pb2 import LeaseInternalRequest
 from kvorum.proto.rpc_pb2 import (
@@ -36,13 +39,12 @@ from kvorum.proto.rpc_pb2 import (
     LeaseKeepAliveResponse,
 )
 from kvorum.proto.wire import varint
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import APPLICATION_JSON, HttpRequest, HttpResponse, error_response
-from kvorum.server.leases import NotPrimaryError
+from kvorum.runtime import failpoint
+from kvorum.runtime.timers import pause
+from kvorum.server.leases.keeper import NotPrimaryError
+from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER
 from kvorum.server.node import Node
-from kvorum.server.peer_hashes import OTHER_CLUSTER
-from kvorum.steps import Steps
-from kvorum.timers import pause
+from kvorum.telemetry.logging import Logger, hex_id
 
 CANNOT_READ: Final = "error unmarshalling request"
 TOO_MANY_LEASES: Final = "too many leases in one request"
@@ -129,7 +131,7 @@ class PeerApi:
         """Answer ``/members/hashkv`` with a checksum of all keys up to the revision in the JSON body.
 
         Members compare these hashes, and raise an alarm if they differ. So a hash that may differ without a
-        fault is refused (``mvcc/hash.py``).
+        fault is refused (``storage/mvcc/hash.py``).
         """
         if request.header("X-Etcd-Cluster-ID") not in (None, "", self._cluster_header[1]):
             return error_response(412, OTHER_CLUSTER)

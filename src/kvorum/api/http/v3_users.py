@@ -5,10 +5,10 @@ from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.api.gate import Gate, TokenNotAppliedError
-from kvorum.auth.identity import Identity
 from kvorum.errors import ERR_AUTH_FAILED
-from kvorum.rpc.http1_types import HttpRequest
+from kvorum.net.http1.types import HttpRequest
 from kvorum.server.passwords import PasswordHasher
+from kvorum.state.auth.identity import Identity
 
 
 @final

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Protocol
 
 from kvorum import ETCD_VERSION
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse, json_response
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 
 _EXPOSITION = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 

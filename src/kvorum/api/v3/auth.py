@@ -15,23 +15,24 @@ from typing import Any, Final, TypeVar, final
 
 from google.protobuf.message import Message
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.service import Methods, V3Service, apply_request, known_fields, parse
-from kvorum.apply.auth import WANTS_TOKEN
-from kvorum.auth.coverage import is_valid_permission_range
-from kvorum.auth.store import ERR_NO_PASSWORD_USER, check_name
+from kvorum.base import limits
 from kvorum.errors import EtcdError
-from kvorum.logging import Logger
+from kvorum.net.grpc.connection import UnaryHandler
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
-from kvorum.rpc.connection import UnaryHandler
-from kvorum.rpc.grpc import UnaryCall
 from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
-from kvorum.server.versions import MIN_CLUSTER_VERSION, Version, parse_version
+from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
+from kvorum.state.apply.auth import WANTS_TOKEN
+from kvorum.state.auth.coverage import is_valid_permission_range
+from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, check_name
+from kvorum.telemetry.logging import Logger
 
 _SERVICE: Final = "/etcdserverpb.Auth/"
 _MAX_ROLE_BYTES: Final = 4 * 1024 * 1024

@@ -10,13 +10,14 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, final
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.v3.queues import QueueEntry
+from kvorum.base import limits
 from kvorum.errors import EtcdError
-from kvorum.rpc.connection import CallConnection
-from kvorum.rpc.grpc import StreamCall, UnaryCall
-from kvorum.rpc.streams import CLOSED
-from kvorum.rpc.turn_steps import TurnSteps
+from kvorum.net.grpc.connection import CallConnection
+from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.http2.streams import CLOSED
+from kvorum.runtime.turn_steps import TurnSteps
 
 _End = Callable[[EtcdError], None]
 """Ends a call with an error."""

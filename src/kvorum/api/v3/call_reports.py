@@ -14,11 +14,12 @@ from typing import Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum import limits
 from kvorum.api.v3.tracing import Traces
-from kvorum.duration import SECOND, Duration
+from kvorum.base import limits
+from kvorum.base.duration import SECOND, Duration
 from kvorum.errors import CODE_NAMES, OK
-from kvorum.logging import Logger
+from kvorum.net.grpc.call_counters import RpcCounters
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
     DeleteRangeRequest,
     DeleteRangeResponse,
@@ -28,11 +29,10 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from kvorum.rpc.call_counters import RpcCounters
-from kvorum.rpc.grpc import StreamCall, UnaryCall
-from kvorum.server.durations import Durations, log_slow_apply
 from kvorum.server.node import Node
-from kvorum.server.request_text import text_of
+from kvorum.server.observe.durations import Durations, log_slow_apply
+from kvorum.server.observe.request_text import text_of
+from kvorum.telemetry.logging import Logger
 
 _PARSED_BYTES: Final = 64 * 1024
 """Longest answer that is parsed for its counts."""

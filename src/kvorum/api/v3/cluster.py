@@ -16,6 +16,7 @@ from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.cluster.membership import MemberInfo
 from kvorum.cluster.reconfigure import Confirm, Reconfigure
 from kvorum.errors import EtcdError
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     Member,
     MemberAddRequest,
@@ -29,7 +30,6 @@ from kvorum.proto.rpc_pb2 import (
     MemberUpdateRequest,
     MemberUpdateResponse,
 )
-from kvorum.rpc.grpc import UnaryCall
 from kvorum.server.node import Node
 
 Change: TypeAlias = Callable[[Reconfigure, Any, "_Caller"], Awaitable[Message]]

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final, final
 from weakref import WeakValueDictionary
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
 from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership, Subscription
@@ -23,8 +23,10 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
-from kvorum.apply.range import mod_revision_of
+from kvorum.base import limits
+from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from kvorum.proto.v3election_pb2 import (
     CampaignRequest,
@@ -35,10 +37,9 @@ from kvorum.proto.v3election_pb2 import (
     ResignRequest,
 )
 from kvorum.proto.wire import delimited, varint
-from kvorum.rpc.grpc import StreamCall, UnaryCall
+from kvorum.runtime.turn_queue import TurnQueue
 from kvorum.server.node import Node
-from kvorum.steps import Steps
-from kvorum.turn_queue import TurnQueue
+from kvorum.state.apply.range import mod_revision_of
 
 ERR_MISSING_LEADER_KEY: Final = known_error(errors.UNKNOWN, '"leader" field must be provided')
 ERR_NOT_LEADER: Final = known_error(errors.UNKNOWN, "election: not leader")

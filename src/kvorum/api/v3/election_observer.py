@@ -16,9 +16,9 @@ from collections.abc import Callable
 from typing import Final, final
 from weakref import WeakValueDictionary
 
-from kvorum import limits
-from kvorum.apply.range import key_of, mod_revision_of
+from kvorum.base import limits
 from kvorum.server.key_observers import KeyObserver, KeyObservers
+from kvorum.state.apply.range import key_of, mod_revision_of
 
 UNSURE: Final = 0
 VACANT: Final = 1

@@ -6,11 +6,11 @@ from typing import Final, final
 from kvorum.api.gate import INSPECT
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods
+from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.small_requests import parse_small
 from kvorum.proto import inspect_pb2 as pb
-from kvorum.rpc.grpc import StreamCall, UnaryCall
-from kvorum.rpc.small_requests import parse_small
-from kvorum.server.raft_trace import RaftTracer
-from kvorum.server.recent import RecentPast
+from kvorum.server.observe.raft_trace import RaftTracer
+from kvorum.server.observe.recent import RecentPast
 
 
 @final

@@ -16,11 +16,11 @@ from kvorum.api.v3.request_checks import CheckedMethods
 from kvorum.api.v3.watch import WatchService
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.reconfigure import Reconfigure
-from kvorum.logging import Logger
-from kvorum.rpc.grpc import GrpcServer
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
-from kvorum.server.snapshot_transfer import SnapshotSource
+from kvorum.server.snapshots.transfer import SnapshotSource
+from kvorum.telemetry.logging import Logger
 
 
 def install_services(

@@ -6,11 +6,11 @@ so it cannot count that value. Thousands of waiting puts could fill the disks of
 
 from typing import Final, final
 
-from kvorum.apply.applier import Result
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
+from kvorum.state.apply.applier import Result
 
 _ALLOWED_BYTES: Final = 1 << 30
 """What the waiting puts may add if each keeps a value of the largest size, unless the quota is larger."""

@@ -7,19 +7,16 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar, final
 
-from kvorum import errors, failpoint, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
 from kvorum.api.v3.kept_values import ValueKeepingPuts
 from kvorum.api.v3.service import Methods, V3Service, known_fields, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
-from kvorum.apply import range as ranges
-from kvorum.apply import txn
-from kvorum.apply.alarms import cost_of_put
-from kvorum.apply.applier import Result
-from kvorum.apply.txn import ParsedTxn, parse_txn
-from kvorum.auth.store import LENIENT_VERSIONS
+from kvorum.base import limits
+from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -28,10 +25,15 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
 )
 from kvorum.proto.wire import varint
-from kvorum.rpc.grpc import StreamCall, UnaryCall
+from kvorum.runtime import failpoint
 from kvorum.server import requests
 from kvorum.server.node import Node
-from kvorum.steps import Steps
+from kvorum.state.apply import range as ranges
+from kvorum.state.apply import txn
+from kvorum.state.apply.alarms import cost_of_put
+from kvorum.state.apply.applier import Result
+from kvorum.state.apply.txn import ParsedTxn, parse_txn
+from kvorum.state.auth.store import LENIENT_VERSIONS
 
 T = TypeVar("T")
 

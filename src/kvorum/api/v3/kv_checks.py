@@ -10,9 +10,9 @@ from itertools import accumulate
 from typing import Any, Final
 
 from kvorum import errors
-from kvorum.apply.txn import DELETE_RANGE, PUT, RANGE, TXN, Operation, ParsedTxn
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
+from kvorum.state.apply.txn import DELETE_RANGE, PUT, RANGE, TXN, Operation, ParsedTxn
 
 _SORT_ORDERS = frozenset(RangeRequest.SortOrder.values())
 _SORT_TARGETS = frozenset(RangeRequest.SortTarget.values())

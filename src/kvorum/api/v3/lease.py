@@ -14,11 +14,11 @@ from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
-from kvorum.apply.alarms import LEASE_COST_BYTES
-from kvorum.apply.range import STEP_KEYS, Sorter
+from kvorum.base.keyset import number_of
+from kvorum.base.steps import Steps
 from kvorum.cluster.remote_lease_renewal import LEASE_NOT_FOUND_TTL
 from kvorum.errors import EtcdError
-from kvorum.keyset import number_of
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
@@ -28,10 +28,10 @@ from kvorum.proto.rpc_pb2 import (
     LeaseTimeToLiveResponse,
 )
 from kvorum.proto.wire import delimited, varint
-from kvorum.rpc.grpc import StreamCall, UnaryCall
 from kvorum.server import requests
 from kvorum.server.node import Node
-from kvorum.steps import Steps
+from kvorum.state.apply.alarms import LEASE_COST_BYTES
+from kvorum.state.apply.range import STEP_KEYS, Sorter
 
 # LeaseKeepAliveResponse: ID = 2, TTL = 3. LeaseLeasesResponse: leases = 2; LeaseStatus: ID = 1.
 _ID_TAG: Final = b"\x10"

@@ -11,15 +11,13 @@ from copy import copy
 from functools import partial
 from typing import Final, TypeVar, final
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
-from kvorum.apply import range as ranges
-from kvorum.apply.alarms import LEASE_COST_BYTES
-from kvorum.apply.applier import Result
-from kvorum.apply.txn import parse_txn
-from kvorum.callbacks import settle
-from kvorum.key_range import prefix_end
+from kvorum.base import limits
+from kvorum.base.key_range import prefix_end
+from kvorum.base.steps import Steps
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
     Compare,
     DeleteRangeRequest,
@@ -30,12 +28,15 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from kvorum.rpc.grpc import StreamCall, UnaryCall
+from kvorum.runtime.callbacks import settle
+from kvorum.runtime.turn_queue import TurnQueue
 from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
-from kvorum.steps import Steps
-from kvorum.turn_queue import TurnQueue
+from kvorum.state.apply import range as ranges
+from kvorum.state.apply.alarms import LEASE_COST_BYTES
+from kvorum.state.apply.applier import Result
+from kvorum.state.apply.txn import parse_txn
 
 T = TypeVar("T")
 

@@ -20,13 +20,13 @@ from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
 from kvorum.api.v3.local_client import created_at, get, put
 from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, V3Service, parse
-from kvorum.apply.applier import Result
 from kvorum.errors import EtcdError, known_error
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, TxnRequest
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
-from kvorum.rpc.grpc import UnaryCall
 from kvorum.server import requests
 from kvorum.server.node import Node
+from kvorum.state.apply.applier import Result
 
 ERR_SESSION_EXPIRED: Final = known_error(errors.UNKNOWN, "mutex: session is expired")
 

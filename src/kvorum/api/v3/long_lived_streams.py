@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final, Protocol, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED
-from kvorum.rpc.grpc import StreamCall, UnaryCall
-from kvorum.timers import Timers
-from kvorum.turn_queue import TurnQueue
+from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.runtime.timers import Timers
+from kvorum.runtime.turn_queue import TurnQueue
 
 LEADER_METADATA: Final = "hasleader"
 LEADER_REQUIRED: Final = "true"

@@ -8,14 +8,15 @@ import hashlib
 from functools import partial
 from typing import Final, final
 
-from kvorum import ETCD_VERSION, errors, limits
+from kvorum import ETCD_VERSION, errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.request_checks import SNAPSHOT
 from kvorum.api.v3.service import Methods, V3Service, parse
-from kvorum.apply.alarms import NONE, name_of
+from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.errors import RESOURCE_EXHAUSTED, UNKNOWN, EtcdError
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
     AlarmRequest,
     AlarmType,
@@ -35,11 +36,11 @@ from kvorum.proto.rpc_pb2 import (
     StatusRequest,
     StatusResponse,
 )
-from kvorum.rpc.grpc import StreamCall, UnaryCall
 from kvorum.server import requests
-from kvorum.server.downgrade import Downgrade
 from kvorum.server.node import Node
-from kvorum.server.snapshot_transfer import SnapshotSource, TransferError
+from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
+from kvorum.server.versions.downgrade import Downgrade
+from kvorum.state.apply.alarms import NONE, name_of
 
 _KNOWN_ALARMS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Cluster versions with members of etcd 3.5, which panic at an alarm of an unknown type, at every start.

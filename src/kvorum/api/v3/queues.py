@@ -19,13 +19,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, final
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.v3.local_client import CreatedKey, LocalClient, created_at, put_at
-from kvorum.apply.applier import Result
-from kvorum.apply.range import create_revision_of, mod_revision_of
+from kvorum.base import limits
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
-from kvorum.rpc.grpc import UnaryCall
+from kvorum.state.apply.applier import Result
+from kvorum.state.apply.range import create_revision_of, mod_revision_of
 
 _NOT_APPLIED: Final = (
     errors.ERR_AUTH_OLD_REVISION,

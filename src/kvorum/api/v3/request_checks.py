@@ -22,10 +22,10 @@ from kvorum.errors import (
     ERR_NOT_SUPPORTED_FOR_LEARNER,
     EtcdError,
 )
+from kvorum.net.grpc.call_counters import BIDI_STREAM
+from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
+from kvorum.net.grpc.server import GrpcServer, StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.rpc.call_counters import BIDI_STREAM
-from kvorum.rpc.connection import StreamHandler, UnaryHandler
-from kvorum.rpc.grpc import GrpcServer, StreamCall, UnaryCall
 
 RANGE: Final = "/etcdserverpb.KV/Range"
 STATUS: Final = "/etcdserverpb.Maintenance/Status"

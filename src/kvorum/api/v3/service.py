@@ -7,17 +7,18 @@ from typing import Final, Protocol, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum import errors, limits
+from kvorum import errors
 from kvorum.api.gate import Gate
-from kvorum.apply.applier import Result
+from kvorum.base import limits
 from kvorum.errors import EtcdError, KnownError
+from kvorum.net.grpc.call_counters import BIDI_STREAM
+from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
+from kvorum.net.grpc.server import UnaryCall, unreadable_message
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
-from kvorum.rpc.call_counters import BIDI_STREAM
-from kvorum.rpc.connection import StreamHandler, UnaryHandler
-from kvorum.rpc.grpc import UnaryCall, unreadable_message
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
+from kvorum.state.apply.applier import Result
 
 M = TypeVar("M", bound=Message)
 Propose = Callable[[int, bytes, Done, object, bytes], None]

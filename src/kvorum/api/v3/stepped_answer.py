@@ -1,13 +1,13 @@
-"""Answers that are computed in steps, because they may read very many keys (``server/long_reads.py``)."""
+"""Answers computed in steps, because they may read very many keys (``server/reads/long_reads.py``)."""
 
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.apply.range import StoreReplacedError
+from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
-from kvorum.rpc.grpc import UnaryCall
-from kvorum.server.long_reads import LongReads
-from kvorum.steps import Steps
+from kvorum.net.grpc.server import UnaryCall
+from kvorum.server.reads.long_reads import LongReads
+from kvorum.state.apply.range import StoreReplacedError
 
 Pieces = list[bytes]
 

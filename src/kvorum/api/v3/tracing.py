@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum import limits
-from kvorum.duration import SECOND
+from kvorum.base import limits
+from kvorum.base.duration import SECOND
 from kvorum.errors import (
     DATA_LOSS,
     DEADLINE_EXCEEDED,
@@ -29,8 +29,8 @@ from kvorum.errors import (
     UNIMPLEMENTED,
     UNKNOWN,
 )
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.rpc.grpc import StreamCall, UnaryCall
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider

@@ -18,16 +18,17 @@ from functools import partial
 from itertools import islice
 from typing import Final, final
 
-from kvorum import failpoint, limits
 from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
+from kvorum.base import limits
 from kvorum.errors import INTERNAL, UNAVAILABLE
+from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import WatchRequest
-from kvorum.rpc.grpc import StreamCall
+from kvorum.runtime import failpoint
 from kvorum.server.node import Node
-from kvorum.watch.response import LongResponse
-from kvorum.watch.stream import WatchStream
+from kvorum.state.watch.response import LongResponse
+from kvorum.state.watch.stream import WatchStream
 
 _WRITES_OF_A_CONNECTION: Final = 10
 """Sending the responses of one more connection takes as long as writing so many responses."""

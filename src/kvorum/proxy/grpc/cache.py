@@ -22,7 +22,7 @@ from typing import Final, final
 
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.limits import PROXY_CACHE_BYTES, PROXY_CACHE_ENTRIES, PROXY_CACHE_OVERHEAD_BYTES
-from kvorum.watch.intervals import IntervalTree
+from kvorum.state.watch.intervals import IntervalTree
 
 ANSWER_SECONDS: Final = 10.0
 """How long a response is used (etcd: no bound)."""

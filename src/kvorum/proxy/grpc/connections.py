@@ -5,20 +5,20 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final, final
 
-from kvorum.changing_files import FileSource
+from kvorum.base.duration import Duration
 from kvorum.client.address import parse_address
 from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import KEEPALIVE_SECONDS, KEEPALIVE_TIMEOUT_SECONDS
-from kvorum.duration import Duration
-from kvorum.flags import Value
-from kvorum.logging import Logger
-from kvorum.tls.certificate import Certificate
-from kvorum.tls.contexts import check_pairs, client_context
-from kvorum.tls.dial import ClientTls
-from kvorum.tls.files import read_certificates
-from kvorum.tls.handshake_queue import ServerTls
-from kvorum.tls.info import TlsError, TlsInfo
+from kvorum.config.flags import Value
+from kvorum.net.tls.certificate import Certificate
+from kvorum.net.tls.contexts import check_pairs, client_context
+from kvorum.net.tls.dial import ClientTls
+from kvorum.net.tls.files import read_certificates
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsError, TlsInfo
+from kvorum.runtime.system.changing_files import FileSource
+from kvorum.telemetry.logging import Logger
 
 
 @final

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from kvorum.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
+from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 
 _MAX_INT32: Final = 2**31 - 1
 

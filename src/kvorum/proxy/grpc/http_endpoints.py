@@ -11,16 +11,16 @@ from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.client.channel import MemberPool
+from kvorum.cluster.peer.client import PeerClient
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_PERMISSION_DENIED, EtcdError
-from kvorum.metrics import Metrics, bind_calls, bind_process
-from kvorum.peer.client import PeerClient
+from kvorum.net.grpc.call_counters import RpcCounters
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.leader import WATCH
 from kvorum.proxy.grpc.upstream import Upstream
 from kvorum.proxy.metrics import GrpcProxyMetrics
-from kvorum.rpc.call_counters import RpcCounters
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.http1_types import HttpRequest, HttpResponse, error_response
+from kvorum.telemetry.metrics import Metrics, bind_calls, bind_process
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _KEY: Final = b"a"

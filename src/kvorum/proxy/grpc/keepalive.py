@@ -16,14 +16,14 @@ from typing import Final, final
 
 from kvorum.client.calls import ClientStream as MemberStream
 from kvorum.errors import ERR_USER_EMPTY, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.net.grpc.connection import StreamHandler
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.kv import parsed
 from kvorum.proxy.grpc.leader import Leader
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream
 from kvorum.proxy.limits import PROXY_RENEWAL_SHARE_SECONDS, PROXY_RENEWALS, PROXY_STREAM_RETRY_SECONDS
-from kvorum.rpc.connection import StreamHandler
-from kvorum.rpc.stream_call import StreamCall
 
 METHOD: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 

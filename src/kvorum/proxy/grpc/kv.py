@@ -11,8 +11,9 @@ from typing import Final, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.errors import ERR_COMPACTED, ERR_EMPTY_KEY, ERR_TOO_MANY_OPS
+from kvorum.net.grpc.messages import unreadable_message
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.wire import read_varint
@@ -21,7 +22,6 @@ from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.upstream import CREDENTIALS, Metadata, Upstream
 from kvorum.proxy.metrics import GrpcProxyMetrics
-from kvorum.rpc.messages import unreadable_message
 
 _EVERY_KEY: Final = (b"", b"\0")
 M = TypeVar("M", bound=Message)

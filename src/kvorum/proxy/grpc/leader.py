@@ -12,10 +12,10 @@ from typing import Final, final
 
 from kvorum.client.errors import UnavailableError
 from kvorum.errors import ERR_NO_LEADER, EtcdError
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.upstream import HAS_LEADER, Upstream
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS
-from kvorum.rpc.stream_call import StreamCall
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 _NEVER: Final = 2**63 - 3

@@ -25,10 +25,9 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, TypeAlias, final
 
-from kvorum import limits
+from kvorum.base import limits
+from kvorum.base.key_range import prefix_end
 from kvorum.errors import ERR_TIMEOUT, ERR_TOO_MANY_OPS, EtcdError
-from kvorum.key_range import prefix_end
-from kvorum.logging import Logger
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.kv_pb2 import Event, KeyValue
@@ -47,6 +46,7 @@ from kvorum.proxy.limits import (
     PROXY_LEASING_WAIT_SECONDS,
     PROXY_STREAM_RETRY_SECONDS,
 )
+from kvorum.telemetry.logging import Logger
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
 _REVOKE: Final = b"REVOKE"

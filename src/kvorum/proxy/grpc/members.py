@@ -11,15 +11,15 @@ import json
 import socket
 from typing import Final, final
 
+from kvorum.base.key_range import prefix_end
 from kvorum.errors import EtcdError
-from kvorum.key_range import prefix_end
-from kvorum.logging import Logger
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import SendRequest
 from kvorum.proxy.grpc.proxy_lease import ProxyLease
 from kvorum.proxy.grpc.upstream import Metadata, Upstream
 from kvorum.proxy.limits import PROXY_PEERS
+from kvorum.telemetry.logging import Logger
 
 _CALL_SECONDS: Final = 5.0
 

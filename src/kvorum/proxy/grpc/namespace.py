@@ -7,7 +7,7 @@ behaviour: etcd ``client/v3/namespace``.
 from collections.abc import Iterable
 from typing import Final, final
 
-from kvorum.key_range import prefix_end
+from kvorum.base.key_range import prefix_end
 from kvorum.proto import kv_pb2, rpc_pb2
 
 _FROM_KEY: Final = b"\0"

@@ -10,15 +10,15 @@ import functools
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.client.calls import ClientStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
+from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
+from kvorum.net.grpc.messages import StatusError
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.limits import PROXY_CALLS
-from kvorum.rpc.connection import StreamHandler, UnaryHandler
-from kvorum.rpc.messages import StatusError
-from kvorum.rpc.stream_call import StreamCall
-from kvorum.rpc.unary_call import UnaryCall
 
 SendRequest: TypeAlias = Callable[[bytes], Awaitable[bytes]]
 """Sends a request to a member on behalf of one call. Raises EtcdError."""

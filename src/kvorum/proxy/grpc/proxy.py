@@ -10,12 +10,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, final
 
+from kvorum.base.duration import Duration
+from kvorum.base.urls import Url, parse_url
 from kvorum.client.channel import MemberPool
-from kvorum.duration import Duration
+from kvorum.cluster.peer.client import PeerClient
+from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
-from kvorum.flags import Value
-from kvorum.logging import Logger
-from kvorum.peer.client import PeerClient
+from kvorum.net.grpc.server import GrpcOptions, GrpcServer, StreamCall, UnaryCall
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.listener import Listener
+from kvorum.net.sockets import ListenError
+from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proxy.endpoints import EndpointError, SrvDiscovery, discover
 from kvorum.proxy.grpc.connections import MemberTls, connection_options, pool_to_self
@@ -34,15 +40,9 @@ from kvorum.proxy.grpc.watching import WatchProxy
 from kvorum.proxy.limits import PROXY_GRACE_SECONDS, PROXY_REQUEST_BYTES, PROXY_SYNC_SECONDS
 from kvorum.proxy.metrics import GrpcProxyMetrics
 from kvorum.proxy.security import own_certificate
-from kvorum.redaction import without_credentials
-from kvorum.rpc.grpc import GrpcOptions, GrpcServer, StreamCall, UnaryCall
-from kvorum.rpc.http1 import HttpServer
-from kvorum.rpc.listener import Listener
-from kvorum.rpc.sockets import ListenError
-from kvorum.systemd import notify_ready
-from kvorum.tls.handshake_queue import ServerTls
-from kvorum.tls.info import TlsError, TlsInfo
-from kvorum.urls import Url, parse_url
+from kvorum.runtime.system.systemd import notify_ready
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.redaction import without_credentials
 
 _MEMBER_LIST: Final = "/etcdserverpb.Cluster/MemberList"
 

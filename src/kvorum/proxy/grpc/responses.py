@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final, final
 
-from kvorum import limits
+from kvorum.base import limits
 from kvorum.proto import kv_pb2, rpc_pb2
 from kvorum.proto.wire import varint
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher

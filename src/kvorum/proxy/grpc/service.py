@@ -6,6 +6,7 @@ request was certainly not sent. Source of behaviour: etcd ``server/proxy/grpcpro
 
 from typing import Final
 
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.proto import rpc_pb2
 from kvorum.proxy.grpc.keepalive import KeepAlive
 from kvorum.proxy.grpc.kv import KvProxy, parsed
@@ -15,7 +16,6 @@ from kvorum.proxy.grpc.namespace import Namespace
 from kvorum.proxy.grpc.passthrough import MethodWrapper, Passthrough, SendRequest
 from kvorum.proxy.grpc.upstream import Metadata
 from kvorum.proxy.grpc.watching import WatchProxy
-from kvorum.rpc.grpc import GrpcServer
 
 _SERVER_STREAM: Final = "server_stream"
 

@@ -17,7 +17,7 @@ from kvorum.client.channel import MemberPool
 from kvorum.client.connection import ConnectionOptions
 from kvorum.client.limits import MESSAGE_BYTES
 from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE, EtcdError
-from kvorum.rpc.frames import encode_fields
+from kvorum.net.http2.frames import encode_fields
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 

@@ -21,6 +21,7 @@ member's answer could contain a newer revision, whose events are still on their 
 import asyncio
 from typing import Final, final
 
+from kvorum.base.limits import MAX_REQUEST_ELEMENTS
 from kvorum.errors import (
     ERR_AUTH_OLD_REVISION,
     ERR_COMPACTED,
@@ -30,7 +31,7 @@ from kvorum.errors import (
     UNAVAILABLE,
     EtcdError,
 )
-from kvorum.limits import MAX_REQUEST_ELEMENTS
+from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.proto import rpc_pb2
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proxy.grpc.cache import Cache
@@ -43,7 +44,6 @@ from kvorum.proxy.grpc.upstream_watches import UpstreamWatches
 from kvorum.proxy.grpc.watch_broadcast import ClientWatcher, WatchBroadcast, WatchBroadcasts
 from kvorum.proxy.limits import PROXY_STREAM_RETRY_SECONDS, PROXY_STREAM_WATCHERS
 from kvorum.proxy.metrics import GrpcProxyMetrics
-from kvorum.rpc.stream_call import StreamCall
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _INVALID_ID: Final = -1

@@ -8,7 +8,7 @@ import { ChangeDialog } from "./dialog.js";
 
 /** A string of Chromium has at most 512 MiB. */
 const MAX_FILE_BYTES = 500 * 1024 * 1024;
-/** The part of the file in one call of the preview: IMPORTED_KEYS in limits.py, and far below CALL_BYTES. */
+/** The part of the file in one call of the preview: IMPORTED_KEYS in base/limits.py, and far below CALL_BYTES. */
 const PART_KEYS = 4096;
 const PART_BYTES = 4 * 1024 * 1024;
 

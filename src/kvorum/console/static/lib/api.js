@@ -6,7 +6,7 @@ const ACCESS_KEY = "kvorum-access-key";
 /** The name of the chosen cluster, or empty for the first one. Another choice loads the page again. */
 export const CLUSTER = new URLSearchParams(location.search).get("cluster") ?? "";
 const LOGIN = `kvorum-login${CLUSTER}`;
-/** The silence after which a stream has failed: three times SIGN_OF_LIFE_SECONDS of limits.py. */
+/** The silence after which a stream has failed: three times SIGN_OF_LIFE_SECONDS of base/limits.py. */
 const SILENT_MS = 15_000;
 
 /** A failed call. `kind` is a key of `texts.errors`. */

@@ -4,7 +4,7 @@ import { fromText, parseHex, parseKey } from "../lib/bytes.js";
 import { button, codeInput, field, fill, h, select } from "../lib/dom.js";
 import { texts } from "../texts/transaction.js";
 
-/** TRANSACTION_ROWS and TRANSACTION_KEYS of limits.py. */
+/** TRANSACTION_ROWS and TRANSACTION_KEYS of base/limits.py. */
 const [MAX_ROWS, MAX_KEYS] = [128, 100];
 
 /** Return all controls that a row can have, with their labels. */

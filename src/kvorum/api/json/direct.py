@@ -1,0 +1,145 @@
+"""Calls with one answer, made on the gRPC server without HTTP/2.
+
+Each is a ``UnaryCall`` of the server, so that the same checks, limits and counters apply as to any client's
+call. Only the engine below it is different: it hands the answer to the gateway.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, Final, TypeAlias, cast, final
+from urllib.parse import unquote
+
+from kvorum.api.json.loopback import TOO_LARGE, Metadata
+from kvorum.base.limits import MAX_HEADER_LIST_BYTES
+from kvorum.base.urls import format_remote_address
+from kvorum.errors import OK, RESOURCE_EXHAUSTED
+from kvorum.net.grpc.connection import NO_DEADLINE, CallConnection, CallEngine, CallPlan
+from kvorum.net.grpc.messages import check_prefix
+from kvorum.net.grpc.server import GrpcServer, StatusError, StreamCall, UnaryCall
+from kvorum.net.http2 import frames
+from kvorum.net.http2.header_blocks import ENTRY_OVERHEAD, HeaderDecoder
+from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
+
+OnEnd: TypeAlias = Callable[[int, str, list[bytes]], None]
+"""Gets the status code, the error text and the answer in pieces."""
+
+
+def prepare(server: GrpcServer, path: str, metadata: Metadata) -> Request:
+    """Return the request for "/service/method". It serves any number of calls.
+
+    Raises:
+        StatusError: the metadata is too large.
+    """
+    if sum(len(name) + len(value) + ENTRY_OVERHEAD for name, value in metadata) > MAX_HEADER_LIST_BYTES:
+        raise StatusError(RESOURCE_EXHAUSTED, TOO_LARGE)
+    fields = [("content-type", "application/grpc"), *metadata]
+    request = Request("POST", "http", path, "localhost", fields, NO_CONTENT_LENGTH)
+    request.plan = server.methods.plan(request)
+    return request
+
+
+@lru_cache(maxsize=256)
+def _status_of(block: bytes) -> tuple[int, str]:
+    """Return the code and the text in a header block of the server."""
+    fields = {field.name: field.value for field in HeaderDecoder(MAX_HEADER_LIST_BYTES).decode(block) or ()}
+    return int(fields["grpc-status"]), unquote(fields.get("grpc-message", ""))
+
+
+@final
+class _Answers:
+    """What a ``UnaryCall`` uses of an HTTP/2 engine. One answer at a time never causes congestion."""
+
+    congested = False
+    peer_header_list = frames.MAX_WINDOW
+    send_budget = 1
+    unsent = 0
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.streams: dict[int, UnaryCall] = {}
+
+    def respond(self, call: UnaryCall, message: bytes) -> None:
+        cast("DirectConnection", call.connection).ended(OK, "", [message])
+
+    def respond_in_pieces(self, call: UnaryCall, pieces: list[bytes], _length: int) -> None:
+        cast("DirectConnection", call.connection).ended(OK, "", pieces)
+
+    def send_trailers(self, call: UnaryCall, block: bytes) -> None:
+        cast("DirectConnection", call.connection).ended(*_status_of(block), [])
+
+
+@final
+class DirectConnection(CallConnection):
+    """The calls of one HTTP/1.1 client, which has one at a time.
+
+    Args:
+        server: the gRPC server.
+        client_info: returns what the client's transport knows. Its certificate does not count, as in etcd.
+    """
+
+    __slots__ = ("_answers", "_call", "_client_info", "_loop", "_on_end", "_server", "_timer")
+
+    def __init__(self, server: GrpcServer, client_info: Callable[[str], Any]) -> None:
+        super().__init__(server.call_counters, server.options.max_message_bytes)
+        self.peer = format_remote_address(client_info("peername"))
+        self.flush_pending = True  # there is nothing to flush
+        self._answers: Final = _Answers()
+        self.engine = cast("CallEngine", self._answers)
+        self._server: Final = server
+        self._client_info: Final = client_info
+        self._loop: Final = asyncio.get_running_loop()
+        self._call: UnaryCall | None = None
+        self._on_end: OnEnd | None = None
+        self._timer: asyncio.TimerHandle | None = None
+
+    def begin(self, request: Request, message: bytes, on_end: OnEnd) -> None:
+        """Begin a call. ``on_end`` is called in a later turn of the loop, unless `cancel` is called."""
+        self._answers.now = now = self._loop.time()
+        self._on_end = on_end
+        self._call = call = UnaryCall(1, request, 0, self)
+        plan: CallPlan = request.plan
+        if plan.unary_handler is None:
+            call.opened()
+            return
+        if plan.timeout < NO_DEADLINE:
+            call.deadline = now + plan.timeout
+            self._timer = self._loop.call_at(call.deadline, call.expire)
+        try:
+            check_prefix(0, len(message), "", self.max_message_bytes)
+        except StatusError as error:
+            call.refuse(error.code, error.message)
+        else:
+            call.run(message)
+
+    def cancel(self) -> None:
+        """End the call, because the client is gone."""
+        call = self._call
+        self._forget()
+        if call is not None:
+            call.aborted(frames.CANCEL)
+
+    def ended(self, code: int, text: str, pieces: list[bytes]) -> None:
+        """Pass on the answer, but not in the middle of the server's work."""
+        if self._on_end is not None:
+            self._loop.call_soon(self._on_end, code, text, pieces)
+        self._forget()
+
+    def _forget(self) -> None:
+        self._call = self._on_end = None
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    # --- what calls use -----------------------------------------------------------------------------------
+
+    def flush_soon(self) -> None:
+        """Do nothing: answers are passed on at once."""
+
+    def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
+        """Log an unexpected exception of a handler."""
+        self._server.logger.error("handler failed", exc_info=error, extra={"method": call.method})
+
+    def extra_info(self, name: str) -> Any:
+        """Return the client's address."""
+        return self._client_info(name) if name in ("peername", "sockname") else None

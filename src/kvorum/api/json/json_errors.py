@@ -1,0 +1,36 @@
+"""gRPC errors as JSON.
+
+The body has the fields of grpc-gateway's first version, which etcd 3.5 uses, and those of the second one.
+"""
+
+import json
+from typing import Final
+
+from kvorum import errors
+from kvorum.net.http1.types import APPLICATION_JSON, HttpResponse
+
+_HTTP_STATUS: Final = {
+    errors.CANCELLED: 499, errors.INVALID_ARGUMENT: 400, errors.DEADLINE_EXCEEDED: 504,
+    errors.NOT_FOUND: 404, errors.ALREADY_EXISTS: 409, errors.PERMISSION_DENIED: 403,
+    errors.UNAUTHENTICATED: 401, errors.RESOURCE_EXHAUSTED: 429, errors.FAILED_PRECONDITION: 400,
+    errors.ABORTED: 409, errors.OUT_OF_RANGE: 400, errors.UNIMPLEMENTED: 501, errors.UNAVAILABLE: 503,
+}  # fmt: skip
+"""HTTP status by gRPC code; 500 for the others."""
+
+
+def error_body(code: int, message: str) -> dict[str, object]:
+    """Return the JSON object of an error."""
+    return {"error": message, "code": code, "message": message, "details": []}
+
+
+def error_text(code: int, message: str) -> bytes:
+    """Return that object as text."""
+    return json.dumps(error_body(code, message), separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def error_response(code: int, message: str) -> HttpResponse:
+    """Return an error response."""
+    headers: tuple[tuple[str, str], ...] = (APPLICATION_JSON,)
+    if code == errors.UNAUTHENTICATED:
+        headers = (APPLICATION_JSON, ("WWW-Authenticate", message))
+    return HttpResponse(_HTTP_STATUS.get(code, 500), error_text(code, message), headers)

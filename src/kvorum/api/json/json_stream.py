@@ -1,0 +1,195 @@
+"""Streams as JSON: one object per line, in both directions.
+
+An answer is ``{"result": ...}``, and an error at the end ``{"error": ...}``. Over WebSocket, methods with one
+answer are streams, too. Their answer has no ``result`` around it.
+"""
+
+import asyncio
+import json
+from collections import deque
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Final, Protocol, final
+
+from google.protobuf.descriptor import MethodDescriptor
+
+from kvorum import errors
+from kvorum.api.json import to_json
+from kvorum.api.json.from_json import JsonError, ObjectSplitter, first_value, parse
+from kvorum.api.json.json_errors import error_body
+from kvorum.api.json.loopback import LoopbackConnection, Metadata, Received
+from kvorum.base.limits import GATEWAY_SPLIT_BYTES
+from kvorum.net.grpc.messages import PREFIX_BYTES
+from kvorum.proto.descriptors import message_class
+from kvorum.runtime.turn_steps import TurnSteps
+
+
+class Body(Protocol):
+    """The objects of a request, and the connection of its client."""
+
+    def abort(self) -> None:
+        """Drop the connection."""
+
+    async def read(self) -> bytes:
+        """Return the next piece, or b"" at the end. Raises ConnectionError if the client is gone."""
+
+    def hold(self, more: int) -> None:
+        """Count bytes that are kept of the pieces, or freed if the number is negative."""
+
+
+@final
+class JsonStream:
+    """One call of a streaming method. It owns ``connection``.
+
+    ``max_request_bytes`` is the size of the largest JSON object in the request. Large objects are parsed as
+    ``large_requests`` allows, so that they do not delay the short ``steps`` of other streams.
+    """
+
+    def __init__(
+        self,
+        method: MethodDescriptor,
+        connection: LoopbackConnection,
+        path: str,
+        metadata: Metadata,
+        max_request_bytes: int,
+        steps: TurnSteps,
+        large_requests: TurnSteps,
+    ) -> None:
+        self._method: Final = method
+        self._is_wrapped: Final = method.client_streaming or method.server_streaming
+        self._connection: Final = connection
+        self._max_request_bytes: Final = max_request_bytes
+        self._steps: Final = steps
+        self._large_requests: Final = large_requests
+        self._messages: Final[deque[Received]] = deque()
+        self._status: tuple[int, str] | None = None
+        self._changed: Final = asyncio.Event()
+        self._call: Final = connection.begin(path, metadata, self._receive, self._end)
+        self._sending: asyncio.Task[None] | None = None
+        self._body: Body | None = None
+        self._unsent = 0
+        """Bytes of answers that the client has not read."""
+
+    def begin(self, body: Body) -> None:
+        """Send the objects of the request, as they arrive."""
+        self._body = body
+        self._sending = asyncio.get_running_loop().create_task(self._send_request(body))
+
+    def close(self) -> None:
+        """End the call."""
+        sending, self._sending = self._sending, None  # a cancelled task refers to this stream
+        if sending is not None:
+            sending.cancel()
+        if self._body is not None:
+            self._connection.unsent.forget(self._body)
+            self._body = None
+        self._connection.close()
+
+    async def first_error(self) -> tuple[int, str] | None:
+        """Wait for the first event. Returns the status if the call has failed without an answer."""
+        await self._changed.wait()
+        if self._messages or self._status is None or self._status[0] == errors.OK:
+            return None
+        return self._status
+
+    async def chunks(self) -> AsyncGenerator[bytes | deque[bytes], None]:
+        """Yield each line as one HTTP chunk, because clients such as etcd3gw parse chunk by chunk."""
+        line: deque[bytes] = deque()
+        async with aclosing(self.answers()) as pieces:
+            async for piece in pieces:
+                if not piece.endswith(b"\n"):
+                    line.append(piece)
+                    self._count_unsent(len(piece))
+                elif line:
+                    self._count_unsent(-sum(map(len, line)))
+                    line.append(piece)
+                    yield line  # the connection counts its pieces, and removes them
+                else:
+                    yield piece
+
+    async def answers(self) -> AsyncGenerator[bytes, None]:
+        """Yield the lines of the response. A long line is yielded in pieces."""
+        pieces: list[bytes] = []
+        try:
+            while True:
+                while self._messages:
+                    await self._steps.next()
+                    message = self._messages.popleft()
+                    if self._is_wrapped:
+                        pieces.append(b'{"result":')
+                    for _ in to_json.write(self._method.output_type, message, pieces):
+                        yield to_json.take(pieces)
+                        await self._steps.next()
+                    pieces.append(b"}\n" if self._is_wrapped else b"\n")
+                    yield to_json.take(pieces)
+                    self._count_unsent(-len(message))
+                    self._connection.consumed(self._call, len(message) + PREFIX_BYTES)
+                    del message  # it may be long, and the next one may never come
+                if self._status is not None:
+                    break
+                self._changed.clear()
+                await self._changed.wait()
+            if self._status[0] != errors.OK:
+                yield json.dumps({"error": error_body(*self._status)}).encode() + b"\n"
+        finally:
+            self.close()
+
+    def _receive(self, message: Received) -> None:
+        self._messages.append(message)
+        self._count_unsent(len(message))
+        self._changed.set()
+
+    def _count_unsent(self, more: int) -> None:
+        self._unsent += more
+        if self._body is not None:
+            self._connection.unsent.note(self._body, self._unsent)
+
+    def _end(self, code: int, message: str) -> None:
+        self._status = code, message
+        self._changed.set()
+
+    async def _send_request(self, body: Body) -> None:
+        try:
+            await self._send_objects(body)
+        except JsonError as error:
+            self._connection.cancel(self._call)
+            self._end(errors.INVALID_ARGUMENT, f"proto: {error}")
+        except ConnectionError:
+            self._connection.cancel(self._call)
+            self._end(errors.CANCELLED, "context canceled")
+        except Exception as error:  # otherwise the client would wait for an answer
+            self._connection.cancel(self._call)
+            self._end(errors.INTERNAL, f"the request could not be read: {type(error).__name__}")
+        else:
+            self._connection.send(self._call, None)
+
+    async def _send_objects(self, body: Body) -> None:
+        """Send all objects, or only the first one if the method takes no more."""
+        splitter = ObjectSplitter()
+        while piece := await body.read():
+            for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
+                kept = len(splitter)
+                await self._turn_for(kept)
+                texts = deque(splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES]))
+                body.hold(len(splitter) - kept)
+                while texts:  # no text may stay in memory after it was sent
+                    await self._send(texts.popleft())
+                    if not self._method.client_streaming:
+                        return
+            if len(splitter) > self._max_request_bytes:
+                raise JsonError("the object is too large")
+        rest = splitter.rest()
+        if rest.strip() or not self._method.client_streaming:
+            await self._send(rest)
+
+    async def _send(self, text: bytes) -> None:
+        """Send one object, and wait until the server has room for the next one."""
+        await self._turn_for(len(text))
+        message = parse(message_class(self._method.input_type), first_value(text))
+        self._connection.send(self._call, message.SerializeToString())
+        del text, message
+        await self._connection.sent(self._call)
+
+    async def _turn_for(self, size: int) -> None:
+        """Return when the next step of an object of this size may run."""
+        await (self._large_requests if size > GATEWAY_SPLIT_BYTES else self._steps).next()

@@ -1,0 +1,162 @@
+"""Parses query and form like Go's ``net/http``, with the same error texts.
+
+The v2 API takes each parameter from the query, or from the body of a PUT or POST. If a name occurs more than
+once, the first value in the body counts. etcd puts Go's error texts into its responses, so they are
+reproduced here. Source: Go 1.19 ``net/http`` ``Request.ParseForm``, ``net/url`` ``ParseQuery``, ``mime``
+``ParseMediaType``.
+"""
+
+import re
+from binascii import a2b_qp
+from typing import Final, TypeAlias
+
+from kvorum.base import limits
+from kvorum.base.golang import quote
+from kvorum.net.http1.types import HttpRequest
+
+Form: TypeAlias = dict[str, str]
+"""The first value of each name. The v2 API ignores further values."""
+
+_FORM_TYPE: Final = "application/x-www-form-urlencoded"
+_WITH_FORM: Final = frozenset(("POST", "PUT", "PATCH"))
+_BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})")
+_PIECE_BYTES: Final = 1 << 16
+"""Bytes that are decoded at once. The search for a broken escape is slow, so it covers only one piece."""
+_PERCENT_AS_EQUALS: Final = bytes.maketrans(b"%", b"=")
+_TOKEN: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
+_TYPE_CHARACTERS: Final = 1024
+"""Longest Content-Type. Parsing takes quadratic time: a second for 128 KiB."""
+_SPACE: Final = " \t\n\r\v\f\x85\xa0"
+
+
+class FormError(ValueError):
+    """The form can't be parsed. The text is Go's."""
+
+
+def read_form(request: HttpRequest) -> Form:
+    """Return the request's parameters.
+
+    Raises:
+        FormError: a pair, an escape or the content type is invalid, or there are too many pairs.
+    """
+    form: Form = {}
+    fault = ""
+    if request.method in _WITH_FORM:
+        kind = request.header("content-type") or ""
+        if kind != _FORM_TYPE:
+            kind, fault = media_type(kind) if kind else ("", "")
+        if kind == _FORM_TYPE:
+            fault = fault or _parse_pairs(request.body, form)
+    if request.query_string:
+        query_fault = _parse_pairs(request.query_string.encode("utf-8", "surrogateescape"), form)
+        fault = fault or query_fault
+    if fault:
+        raise FormError(fault)
+    return form
+
+
+def _parse_pairs(data: bytes, form: Form) -> str:
+    """Add the pairs whose names are new. Returns the first error, or an empty text."""
+    if data.count(b"&") >= limits.HTTP1_FORM_PAIRS:
+        return f"more than {limits.HTTP1_FORM_PAIRS} form values"
+    fault = ""
+    for pair in data.split(b"&"):
+        if b";" in pair:
+            fault = "invalid semicolon separator in query"
+        elif pair and not fault:
+            raw_name, _, raw_value = pair.partition(b"=")
+            try:
+                name, value = _unescape(raw_name), _unescape(raw_value)
+            except FormError as error:
+                fault = str(error)
+            else:
+                form.setdefault(name, value)
+    return fault
+
+
+def _unescape(raw: bytes) -> str:
+    if b"+" in raw:
+        raw = raw.replace(b"+", b" ")
+    if b"%" in raw:
+        pieces = []
+        at = 0
+        while at < len(raw):
+            end = raw.find(b"%", at + _PIECE_BYTES)  # no valid escape contains a second one
+            end = len(raw) if end < 0 else end
+            pieces.append(_unescape_piece(raw, at, end))
+            at = end
+        raw = b"".join(pieces)
+    return raw.decode("utf-8", "surrogateescape")
+
+
+def _unescape_piece(raw: bytes, at: int, end: int) -> bytes:
+    """Decode ``raw[at:end]`` as quoted-printable, which has the same escapes with another prefix."""
+    piece = raw[at:end]
+    quoted = piece.replace(b"=", b"=3D").translate(_PERCENT_AS_EQUALS)
+    decoded = a2b_qp(quoted)
+    # Each valid escape, and only that, makes the text shorter by two; but so may an escaped line end.
+    # The search for a single byte is much faster, so it comes first.
+    has_escaped_end = (b"\n" in piece and b"%\n" in piece) or (b"\r" in piece and b"%\r" in piece)
+    if len(quoted) - len(decoded) != 2 * quoted.count(b"=") or has_escaped_end:
+        broken = _BROKEN_ESCAPE.search(raw, at)
+        assert broken is not None, "one of the escapes is invalid"
+        raise FormError(f"invalid URL escape {quote(raw[broken.start() :][:3])}")
+    return decoded
+
+
+def media_type(header: str) -> tuple[str, str]:
+    """Return the media type of a Content-Type in lower case, and an error text or "".
+
+    If only the parameters are invalid, both are returned. Source: Go ``mime.ParseMediaType``.
+    """
+    if len(header) > _TYPE_CHARACTERS:
+        return "", "mime: invalid media parameter"
+    base, semicolon, parameters = header.partition(";")
+    kind = base.strip(_SPACE).lower()
+    fault = _fault_of_type(kind)
+    if fault:
+        return "", fault
+    rest = semicolon + parameters
+    seen: dict[str, str] = {}
+    while rest := rest.lstrip(_SPACE):
+        name, value, after = _parameter(rest)
+        if not name:
+            return (kind, "") if rest.strip(_SPACE) == ";" else (kind, "mime: invalid media parameter")
+        if seen.setdefault(name, value) != value:
+            return "", "mime: duplicate parameter name"
+        rest = after
+    return kind, ""
+
+
+def _fault_of_type(kind: str) -> str:
+    major = _TOKEN.match(kind)
+    if major is None:
+        return "mime: no media type"
+    rest = kind[major.end() :]
+    if not rest:
+        return ""
+    if rest[0] != "/":
+        return "mime: expected slash after first token"
+    minor = _TOKEN.match(rest, 1)
+    if minor is None:
+        return "mime: expected token after slash"
+    return "mime: unexpected content after media subtype" if minor.end() < len(rest) else ""
+
+
+def _parameter(text: str) -> tuple[str, str, str]:
+    """Parse ``; name=value``. Returns name, value and the remaining text. The name is "" if it is invalid."""
+    none = ("", "", text)
+    name = _TOKEN.match(text[1:].lstrip(_SPACE)) if text[0] == ";" else None
+    if name is None:
+        return none
+    rest = name.string[name.end() :].lstrip(_SPACE)
+    if rest[:1] != "=":
+        return none
+    rest = rest[1:].lstrip(_SPACE)
+    if rest[:1] != '"':
+        value = _TOKEN.match(rest)
+        return none if value is None else (name[0].lower(), value[0], rest[value.end() :])
+    quoted = re.match(r'"((?:[^"\\\r\n]|\\[^\r\n])*)"', rest)
+    if quoted is None:
+        return none
+    return name[0].lower(), re.sub(r"\\(.)", r"\1", quoted[1]), rest[quoted.end() :]

@@ -1,0 +1,87 @@
+"""Assembles the v2 API, and registers it with the client port."""
+
+import secrets
+import time
+from typing import Final, final
+
+from kvorum.api.gate import Gate
+from kvorum.api.http.v3_users import V3Users
+from kvorum.api.membership_access import MembershipAccess
+from kvorum.api.v2.auth import AuthHandlers
+from kvorum.api.v2.credentials import Credentials, V2Access, V2Passwords
+from kvorum.api.v2.discovery import DiscoveryService, RateLimiter
+from kvorum.api.v2.key_request import PREFIX
+from kvorum.api.v2.keys import METHODS, KeyOperations, KeysHandler
+from kvorum.api.v2.long_polls import CallSoon, LongPolls
+from kvorum.api.v2.members import MembersHandler
+from kvorum.api.v2.responses import V2Responses
+from kvorum.api.v2.stats import PeerStats, StatsHandlers
+from kvorum.base import limits
+from kvorum.net.http1.server import HttpServer
+from kvorum.server.node import Node
+from kvorum.server.passwords import PasswordHasher
+from kvorum.telemetry.logging import Logger
+
+
+@final
+class V2Api:
+    """The v2 API of one member."""
+
+    def __init__(
+        self,
+        node: Node,
+        log: Logger,
+        name: str,
+        call_soon: CallSoon,
+        peers: PeerStats,
+        passwords: PasswordHasher,
+        gate: Gate,
+        *,
+        is_explicit: bool = False,
+    ) -> None:
+        """``is_explicit``: ``--enable-v2`` is given, so the users of v3 do not guard this API."""
+        v2 = node.v2
+        responses = V2Responses(node, node.cluster.id)
+        credentials = Credentials(v2, node.catch_up, V2Passwords(passwords), log)
+        v3 = V3Users(gate, passwords, node.catch_up)
+        access = V2Access(credentials, None if is_explicit else v3, log)
+        self.membership: Final = MembershipAccess(v3, access, node.catch_up, log)
+        """Decides whether a request may change members, for the v2 and the v3 API."""
+        keys = KeyOperations(v2, responses, LongPolls(v2, responses, call_soon, log))
+        self._keys: Final = KeysHandler(keys, responses, access, node.linearizable_read, time.time_ns)
+        self._auth: Final = AuthHandlers(responses, credentials, access, node.background_jobs.reads)
+        self._members: Final = MembersHandler(
+            responses, self.membership, node.cluster, node.reconfigure, lambda: node.leader
+        )
+        self._stats: Final = StatsHandlers(
+            node, v2, node.cluster, peers, name, time.time_ns, node.timers.time
+        )
+
+    def install(self, http: HttpServer, max_request_bytes: int) -> None:
+        """Register all routes below ``/v2``."""
+        body_bytes = max_request_bytes * limits.V2_FORM_FACTOR + limits.V2_FORM_OVERHEAD_BYTES
+        self._keys.max_form_bytes = max_request_bytes + limits.V2_FORM_OVERHEAD_BYTES
+        for path in (PREFIX, PREFIX + "/"):
+            http.route(METHODS, path, self._keys, max_body_bytes=body_bytes)
+        self._auth.install(http)
+        self._members.install(http)
+        self._stats.install(http)
+
+
+def discovery_service(
+    node: Node, log: Logger, call_soon: CallSoon, ttl_ns: int, fallback_host: str
+) -> DiscoveryService:
+    """Return the discovery service of a member. The caller installs it."""
+    responses = V2Responses(node, node.cluster.id)
+    return DiscoveryService(
+        node.v2,
+        responses,
+        KeyOperations(node.v2, responses, LongPolls(node.v2, responses, call_soon, log)),
+        ttl_ns=ttl_ns,
+        wall_clock=time.time_ns,
+        rate_limiter=RateLimiter(
+            limits.DISCOVERY_SERVICE_BURST, limits.DISCOVERY_SERVICE_SECONDS_PER_TOKEN, node.timers.time
+        ),
+        new_token=lambda: secrets.token_hex(16),
+        fallback_host=fallback_host,
+    )

@@ -1,0 +1,184 @@
+"""Long polls: requests that wait for one event of a key, or for all events.
+
+The headers are sent at once, so that the client knows the index from which it waits. Events arrive while
+their log entry is applied. They are written at the end of the event loop's turn. The JSON of an event is
+created once for all clients.
+
+An event with a long value is written in pieces, one in each turn of the event loop.
+
+If a streaming client doesn't read, its events stay in the watcher. Their values count for the limit on
+answers that are not read. A watcher with too many events is closed. Then the response ends, and the client
+continues from the last index that it has seen.
+
+    waiting --event--> writing --one event wanted--> ended
+      |                  `--stream, client reads--> waiting
+      `--client gone--> removed
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final, Protocol, final
+
+from kvorum.api.v2.responses import KEYS, V2Responses
+from kvorum.base.limits import V2_EVENTS_PER_TURN
+from kvorum.net.http1.types import HttpRequest
+from kvorum.runtime.callbacks import call_back
+from kvorum.server.v2.store import V2Server
+from kvorum.storage.v2.event import LONG_VALUE, V2Event
+from kvorum.storage.v2.hub import V2Watcher
+from kvorum.storage.v2.request import V2Request
+from kvorum.telemetry.logging import Logger
+
+_CHARACTERS_PER_EVENT: Final = 256
+"""Characters of a key or value whose JSON may take as long as the rest of an event."""
+
+
+class CallSoon(Protocol):
+    """The event loop's ``call_soon``."""
+
+    def __call__(self, callback: Callable[[], None], /) -> object:
+        """Call ``callback`` at the end of the event loop's turn."""
+
+
+@final
+class LongPolls:
+    """All long polls with events to write.
+
+    Invariants: ``_scheduled`` contains each at most once. While ``_is_due``, ``_write_scheduled`` will run.
+    """
+
+    def __init__(self, v2: V2Server, responses: V2Responses, call_soon: CallSoon, log: Logger) -> None:
+        self._log: Final = log
+        self._v2: Final = v2
+        self._responses: Final = responses
+        self._call_soon: Final = call_soon
+        self._scheduled: Final[deque[LongPoll]] = deque()
+        self._is_due = False
+        self._written = 0
+        """Events written in this turn of the loop."""
+        self._last: V2Event | None = None
+        self._last_json = b""
+
+    def begin(self, request: HttpRequest, parsed: V2Request) -> None:
+        """Start a long poll.
+
+        Raises:
+            V2Error: EVENT_INDEX_CLEARED.
+        """
+        watcher = self._v2.watch(parsed.path, parsed.recursive, parsed.stream, parsed.since)
+        poll = LongPoll(self, request, watcher)
+        request.on_cancel = watcher.remove
+        self._responses.begin_stream(request, watcher.start_index)
+        watcher.wake = poll.wake
+        if watcher.events or watcher.closed:
+            poll.wake()
+
+    def add(self, poll: "LongPoll") -> None:
+        """Schedule a long poll's events for writing at the end of the turn, or in one of the next turns."""
+        self._scheduled.append(poll)
+        if not self._is_due:
+            self._is_due = True
+            self._call_soon(self._write_scheduled)
+
+    def _write_scheduled(self) -> None:
+        self._written = 0
+        while self._scheduled and not self.turn_is_over:
+            poll = self._scheduled.popleft()
+            if not call_back(self._log, poll.write_events):
+                poll.abort()
+        self._is_due = bool(self._scheduled)
+        if self._is_due:
+            self._call_soon(self._write_scheduled)
+
+    @property
+    def turn_is_over(self) -> bool:
+        """Whether further events should wait for the next turn of the loop."""
+        return self._written >= V2_EVENTS_PER_TURN
+
+    def count_long(self) -> None:
+        """End the turn after a piece of an event with a long value."""
+        self._written = V2_EVENTS_PER_TURN
+
+    def json(self, event: V2Event) -> bytes:
+        """Return an event's line, to write it now. The last one is cached for the next client."""
+        self._written += 1
+        if event is not self._last:
+            self._written += (event.value_size + 2 * len(event.node.key)) // _CHARACTERS_PER_EVENT
+            self._last, self._last_json = event, event.to_json(KEYS) + b"\n"
+        return self._last_json
+
+
+@final
+class LongPoll:
+    """One waiting request."""
+
+    __slots__ = ("_held", "_is_scheduled", "_pieces", "_polls", "_request", "_watcher")
+
+    def __init__(self, polls: LongPolls, request: HttpRequest, watcher: V2Watcher) -> None:
+        self._polls: Final = polls
+        self._request: Final = request
+        self._watcher: Final = watcher
+        self._pieces: Iterator[str] | None = None
+        """The rest of an event with a long value."""
+        self._held = 0
+        """The size of that event."""
+        self._is_scheduled = False
+
+    def wake(self) -> None:
+        """Schedule the writing of new events or the end. Called while a log entry is applied."""
+        if self._request.on_writable is not None:
+            self._note_unsent()
+        elif not self._is_scheduled:
+            self._is_scheduled = True
+            self._polls.add(self)
+
+    def _note_unsent(self) -> None:
+        """Note the size of all events that a client without room for them has not got yet."""
+        self._request.note_unsent(self._held + self._watcher.size_bytes)
+
+    def _resume(self) -> None:
+        """Continue in one of the next turns, because many clients may have read at the same time."""
+        self._request.on_writable = None
+        self._request.note_unsent(0)
+        self.wake()
+
+    def abort(self) -> None:
+        """End the response after an internal error, so that the client can retry."""
+        self._end(b"")
+
+    def write_events(self) -> None:
+        """Write the events until the client stops reading, or the turn is over."""
+        self._is_scheduled = False
+        request, watcher, polls = self._request, self._watcher, self._polls
+        while not request.cancelled and (piece := self._next_piece()) is not None:
+            if watcher.closed and not watcher.events and self._pieces is None:
+                self._end(piece)
+                return
+            if not request.send(piece):
+                request.on_writable = self._resume
+                self._note_unsent()
+                return
+            if polls.turn_is_over and (watcher.events or self._pieces is not None):
+                self.wake()
+                return
+        if watcher.closed and not request.cancelled:
+            self._end(b"")
+
+    def _next_piece(self) -> bytes | None:
+        """Return the next event, or a piece of it, or None."""
+        if self._pieces is None:
+            event = self._watcher.take()
+            if event is None or event.value_size < LONG_VALUE:
+                return None if event is None else self._polls.json(event)
+            self._pieces, self._held = event.in_pieces(KEYS), event.value_size
+        self._polls.count_long()
+        piece = next(self._pieces, None)
+        if piece is None:
+            self._pieces, self._held = None, 0
+            return b"\n"
+        return piece.encode()
+
+    def _end(self, last: bytes) -> None:
+        self._watcher.remove()
+        self._request.on_cancel = None
+        self._request.end(last)

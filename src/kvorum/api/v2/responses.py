@@ -1,0 +1,145 @@
+"""Encodes v2 responses: events and errors as JSON, with headers for the store's and Raft's indexes.
+
+``/v2/keys`` builds its headers as bytes, because it answers tens of thousands of requests a second. Other
+routes pass a list of headers. Headers are sorted by name, as Go sends them. Source: etcd 3.4.23
+``v2http/client.go`` (writeKeyEvent, handleKeyWatch), ``v2error``, ``httptypes``.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator
+from itertools import chain
+from typing import Final, Protocol, final
+
+from kvorum.base.golang import json_string
+from kvorum.errors import EtcdError
+from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
+from kvorum.server.v2.store import Outcome
+from kvorum.storage.v2.errors import RAFT_INTERNAL, V2Error
+from kvorum.storage.v2.event import LONG_VALUE, V2Event
+from kvorum.telemetry.logging import hex_id
+
+KEYS: Final = "/1"
+"""The prefix that is removed from keys and causes (etcd ``StoreKeysPrefix``)."""
+
+_JSON_LINE: Final = b"Content-Type: application/json\r\n"
+
+
+class LogPosition(Protocol):
+    """Raft's index and term (the node)."""
+
+    @property
+    def committed_index(self) -> int:
+        """The commit index."""
+
+    @property
+    def term(self) -> int:
+        """Raft's term."""
+
+
+@final
+class V2Responses:
+    """Builds the responses of one member."""
+
+    def __init__(self, position: LogPosition, cluster_id: int) -> None:
+        self._position: Final = position
+        self._cluster_line: Final = f"X-Etcd-Cluster-Id: {hex_id(cluster_id)}\r\n".encode()
+        self.cluster: Final = ("X-Etcd-Cluster-Id", hex_id(cluster_id))
+        """The header for responses that are not about keys."""
+        self._turn: Final = asyncio.Lock()
+
+    def outcome(self, request: HttpRequest, outcome: Outcome, no_value: bool = False) -> HttpResponse:
+        """Return the response to a request for a key. ``no_value`` is ``noValueOnSuccess``."""
+        if isinstance(outcome, V2Event):
+            self._add_index_headers(request, outcome.etcd_index)
+            status = 201 if outcome.is_created else 200
+            if no_value and outcome.writes_value:
+                return HttpResponse(status, f'{{"action":"{outcome.action}"}}\n'.encode(), ())
+            return self._with_json(status, outcome)
+        if isinstance(outcome, EtcdError):
+            outcome = V2Error(RAFT_INTERNAL, outcome.message)
+        request.extra_head += b"%b%bX-Etcd-Index: %d\r\n" % (_JSON_LINE, self._cluster_line, outcome.index)
+        return self._with_json(outcome.status, outcome)
+
+    def _with_json(self, status: int, outcome: V2Event | V2Error) -> HttpResponse:
+        size = outcome.value_size
+        if size < LONG_VALUE:
+            return HttpResponse(status, outcome.to_json(KEYS) + b"\n", ())
+        return HttpResponse(status, self._in_turns(outcome), (), held_bytes=size)
+
+    async def _in_turns(self, outcome: V2Event | V2Error) -> AsyncIterator[bytes]:
+        """Yield the JSON of a long value. Each turn of the event loop makes one piece for all clients."""
+        pieces = chain(outcome.in_pieces(KEYS), ("\n",))
+        while True:
+            async with self._turn:
+                await asyncio.sleep(0)
+                piece = next(pieces, None)
+            if piece is None:
+                return
+            yield piece.encode()
+
+    def listing(self, request: HttpRequest, node: deque[bytes], index: int) -> HttpResponse:
+        """Return the response to a read of a directory. ``node`` contains the pieces of its JSON."""
+        self._add_index_headers(request, index)
+        node.appendleft(b'{"action":"get","node":')
+        node.append(b"}\n")
+        return HttpResponse(200, node, ())
+
+    def begin_stream(self, request: HttpRequest, start_index: int) -> None:
+        """Send the headers of a long poll's response."""
+        self._add_index_headers(request, start_index)
+        request.begin(HttpResponse(200, b"", ()))
+
+    def _add_index_headers(self, request: HttpRequest, index: int) -> None:
+        position = self._position
+        request.extra_head += b"%b%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
+            _JSON_LINE,
+            self._cluster_line,
+            index,
+            position.committed_index,
+            position.term,
+        )
+
+    def json(self, text: str, status: int = 200) -> HttpResponse:
+        """Return a response with a JSON text that is not about keys."""
+        return HttpResponse(status, text.encode("utf-8", "surrogateescape"), (APPLICATION_JSON, self.cluster))
+
+    def refusal(self, error: "V2Error | EtcdError | MessageError") -> HttpResponse:
+        """Return the response for an error that is not about a key (etcd ``etcdhttp.WriteError``)."""
+        if isinstance(error, V2Error):
+            index = ("X-Etcd-Index", str(error.index))
+            return HttpResponse(
+                error.status, error.to_json() + b"\n", (APPLICATION_JSON, self.cluster, index)
+            )
+        if isinstance(error, EtcdError):
+            error = internal_error()
+        return error.response((self.cluster,))
+
+
+@final
+class MessageError(Exception):
+    """An error with the body ``{"message": ...}``."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(status, message)
+        self.status: Final = status
+        self.message: Final = message
+
+    def response(self, more: tuple[tuple[str, str], ...] = ()) -> HttpResponse:
+        """Return the response. ``more`` are headers whose names sort after Content-Type."""
+        body = f'{{"message":{json_string(self.message)}}}'.encode()
+        return HttpResponse(self.status, body, (APPLICATION_JSON, *more))
+
+
+def internal_error() -> MessageError:
+    """Return the error for a failure that the client didn't cause."""
+    return MessageError(500, "Internal Server Error")
+
+
+NOT_AUTHORISED: Final = MessageError(401, "Insufficient credentials")
+
+
+def method_not_allowed(allowed: tuple[str, ...], *more: tuple[str, str]) -> HttpResponse:
+    """Return the response of Go's ``http.Error``, with the allowed methods if there are any."""
+    allow = (("Allow", ",".join(allowed)),) if allowed else ()
+    return HttpResponse(405, b"Method Not Allowed\n", (*allow, TEXT_PLAIN, NO_SNIFF, *more))

@@ -1,0 +1,114 @@
+"""``/v2/stats``: the state of this member, of the leader's followers, and of the store.
+
+Source of behaviour: etcd 3.4.23 ``v2http/client.go`` (statsHandler), ``v2stats/server.go``, ``leader.go``.
+"""
+
+from collections.abc import Callable
+from typing import Final, Protocol, final
+
+from kvorum.api.v2.members import MemberList
+from kvorum.api.v2.responses import MessageError
+from kvorum.base.duration import Duration
+from kvorum.base.golang import json_string
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.server.v2.store import V2Server
+from kvorum.storage.v2.times import format_time
+from kvorum.telemetry.logging import hex_id
+
+PREFIX: Final = "/v2/stats"
+
+
+class NodeState(Protocol):
+    """The node's state that these routes show."""
+
+    @property
+    def member_id(self) -> int:
+        """This member's ID."""
+
+    @property
+    def leader(self) -> int:
+        """The leader's ID, or 0 if there is no known leader."""
+
+    @property
+    def leader_since(self) -> float:
+        """When the leader last changed, by the event loop's clock."""
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this member leads."""
+
+
+class PeerStats(Protocol):
+    """Statistics of Raft's append messages (``cluster/peer/metrics.py``)."""
+
+    def appends_json(self) -> str:
+        """Return the counts and rates of the messages from and to other members, as JSON fields."""
+
+    def follower_json(self, name: str) -> str:
+        """Return the latencies and counts of the messages to one member."""
+
+
+@final
+class StatsHandlers:
+    """Handles the three routes.
+
+    ``clock`` returns nanoseconds since 1970, ``loop_time`` the event loop's time in seconds.
+    """
+
+    def __init__(
+        self,
+        node: NodeState,
+        v2: V2Server,
+        cluster: MemberList,
+        peers: PeerStats,
+        name: str,
+        clock: Callable[[], int],
+        loop_time: Callable[[], float],
+    ) -> None:
+        self._node: Final = node
+        self._v2: Final = v2
+        self._cluster: Final = cluster
+        self._peers: Final = peers
+        self._name: Final = name
+        self._clock: Final = clock
+        self._loop_time: Final = loop_time
+        self._started: Final = clock()
+
+    def install(self, http: HttpServer) -> None:
+        """Register the routes."""
+        http.route("GET", PREFIX + "/store", self.store)
+        http.route("GET", PREFIX + "/self", self.self_stats)
+        http.route("GET", PREFIX + "/leader", self.leader)
+
+    def store(self, request: HttpRequest) -> HttpResponse:
+        """Return the store's counters."""
+        return HttpResponse(200, self._v2.stats_json(), (APPLICATION_JSON,))
+
+    def self_stats(self, request: HttpRequest) -> HttpResponse:
+        """Return this member's name, state and leader."""
+        node = self._node
+        state = "StateLeader" if node.is_leader else "StateFollower"
+        leader = hex_id(node.leader) if node.leader else ""
+        uptime = Duration.from_seconds(self._loop_time() - node.leader_since)
+        since = format_time(self._clock() - uptime)
+        text = (
+            f'{{"name":{json_string(self._name)},"id":"{hex_id(node.member_id)}","state":"{state}",'
+            f'"startTime":"{format_time(self._started)}","leaderInfo":{{"leader":"{leader}",'
+            f'"uptime":"{uptime}","startTime":"{since}"}},'
+            f"{self._peers.appends_json()}}}"
+        )
+        return HttpResponse(200, text.encode(), (APPLICATION_JSON,))
+
+    def leader(self, request: HttpRequest) -> HttpResponse:
+        """Return the followers. Only the leader answers."""
+        node = self._node
+        if not node.is_leader:
+            return MessageError(403, "not current leader").response()
+        followers = ",".join(
+            f'"{hex_id(member.id)}":{self._peers.follower_json(hex_id(member.id))}'
+            for member in self._cluster.listed()
+            if member.id != node.member_id
+        )
+        text = f'{{"leader":"{hex_id(node.member_id)}","followers":{{{followers}}}}}'
+        return HttpResponse(200, text.encode(), (APPLICATION_JSON,))

@@ -1,0 +1,466 @@
+"""`PeerClient` sends HTTP/1.1 requests to other members.
+
+``request`` waits for the complete answer, with a limit on time and size. ``open`` returns as soon as the
+headers of the answer are there. Its body is then read piece by piece (`Response.read`), or passed to a
+function as it arrives (`Response.into`, for streams of messages). The body of a request is bytes, or pieces
+with or without a known total size. With ``keep_alive``, a connection is used again for the next request to
+the same address.
+
+A kept connection can break before the answer comes, as peers close idle connections. The peer may have
+carried out the request by then. So the client uses a kept connection only for requests that it may repeat:
+those whose method only reads, and those that the caller marks as ``repeatable``. Every other request gets a
+new connection and is sent once.
+"""
+
+import asyncio
+import errno
+import os
+import ssl
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import Final, TypeAlias, final
+
+from kvorum.base import limits
+from kvorum.base.urls import Url, join_host_port, parse_url
+from kvorum.cluster.peer.connection import (
+    ClientConnection,
+    Headers,
+    NotSentError,
+    PeerConnectionError,
+    ResponseHead,
+    Sink,
+)
+from kvorum.net.host_names import Connect, connect
+from kvorum.net.sockets import keep_alive
+from kvorum.net.tls.dial import ClientHandshake, ClientTls, HandshakeError
+from kvorum.runtime import failpoint
+
+Body: TypeAlias = bytes | AsyncIterator[bytes]
+
+SAFE_METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS"))
+"""Methods that change nothing at the peer (RFC 9110 section 9.2.1)."""
+_EARLY_BYTES: Final = 4096
+"""Bytes of a body that are kept before its first use. `Response.into` passes all of them on in one turn."""
+
+
+@final
+class ClientResponse:
+    """A complete answer."""
+
+    __slots__ = ("body", "head")
+
+    def __init__(self, head: ResponseHead, body: bytes) -> None:
+        self.head: Final = head
+        self.body: Final = body
+
+    @property
+    def status(self) -> int:
+        """The status code."""
+        return self.head.status
+
+    def header(self, name: str) -> str:
+        """Return the first value of a header, or ""."""
+        return self.head.header(name)
+
+
+@final
+class Response:
+    """An answer whose body is still arriving. It must be closed; ``async with`` does so."""
+
+    def __init__(self, client: "PeerClient", key: Url, connection: ClientConnection) -> None:
+        self._client: Final = client
+        self._key: Final = key
+        self.connection: Final = connection
+        self.head = ResponseHead(0, ())
+        self.ended: Final[asyncio.Future[BaseException | None]] = asyncio.get_running_loop().create_future()
+        """Resolved with None when the body is complete, or with the error that prevented it."""
+        self._pieces: Final[deque[bytes]] = deque()
+        self._size = 0
+        self._bound = _EARLY_BYTES
+        self._has_paused = False
+        self._sink: Sink | None = None
+        self._arrived: asyncio.Future[None] | None = None
+
+    async def __aenter__(self) -> "Response":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    @property
+    def status(self) -> int:
+        """The status code."""
+        return self.head.status
+
+    def header(self, name: str) -> str:
+        """Return the first value of a header, or ""."""
+        return self.head.header(name)
+
+    async def read(self) -> bytes:
+        """Return the next piece of the body, or b"" at its end. Raises OSError if the rest does not come."""
+        self._bound = limits.PEER_STREAM_BUFFER_BYTES
+        while not self._pieces:
+            if self.ended.done():
+                error = self.ended.result()
+                if error is not None:
+                    raise PeerConnectionError(str(error)) from error
+                return b""
+            self._arrived = asyncio.get_running_loop().create_future()
+            await self._arrived
+        piece = self._pieces.popleft()
+        self._size -= len(piece)
+        if self._size <= self._bound:
+            self._resume()
+        return piece
+
+    async def read_all(self, max_bytes: int) -> bytes:
+        """Return the rest of the body. Raises OSError if it does not come or is longer than ``max_bytes``."""
+        pieces: list[bytes] = []
+        size = 0
+        while piece := await self.read():
+            size += len(piece)
+            if size > max_bytes:
+                raise PeerConnectionError(f"response body is longer than {max_bytes} bytes")
+            pieces.append(piece)
+        return b"".join(pieces)
+
+    def into(self, sink: Sink) -> None:
+        """Pass the body to ``sink``: the pieces received so far, then each new piece as it arrives.
+
+        If the sink raises, the connection is dropped, and ``ended`` contains the error.
+        """
+        self._sink = sink
+        self._resume()
+        while self._pieces:
+            try:
+                sink(self._pieces.popleft())
+            except Exception as error:
+                self.connection.fail(error)
+
+    def close(self) -> None:
+        """Keep the connection for the next request if possible, else drop it."""
+        self._resume()
+        self._client.release(self._key, self.connection)
+
+    def take(self, piece: bytes) -> None:
+        """Add a piece of the body. The connection calls this."""
+        if failpoint.enabled and failpoint.listed("peerUnreachable", self._key.address):
+            self.connection.fail(PeerConnectionError("no route to host"))
+            return
+        if self._sink is not None:
+            self._sink(piece)
+            return
+        self._pieces.append(piece)
+        self._size += len(piece)
+        if self._size > self._bound and not self._has_paused:
+            self._has_paused = True
+            self.connection.pause()
+        self._wake()
+
+    def end(self, error: BaseException | None) -> None:
+        """Note that the body is complete, or why it is not. The connection calls this."""
+        if not self.ended.done():
+            self.ended.set_result(error)
+        self._wake()
+
+    def _resume(self) -> None:
+        if self._has_paused:
+            self._has_paused = False
+            self.connection.resume()
+
+    def _wake(self) -> None:
+        if self._arrived is not None and not self._arrived.done():
+            self._arrived.set_result(None)
+
+
+@final
+class PeerClient:
+    """An HTTP/1.1 client with a pool of connections to other members.
+
+    Args:
+        tls: for ``https`` and ``unixs`` URLs.
+        keep_alive: whether connections are used again.
+        connect_seconds: longest wait for a connection. A TLS handshake has its own limit after that.
+        local_host: the local IP address of connections; empty for the kernel's choice.
+        connect: opens a TCP connection.
+    """
+
+    def __init__(
+        self,
+        *,
+        tls: ClientTls | ssl.SSLContext | None = None,
+        keep_alive: bool = True,
+        connect_seconds: float = limits.PEER_CONNECT_SECONDS,
+        local_host: str = "",
+        connect: Connect = connect,
+    ) -> None:
+        self._connect_tcp: Final = connect
+        self._tls: Final = ClientTls.of(tls) if isinstance(tls, ssl.SSLContext) else tls
+        self._keep_alive: Final = keep_alive
+        self._connect_seconds: Final = connect_seconds
+        self._local: Final = (local_host, 0) if local_host else None
+        self._idle: Final[dict[Url, list[tuple[ClientConnection, asyncio.TimerHandle]]]] = {}
+        self._open: Final[dict[ClientConnection, None]] = {}
+        """Connections with a running exchange, and idle ones."""
+        self._closing: Final[dict[ClientConnection, None]] = {}
+        """Dropped connections whose transports are not closed yet."""
+        self._closed: Final = asyncio.Event()
+
+    async def get(
+        self, url: Url | str, path: str, *, headers: Headers = (), timeout_seconds: float = 5.0
+    ) -> ClientResponse:
+        """Send a GET request; see `request`."""
+        return await self.request("GET", url, path, headers=headers, timeout_seconds=timeout_seconds)
+
+    async def post(
+        self,
+        url: Url | str,
+        path: str,
+        body: Body = b"",
+        *,
+        headers: Headers = (),
+        timeout_seconds: float = 5.0,
+        repeatable: bool = False,
+    ) -> ClientResponse:
+        """Send a POST request; see `request`."""
+        return await self.request(
+            "POST",
+            url,
+            path,
+            headers=headers,
+            body=body,
+            timeout_seconds=timeout_seconds,
+            repeatable=repeatable,
+        )
+
+    async def request(
+        self,
+        method: str,
+        url: Url | str,
+        path: str,
+        *,
+        headers: Headers = (),
+        body: Body = b"",
+        size: int | None = None,
+        timeout_seconds: float = 5.0,
+        max_bytes: int = limits.PEER_RESPONSE_BYTES,
+        repeatable: bool = False,
+    ) -> ClientResponse:
+        """Send a request and wait for the complete answer.
+
+        Args:
+            method: the method.
+            url: the member's URL: scheme and address.
+            path: the path and query, escaped.
+            headers: headers besides Host, Content-Length, Transfer-Encoding and Connection.
+            body: bytes, or pieces.
+            size: the total size of the pieces; without it they are sent chunked.
+            timeout_seconds: limit for the whole exchange.
+            max_bytes: longest accepted answer.
+            repeatable: whether the peer may carry out the request twice.
+
+        Raises:
+            NotSentError: there was no connection; the peer has not received the request.
+            OSError: no complete answer arrived in time. The text is one line.
+        """
+        try:
+            async with asyncio.timeout(timeout_seconds):
+                async with await self.open(
+                    method, url, path, headers=headers, body=body, size=size, repeatable=repeatable
+                ) as response:
+                    whole = await response.read_all(max_bytes)
+                    return ClientResponse(response.head, whole)
+        except TimeoutError as error:
+            raise PeerConnectionError(f"{method} {url}{path}: context deadline exceeded") from error
+
+    async def open(
+        self,
+        method: str,
+        url: Url | str,
+        path: str,
+        *,
+        headers: Headers = (),
+        body: Body = b"",
+        size: int | None = None,
+        stall_seconds: float = limits.PEER_SNAPSHOT_STALL_SECONDS,
+        answer_seconds: float | None = None,
+        repeatable: bool = False,
+    ) -> Response:
+        """Send a request and wait for the headers of the answer. The caller reads the body.
+
+        Args:
+            method, url, path, headers, body, size, repeatable: as for `request`.
+            stall_seconds: longest wait for the peer to read more of the body.
+            answer_seconds: longest wait from the end of the body to the headers of the answer; None for no
+                limit.
+
+        Raises:
+            OSError: as for `request`.
+        """
+        key = parse_url(url) if isinstance(url, str) else url
+        may_repeat = isinstance(body, bytes) and (repeatable or method in SAFE_METHODS)
+        while True:
+            if failpoint.enabled and failpoint.listed("peerUnreachable", key.address):
+                raise NotSentError(f"dial tcp {key.address}: connect: no route to host")
+            connection, is_fresh = await self._connection(key, reuse=may_repeat)
+            response = Response(self, key, connection)
+            connection.begin(response.take, response.end)
+            try:
+                connection.write(_request_head(method, key, path, headers, body, size))
+                await _send(connection, body, size, stall_seconds)
+                async with asyncio.timeout(answer_seconds):
+                    response.head = await connection.head()
+            except OSError:
+                is_broken = connection.failure is not None and not connection.answered
+                self._drop(connection)
+                if is_fresh or not is_broken:
+                    raise
+            except BaseException:
+                self._drop(connection)
+                raise
+            else:
+                return response
+
+    def release(self, key: Url, connection: ClientConnection) -> None:
+        """Take back a connection. It is kept for the next request if possible, else dropped."""
+        idle = self._idle.setdefault(key, [])
+        if self._keep_alive and connection.usable and len(idle) < limits.PEER_IDLE_CONNECTIONS:
+            loop = asyncio.get_running_loop()
+            timer = loop.call_later(limits.PEER_IDLE_SECONDS, self._expire, key, connection)
+            idle.append((connection, timer))
+        else:
+            self._drop(connection)
+
+    def close(self) -> None:
+        """Drop every connection. Running exchanges fail."""
+        for waiting in self._idle.values():
+            for _, timer in waiting:
+                timer.cancel()
+        self._idle.clear()
+        for connection in list(self._open):
+            self._drop(connection)
+
+    async def wait_closed(self) -> None:
+        """Wait, after ``close``, until the transports are closed."""
+        try:
+            async with asyncio.timeout(limits.PEER_CLOSE_SECONDS):
+                while self._closing:
+                    self._closed.clear()
+                    await self._closed.wait()
+        except TimeoutError:
+            pass  # aborted transports close in the next turn of the loop; do not wait longer for others
+
+    # --- within -------------------------------------------------------------------------------------------
+
+    async def _connection(self, key: Url, *, reuse: bool) -> tuple[ClientConnection, bool]:
+        """Return an idle connection if ``reuse`` allows it, else a new one, and whether it is new."""
+        idle = self._idle.get(key) if reuse else None
+        while idle:
+            connection, timer = idle.pop()
+            timer.cancel()
+            if connection.usable:
+                return connection, False
+            self._drop(connection)
+        return await self._connect(key), True
+
+    async def _connect(self, key: Url) -> ClientConnection:
+        try:
+            async with asyncio.timeout(self._connect_seconds) as deadline:
+                connection = await self._dial(key, deadline)
+        except TimeoutError as error:
+            raise NotSentError(f"dial tcp {key.address}: i/o timeout") from error
+        except (
+            ValueError,
+            OverflowError,
+        ) as error:  # an invalid host name, or a port out of range
+            raise NotSentError(f"dial tcp {key.address}: {error}") from error
+        except HandshakeError as error:
+            raise NotSentError(str(error)) from error
+        except OSError as error:
+            error.__traceback__ = None  # a cycle: its frames refer to the error
+            raise NotSentError(f"dial tcp {key.address}: {_reason(error)}") from error
+        if connection.failure is None:
+            self._open[connection] = None
+        return connection
+
+    async def _dial(self, key: Url, deadline: asyncio.Timeout) -> ClientConnection:
+        """Connect, with a TLS handshake if the scheme needs it.
+
+        The handshake gets more time, as in etcd. The peer's kernel accepts a connection, but a handshake
+        needs the peer itself, which may be busy or starting.
+        """
+        loop = asyncio.get_running_loop()
+        host = key.host or "localhost"
+        connection = ClientConnection(loop, self._lost)
+        handshake: ClientHandshake | None = None
+        if key.secure:
+            if self._tls is None:
+                raise HandshakeError(f"dial {key}: no TLS configuration")
+            handshake = await self._tls.new_handshake(host, key.address)
+        first: asyncio.Protocol = handshake or connection
+        if key.is_unix:
+            await loop.create_unix_connection(lambda: first, key.address)
+        else:
+            transport = await self._connect_tcp(first, host, int(key.port or 80), self._local)
+            keep_alive(transport.get_extra_info("socket"))
+        if handshake is not None:
+            deadline.reschedule(loop.time() + limits.TLS_HANDSHAKE_SECONDS)
+            await handshake.secured(connection)
+        return connection
+
+    def _expire(self, key: Url, connection: ClientConnection) -> None:
+        waiting = self._idle.get(key, [])
+        self._idle[key] = [pair for pair in waiting if pair[0] is not connection]
+        self._drop(connection)
+
+    def _drop(self, connection: ClientConnection) -> None:
+        if connection in self._open:
+            del self._open[connection]
+            self._closing[connection] = None
+        connection.fail(PeerConnectionError("connection closed"))
+
+    def _lost(self, connection: ClientConnection) -> None:
+        self._open.pop(connection, None)
+        self._closing.pop(connection, None)
+        self._closed.set()
+
+
+def _request_head(method: str, url: Url, path: str, headers: Headers, body: Body, size: int | None) -> bytes:
+    host = "localhost" if url.is_unix else url.address
+    if not host.isascii():  # an internationalized name, which has just been found
+        host = join_host_port(url.host.encode("idna").decode(), url.port)
+    lines = [f"{method} {path} HTTP/1.1", f"Host: {host}"]
+    lines += [f"{name}: {value}" for name, value in headers]
+    if not isinstance(body, bytes) and size is None:
+        lines.append("Transfer-Encoding: chunked")
+    elif not isinstance(body, bytes) or body or method != "GET":
+        lines.append(f"Content-Length: {len(body) if isinstance(body, bytes) else size}")
+    assert not any("\r" in line or "\n" in line for line in lines), "a header is one line"
+    return ("\r\n".join(lines) + "\r\n\r\n").encode()
+
+
+def _reason(error: OSError) -> str:
+    """Return why a connection failed, in Go's words for errors of the kernel."""
+    if error.errno is not None and error.errno in errno.errorcode:
+        return f"connect: {os.strerror(error.errno).lower()}"
+    return error.strerror or str(error)
+
+
+async def _send(connection: ClientConnection, body: Body, size: int | None, stall_seconds: float) -> None:
+    """Send a body, no faster than the peer reads. Raises OSError."""
+    if isinstance(body, bytes):
+        connection.write(body)
+        return
+    sent = 0
+    async for piece in body:
+        if connection.answered:
+            connection.spoiled = True
+            return  # the peer has answered early; the answer decides
+        sent += len(piece)
+        if piece:
+            connection.write(piece if size is not None else b"%x\r\n%b\r\n" % (len(piece), piece))
+            await connection.drain(stall_seconds)
+    if size is None:
+        connection.write(b"0\r\n\r\n")
+    elif sent != size:
+        raise PeerConnectionError(f"http: ContentLength={size} with Body length {sent}")

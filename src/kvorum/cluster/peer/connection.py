@@ -1,0 +1,285 @@
+"""One HTTP/1.1 connection to a peer, the client side (RFC 9112; ``httptools`` parses the responses).
+
+A connection carries one request at a time. ``write`` sends it, ``head`` waits for the status line and
+headers, and the body is passed piece by piece to a *sink*. The messages of a stream are decoded in the turn
+of the event loop in which their bytes arrive, unless that takes too long. ``pause`` stops reading when the
+receiver has enough.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeAlias, cast, final
+
+import httptools
+
+from kvorum.base import limits
+from kvorum.net.receive_queue import PacedReading, ReceiveQueue
+
+_PIECE_BYTES: Final = 4096
+"""Bytes that are parsed at once. They can contain 500 empty messages, which take 6 ms."""
+
+Headers: TypeAlias = Sequence[tuple[str, str]]
+Sink: TypeAlias = Callable[[bytes], None]
+"""Receives a piece of a body."""
+Ended: TypeAlias = Callable[[BaseException | None], None]
+"""Called once when a body is complete (None) or has failed (the error)."""
+_NO_PARSER: Final = httptools.HttpResponseParser(object())
+"""Stands in before the first exchange and after the last one. A connection and its own parser are a cycle."""
+
+
+class PeerConnectionError(ConnectionError):
+    """A request got no complete answer. The text is one line with the reason."""
+
+
+class NotSentError(PeerConnectionError):
+    """There was no connection for the request, so the peer has not received it."""
+
+
+@final
+class ResponseHead:
+    """Status and headers of an answer. The names are in lower case."""
+
+    __slots__ = ("headers", "status")
+
+    def __init__(self, status: int, headers: Sequence[tuple[str, str]]) -> None:
+        self.status: Final = status
+        self.headers: Final = headers
+
+    def header(self, name: str) -> str:
+        """Return the first value of a header, or ""."""
+        wanted = name.lower()
+        return next((value for key, value in self.headers if key == wanted), "")
+
+
+@final
+class ClientConnection(asyncio.Protocol):
+    """A connection, and the exchange on it.
+
+    Invariant: ``_ended`` is None exactly when no exchange is running. ``reusable`` then says whether another
+    one may follow. ``failure`` is set once, when the connection has failed.
+    """
+
+    __slots__ = ("_bytes_without_body", "_ended", "_head", "_headers", "_informational", "_loop", "_lost",
+                 "_parser", "_pieces", "_reading", "_sink", "_transport", "_unparsed", "_until_eof",
+                 "_writable", "_write_paused", "answered", "failure", "received_at", "reusable",
+                 "spoiled")  # fmt: skip
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, lost: Callable[["ClientConnection"], None]) -> None:
+        """``lost`` is called when the connection, once established, is lost."""
+        self._loop: Final = loop
+        self._lost: Final = lost
+        self._transport: asyncio.Transport | None = None
+        self._reading: PacedReading | None = None
+        self._unparsed = memoryview(b"")
+        self._parser = _NO_PARSER
+        self._head: asyncio.Future[ResponseHead] | None = None
+        self._headers: list[tuple[str, str]] = []
+        self._bytes_without_body = 0
+        """The size of the headers so far, or of what follows the last piece of the body: trailers."""
+        self._informational = False
+        self._until_eof = False
+        self._pieces: list[bytes] = []
+        self._sink: Sink | None = None
+        self._ended: Ended | None = None
+        self._write_paused = False
+        self._writable: asyncio.Future[None] | None = None
+        self.failure: BaseException | None = None
+        self.reusable = False
+        self.spoiled = False
+        """Whether a request was not sent completely, so that no other can follow it."""
+        self.answered = False
+        """Whether any byte of an answer to the current exchange has arrived."""
+        self.received_at = loop.time()
+        """When the last bytes arrived, by the loop's clock."""
+
+    # --- what the transport calls -----------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Store the transport and limit its buffer."""
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.set_write_buffer_limits(high=limits.PEER_SNAPSHOT_PIECE_BYTES)
+        self._reading = PacedReading(self._transport, ReceiveQueue(), self._parse_piece)
+
+    def data_received(self, data: bytes) -> None:
+        """Begin to parse the bytes."""
+        assert self._reading is not None
+        self.received_at = self._loop.time()
+        self.answered = True
+        self._wake()
+        self._unparsed = memoryview(data)
+        self._reading.received()
+
+    def eof_received(self) -> bool:
+        """End the response if its body has no length; otherwise fail the exchange."""
+        if self._until_eof and self._ended is not None:
+            self._finish(None)
+        self.fail(PeerConnectionError("EOF"))
+        return False
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Fail the exchange, because the connection is lost."""
+        self._lost(self)
+        if self._reading is not None:
+            self._reading.release()
+        self.fail(exc or PeerConnectionError("EOF"))
+        self._parser = _NO_PARSER
+
+    def pause_writing(self) -> None:
+        """Pause the sender of a body."""
+        self._write_paused = True
+
+    def resume_writing(self) -> None:
+        """Resume the sender of a body."""
+        self._write_paused = False
+        self._wake()
+
+    # --- what httptools calls -------------------------------------------------------------------------------
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        """Add a header. Trailers are dropped."""
+        if self._head is not None and not self._head.done():
+            self._headers.append((name.lower().decode("latin-1"), value.decode("latin-1")))
+
+    def on_headers_complete(self) -> None:
+        """Resolve ``head``, unless this is a 1xx status, which a final answer follows."""
+        status = self._parser.get_status_code()
+        self._informational = status < 200
+        if self._informational:
+            self._headers = []
+            return
+        self._bytes_without_body = 0
+        self.reusable = self._parser.should_keep_alive()
+        framed = any(name in ("content-length", "transfer-encoding") for name, _ in self._headers)
+        self._until_eof = not framed and status not in (204, 304)
+        if self._head is not None and not self._head.done():
+            self._head.set_result(ResponseHead(status, self._headers))
+
+    def on_body(self, piece: bytes) -> None:
+        """Keep a piece until the parser returns."""
+        self._bytes_without_body = 0
+        self._pieces.append(piece)
+
+    def on_message_complete(self) -> None:
+        """End the exchange."""
+        if not self._informational:
+            self._deliver()
+            self._finish(None)
+
+    # --- what the client calls ----------------------------------------------------------------------------
+
+    def begin(self, sink: Sink, ended: Ended) -> None:
+        """Start an exchange. Pieces of the body are passed to ``sink``, and its end to ``ended``."""
+        assert self._ended is None, "an exchange is under way"
+        self._parser = httptools.HttpResponseParser(self)
+        self._sink, self._ended = sink, ended
+        self._headers, self._bytes_without_body, self._pieces = [], 0, []
+        self.answered = self.reusable = self._until_eof = False
+        self._head = self._loop.create_future()
+        if self.failure is not None:
+            self._ended = None
+            self._head.set_exception(self.failure)
+
+    async def head(self) -> ResponseHead:
+        """Wait for status and headers. Raises OSError if they do not come."""
+        assert self._head is not None
+        return await self._head
+
+    def write(self, data: bytes) -> None:
+        """Write bytes of a request."""
+        if self._transport is not None and self.failure is None:
+            self._transport.write(data)
+
+    async def drain(self, stall_seconds: float) -> None:
+        """Wait while the write buffer is full, but not after the peer has begun to answer.
+
+        Raises:
+            PeerConnectionError: the peer read nothing for ``stall_seconds``, or the connection is lost.
+        """
+        while self._write_paused and self.failure is None and not self.answered:
+            before = self.unsent
+            self._writable = self._loop.create_future()
+            try:
+                await asyncio.wait_for(self._writable, stall_seconds)
+            except TimeoutError:
+                if self.unsent >= before:
+                    raise PeerConnectionError("write: i/o timeout") from None
+        if self.failure is not None and not self.answered:
+            raise PeerConnectionError(str(self.failure))
+
+    @property
+    def unsent(self) -> int:
+        """Bytes in the write buffer."""
+        return 0 if self._transport is None else self._transport.get_write_buffer_size()
+
+    @property
+    def usable(self) -> bool:
+        """Whether another exchange may begin."""
+        return self.reusable and not self.spoiled and self.failure is None and self._ended is None
+
+    def pause(self) -> None:
+        """Stop reading."""
+        if self._reading is not None and self.failure is None:
+            self._reading.pause()
+
+    def resume(self) -> None:
+        """Continue reading."""
+        if self._reading is not None and self.failure is None:
+            self._reading.resume()
+
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows, or None."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
+
+    def fail(self, error: BaseException) -> None:
+        """Drop the connection. Only the first error is reported."""
+        if self.failure is None:
+            self.failure = error
+            self.reusable = False
+            if self._transport is not None:
+                self._transport.abort()
+            self._wake()
+            self._finish(error)
+
+    # --- within -------------------------------------------------------------------------------------------
+
+    def _parse_piece(self) -> bool:
+        """Parse some bytes, and pass their part of the body to the sink. Returns whether there are more."""
+        piece, rest = self._unparsed[:_PIECE_BYTES], self._unparsed[_PIECE_BYTES:]
+        self._unparsed = rest or memoryview(b"")
+        if self._ended is None:
+            self.fail(PeerConnectionError("unsolicited response from peer"))
+            return False
+        self._bytes_without_body += len(piece)
+        try:
+            self._parser.feed_data(piece)
+            if self._bytes_without_body > limits.PEER_RESPONSE_HEADER_BYTES:
+                raise PeerConnectionError("response headers are too large")
+            self._deliver()
+        except httptools.HttpParserCallbackError as error:
+            self.fail(error.__context__ or error)
+        except httptools.HttpParserError as error:
+            self.fail(PeerConnectionError(f"malformed HTTP response: {error}"))
+        except httptools.HttpParserUpgrade:
+            self.fail(PeerConnectionError("malformed HTTP response: it switches to another protocol"))
+        except Exception as error:
+            self.fail(error)
+        return bool(rest)
+
+    def _deliver(self) -> None:
+        if self._pieces:
+            pieces, self._pieces = self._pieces, []
+            if self._sink is not None:
+                self._sink(pieces[0] if len(pieces) == 1 else b"".join(pieces))
+
+    def _finish(self, error: BaseException | None) -> None:
+        ended, self._ended, self._sink = self._ended, None, None
+        head = self._head
+        if head is not None and not head.done():
+            head.set_exception(error or PeerConnectionError("no response"))
+            head.exception()  # mark it as retrieved, as no task may be waiting
+        if ended is not None:
+            ended(error)
+
+    def _wake(self) -> None:
+        if self._writable is not None and not self._writable.done():
+            self._writable.set_result(None)

@@ -1,0 +1,199 @@
+"""One other member: chooses how a message is sent to it, and receives its messages.
+
+The type of a message decides how it is sent:
+
+- MsgSnap: by an upload, in a request of its own.
+- MsgApp: on the stream for MsgApp. While that stream is missing, on the general stream.
+- All others: on the general stream.
+
+Without a stream, messages are sent by POST. Source of behaviour: etcd ``rafthttp/peer.go``, ``remote.go``.
+"""
+
+from collections.abc import Sequence
+from typing import Final, final
+
+from kvorum.base.urls import Url
+from kvorum.cluster.peer.codec import (
+    EntryFrames,
+    MessageDecoder,
+    MessageEncoder,
+    MsgAppDecoder,
+    MsgAppEncoder,
+)
+from kvorum.cluster.peer.headers import MemberIdentity
+from kvorum.cluster.peer.interfaces import LocalMember
+from kvorum.cluster.peer.peer_context import Link
+from kvorum.cluster.peer.pipeline import SOURCE, Pipeline
+from kvorum.cluster.peer.probing import Prober
+from kvorum.cluster.peer.reader import StreamReader
+from kvorum.cluster.peer.snapshots import SnapshotSender
+from kvorum.cluster.peer.writer import StreamWriter
+from kvorum.raft.codec import entries_size
+from kvorum.raft.types import (
+    MESSAGE_NAMES,
+    MSG_APP,
+    MSG_BEAT,
+    MSG_CHECK_QUORUM,
+    MSG_HUP,
+    MSG_SNAP,
+    MSG_SNAP_STATUS,
+    MSG_UNREACHABLE,
+    Message,
+)
+from kvorum.telemetry.logging import Logger, hex_id
+
+MSGAPP_PATH: Final = "/raft/stream/msgapp"
+MESSAGE_PATH: Final = "/raft/stream/message"
+MSGAPP_STREAM: Final = "stream MsgApp v2"
+MESSAGE_STREAM: Final = "stream Message"
+
+LOCAL_TYPES: Final = frozenset((MSG_HUP, MSG_BEAT, MSG_UNREACHABLE, MSG_SNAP_STATUS, MSG_CHECK_QUORUM))
+"""Message types that a member sends only to itself. From another member they are ignored (etcd
+``raft/node.go``: Step)."""
+
+
+def refusal(
+    receiver: int, sender: int, identity: MemberIdentity, member: LocalMember, log: Logger
+) -> str | None:
+    """Return why a message from another member is refused, or None (etcd: ``EtcdServer.Process``)."""
+    local = hex_id(identity.member_id)
+    if member.is_removed(sender):
+        removed = hex_id(sender)
+        names = {"local-member-id": local, "removed-member-id": removed}
+        log.warn("rejected Raft message from removed member", names)
+        return "cannot process message from removed member"
+    if receiver != identity.member_id:
+        names = {"local-member-id": local, "mismatch-member-id": hex_id(receiver)}
+        log.warn("rejected Raft message to mismatch member", names)
+        return "cannot process message to mismatch member"
+    return None
+
+
+@final
+class Peer:
+    """Everything needed to talk to one member of the cluster."""
+
+    def __init__(self, link: Link, frames: EntryFrames) -> None:
+        link.log.info("starting remote peer", remote_peer_id=link.name)
+        self.link: Final = link
+        local, remote = link.identity.member_id, link.peer_id
+        self.pipeline: Final = Pipeline(link)
+        self.msgapp_writer: Final = StreamWriter(
+            link, MSGAPP_STREAM, lambda: MsgAppEncoder(frames), link.metrics.followers[link.name]
+        )
+        self.message_writer: Final = StreamWriter(link, MESSAGE_STREAM, MessageEncoder)
+        self._snapshots: Final = SnapshotSender(link)
+        self._readers: Final = (
+            StreamReader(
+                link, MSGAPP_STREAM, MSGAPP_PATH, lambda: MsgAppDecoder(local, remote), self._receive
+            ),
+            StreamReader(link, MESSAGE_STREAM, MESSAGE_PATH, MessageDecoder, self._receive),
+        )
+        self.prober: Final = Prober(link)
+        self.applies_v2: bool | None = None
+        """Whether the member applies v2 requests from the log; None until it connects."""
+        self.has_old_tokens = False
+        """Whether the member numbers simple tokens as etcd did up to 3.5.2."""
+        link.log.info("started remote peer", remote_peer_id=link.name)
+
+    def send(self, message: Message) -> None:
+        """Queue a message, which the next ``flush`` writes."""
+        kind = message.type
+        if kind == MSG_APP:
+            self.link.metrics.appends_sent.add(entries_size(message.entries))
+        if kind == MSG_APP and self.msgapp_writer.is_connected:
+            taken, name = self.msgapp_writer.push(message), "streamMsgAppV2"
+        elif kind == MSG_SNAP:
+            self._snapshots.send(message)
+            return
+        elif self.message_writer.is_connected:
+            taken, name = self.message_writer.push(message), "streamMsg"
+        else:
+            taken, name = self.pipeline.push(message), SOURCE
+        if not taken:
+            self._dropped(message, name)
+
+    def flush(self) -> None:
+        """Write the queued messages."""
+        self.msgapp_writer.flush()
+        self.message_writer.flush()
+
+    def send_heartbeat(self) -> None:
+        """Keep the streams alive, and close those that have stalled."""
+        self.msgapp_writer.send_heartbeat()
+        self.message_writer.send_heartbeat()
+
+    def update(self, urls: Sequence[Url]) -> None:
+        """Set the member's URLs. Open streams stay open."""
+        self.link.picker.update(urls)
+
+    def stop(self) -> None:
+        """Close all connections to the member."""
+        link = self.link
+        link.log.info("stopping remote peer", remote_peer_id=link.name)
+        self.msgapp_writer.stop()
+        self.message_writer.stop()
+        self.pipeline.stop()
+        self._snapshots.stop()
+        for reader in self._readers:
+            reader.stop()
+        self.prober.stop()
+        link.status.stop()
+        link.log.info("stopped remote peer", remote_peer_id=link.name)
+
+    def _receive(self, messages: list[Message]) -> None:
+        link = self.link
+        member = link.member
+        for message in messages:
+            if message.type == MSG_APP:
+                link.metrics.appends_received.add(entries_size(message.entries))
+            if message.type in LOCAL_TYPES:
+                continue
+            if not refusal(message.to, message.from_, link.identity, member, link.log):
+                member.receive(message)
+
+    def _dropped(self, message: Message, name: str) -> None:
+        link = self.link
+        link.member.unreachable(link.peer_id)
+        link.member.not_sent(message)
+        link.metrics.sent_failures[link.name] += 1
+        _log_dropped(link, message, {"remote-peer-name": name})
+
+
+@final
+class Remote:
+    """A sender that is not in our member list yet: a new member that catches up.
+
+    Messages are sent to it by POST only.
+    """
+
+    def __init__(self, link: Link) -> None:
+        self.link: Final = link
+        self.applies_v2: bool | None = None
+        """As in `Peer`."""
+        self._pipeline: Final = Pipeline(link)
+
+    def send(self, message: Message) -> None:
+        """Queue a message."""
+        if not self._pipeline.push(message):
+            self.link.metrics.sent_failures[self.link.name] += 1
+            _log_dropped(self.link, message, {})
+
+    def stop(self) -> None:
+        """Cancel all requests to it."""
+        self._pipeline.stop()
+        self.link.metrics.active.pop(self.link.name, None)
+
+
+def _log_dropped(link: Link, message: Message, more: dict[str, object]) -> None:
+    link.log.warn(
+        "dropped internal Raft message since sending buffer is full (overloaded network)",
+        {
+            "message-type": MESSAGE_NAMES[message.type],
+            "local-member-id": link.local_name,
+            "from": hex_id(message.from_),
+            "remote-peer-id": link.name,
+            **more,
+            "remote-peer-active": link.status.is_active,
+        },
+    )

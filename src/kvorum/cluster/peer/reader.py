@@ -1,0 +1,166 @@
+"""The receiving side of a stream: this member connects to the peer and reads its messages.
+
+Messages are decoded and handled in the connection's callback, usually in the turn of the event loop in which
+their bytes arrive. Source of behaviour: etcd ``rafthttp/stream.go`` (streamReader).
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeAlias, final
+
+from kvorum.base import limits
+from kvorum.base.urls import Url
+from kvorum.cluster.peer.client import Response
+from kvorum.cluster.peer.codec import Decoder
+from kvorum.cluster.peer.connection import PeerConnectionError, Sink
+from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, supports_streams
+from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
+from kvorum.raft.types import Message
+from kvorum.telemetry.logging import hex_id
+
+MakeDecoder: TypeAlias = Callable[[], Decoder]
+
+_END: Final = "EOF"
+_TIMEOUT: Final = "read: i/o timeout"
+
+
+@final
+class StreamReader:
+    """One kind of stream from one peer. It reconnects until it is stopped.
+
+    Args:
+        link: the peer.
+        stream_type: its name in etcd's log.
+        path: the path of the request, without our id.
+        make_decoder: returns a new decoder for each connection.
+        receive: called with the messages of each piece of the stream.
+    """
+
+    def __init__(
+        self,
+        link: Link,
+        stream_type: str,
+        path: str,
+        make_decoder: MakeDecoder,
+        receive: Callable[[list[Message]], None],
+    ) -> None:
+        self._link: Final = link
+        self._log: Final = link.log
+        self._status: Final = link.status
+        self._type: Final = stream_type
+        self._path: Final = f"{path}/{link.local_name}"
+        self._headers: Final = (*link.identity.headers, ("X-Raft-To", link.name))
+        self._make_decoder: Final = make_decoder
+        self._receive: Final = receive
+        self._fields: Final = {"stream-reader-type": stream_type, **link.fields}
+        self._log.info("started stream reader with remote peer", self._fields)
+        self._task: Final = link.tasks.spawn(self._run())
+
+    def stop(self) -> None:
+        """Close the connection and stop reconnecting."""
+        self._task.cancel()
+
+    async def _run(self) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            while True:
+                due = loop.time() + limits.PEER_DIAL_RETRY_SECONDS
+                try:
+                    await self._read_one_stream()
+                except Exception as error:  # an internal error must not cut the peer off permanently
+                    self._log.error("stream reader failed", {**self._fields, "error": error})
+                await asyncio.sleep(max(due - loop.time(), 0))
+        finally:
+            self._log.info("stopped stream reader with remote peer", self._fields)
+
+    async def _read_one_stream(self) -> None:
+        """Open a stream, and read it until it is lost."""
+        url = self._link.picker.pick()
+        try:
+            async with asyncio.timeout(limits.PEER_READ_SECONDS):
+                response = await self._dial(url)
+        except (OSError, MemberRemovedError, ValueError) as error:
+            self._link.picker.unreachable(url)
+            self._status.deactivate("dial", self._type, str(error) or "i/o timeout")
+            if isinstance(error, MemberRemovedError):
+                self._link.member.removed_from_cluster()
+            return
+        async with response:
+            self._status.activate()
+            self._log.info("established TCP streaming connection with remote peer", self._fields)
+            response.into(self._sink())
+            reason = await _lost(response)
+        self._log.warn("lost TCP streaming connection with remote peer", {**self._fields, "error": reason})
+        if not _is_end(reason):  # after a normal end, the next connection shows whether the peer is alive
+            self._status.deactivate("read", self._type, reason)
+
+    def _sink(self) -> Sink:
+        decoder = self._make_decoder()
+
+        received_bytes, name = self._link.metrics.received_bytes, self._link.name
+
+        def take(piece: bytes) -> None:
+            received_bytes[name] += len(piece)
+            messages = decoder.feed(piece)
+            if messages:
+                self._receive(messages)
+
+        return take
+
+    async def _dial(self, url: Url) -> Response:
+        """Request the stream. Raises OSError, ValueError or MemberRemovedError."""
+        response = await self._link.streams.open("GET", url, self._path, headers=self._headers)
+        try:
+            if response.status == 200 and supports_streams(response.header("x-server-version")):
+                return response
+            await self._refused(response)
+        except BaseException:
+            response.close()
+            raise
+        raise AssertionError("_refused always raises")
+
+    async def _refused(self, response: Response) -> None:
+        """Raise the error for a response that refuses the stream."""
+        status = response.status
+        if status == 410 and self._link.identity.is_cluster(response.header("x-etcd-cluster-id")):
+            raise MemberRemovedError
+        if status == 404:
+            raise PeerConnectionError(
+                f"peer {self._link.name} failed to find local node {self._link.local_name}"
+            )
+        if status == 200:
+            raise PeerConnectionError("unsupported stream type")
+        if status != 412:
+            raise PeerConnectionError(f"unhandled http status {status}")
+        body = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
+        text = body.decode("utf-8", "replace").removesuffix("\n")
+        fields = {**self._link.fields, "error": text}
+        if text == INCOMPATIBLE_VERSION:
+            self._log.warn(
+                "request sent was ignored by remote peer due to server version incompatibility", fields
+            )
+        elif text == CLUSTER_ID_MISMATCH:
+            fields["remote-peer-cluster-id"] = response.header("x-etcd-cluster-id")
+            fields["local-member-cluster-id"] = hex_id(self._link.identity.cluster_id)
+            self._log.warn("request sent was ignored by remote peer due to cluster ID mismatch", fields)
+        else:
+            text = f'unhandled error "{text}" when precondition failed'
+        raise PeerConnectionError(text)
+
+
+async def _lost(response: Response) -> BaseException:
+    """Wait until a stream ends or is silent for too long. Returns the reason."""
+    loop = asyncio.get_running_loop()
+    connection = response.connection
+    while not response.ended.done():
+        remaining = connection.received_at + limits.PEER_READ_SECONDS - loop.time()
+        if remaining <= 0:
+            connection.fail(PeerConnectionError(_TIMEOUT))
+        else:
+            await asyncio.wait((response.ended,), timeout=remaining)
+    return response.ended.result() or PeerConnectionError(_END)
+
+
+def _is_end(error: BaseException) -> bool:
+    """Return whether the peer closed the stream, in any way."""
+    return isinstance(error, ConnectionError) and str(error) != _TIMEOUT

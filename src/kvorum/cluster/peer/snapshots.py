@@ -1,0 +1,137 @@
+"""Sends snapshots to a peer: a MsgSnap followed by the database, in one POST.
+
+Raft asks for one snapshot at a time. The database is opened when sending starts, so that it is as new as
+possible, and is read as fast as the peer receives it. Source of behaviour: etcd
+``rafthttp/snapshot_sender.go``.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Final, final
+
+from kvorum.base import limits
+from kvorum.base.golang import human_bytes as human_bytes
+from kvorum.base.urls import Url
+from kvorum.cluster.peer.client import ClientResponse
+from kvorum.cluster.peer.codec import frame_parts
+from kvorum.cluster.peer.interfaces import SnapshotToSend
+from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
+from kvorum.cluster.peer.pipeline import check_post
+from kvorum.raft.types import Message, Snapshot
+
+SNAPSHOT_PATH: Final = "/raft/snapshot"
+SOURCE: Final = "sendMsgSnap"
+
+
+@final
+class SnapshotSender:
+    """Sends snapshots to one peer, and reports the result of each."""
+
+    def __init__(self, link: Link) -> None:
+        self._link: Final = link
+        self._task: asyncio.Task[None] | None = None
+
+    def send(self, message: Message) -> None:
+        """Send a new snapshot in place of the one in ``message``, unless one is already being sent."""
+        if self._task is None or self._task.done():
+            self._task = self._link.tasks.spawn(self._send(message))
+
+    def stop(self) -> None:
+        """Cancel the snapshot that is being sent."""
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None  # its traceback refers to the snapshot's v2 tree
+
+    async def _send(self, message: Message) -> None:
+        link = self._link
+        snapshot: SnapshotToSend | None = None
+        fields: dict[str, object] = {"snapshot-index": message.snapshot.metadata.index,
+                                     "remote-peer-id": link.name}  # fmt: skip
+        url = link.picker.pick()
+        link.metrics.snapshots_sending[link.name] += 1
+        started = asyncio.get_running_loop().time()
+        try:
+            snapshot = await link.member.open_snapshot(link.peer_id)
+            fields |= {"snapshot-index": snapshot.snapshot.metadata.index, "bytes": snapshot.size,
+                       "size": human_bytes(snapshot.size)}  # fmt: skip
+            link.log.info("sending database snapshot", fields)
+            await self._post(url, message, snapshot)
+        except Exception as error:
+            link.log.warn("failed to send database snapshot", {**fields, "error": error})
+            self._failed(url, error)
+        else:
+            link.log.info("sent database snapshot", fields)
+            self._succeeded(snapshot.size, asyncio.get_running_loop().time() - started)
+        finally:
+            link.metrics.snapshots_sending[link.name] -= 1
+            if snapshot is not None:
+                snapshot.close()
+
+    async def _post(self, url: Url, message: Message, snapshot: SnapshotToSend) -> None:
+        """Upload the snapshot. Raises OSError, MemberRemovedError, or any error from reading the snapshot."""
+        link = self._link
+        head = frame_parts(with_snapshot(message, snapshot.snapshot))
+        async with await link.posts.open(
+            "POST",
+            url,
+            SNAPSHOT_PATH,
+            headers=(("Content-Type", "application/octet-stream"), *link.identity.headers),
+            body=_body(head, snapshot),
+            size=sum(map(len, head)) + snapshot.size,
+            answer_seconds=limits.PEER_SNAPSHOT_ANSWER_SECONDS,
+        ) as response:
+            async with asyncio.timeout(limits.PEER_READ_SECONDS):
+                body = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
+            check_post(link, ClientResponse(response.head, body), f"{url}{SNAPSHOT_PATH}")
+
+    def _failed(self, url: Url, error: Exception) -> None:
+        link = self._link
+        link.picker.unreachable(url)
+        link.status.deactivate("post", SOURCE, error)
+        link.metrics.sent_failures[link.name] += 1
+        link.metrics.snapshot_send_failures[link.name] += 1
+        if isinstance(error, MemberRemovedError):
+            link.member.removed_from_cluster()
+        link.member.unreachable(link.peer_id)
+        link.member.snapshot_sent(link.peer_id, False)
+
+    def _succeeded(self, size: int, seconds: float) -> None:
+        link = self._link
+        link.status.activate()
+        link.metrics.sent_bytes[link.name] += size
+        link.metrics.snapshots_sent[link.name] += 1
+        link.metrics.snapshot_send_seconds[link.name].observe(seconds)
+        link.member.snapshot_sent(link.peer_id, True)
+
+
+async def _body(head: list[bytes], snapshot: SnapshotToSend) -> AsyncIterator[bytes]:
+    """Yield the parts of the message, joined or cut to the size of a piece, and then the database."""
+    size = limits.SNAPSHOT_PIECE_BYTES
+    waiting = b""
+    for part in head:
+        for at in range(0, len(part), size):
+            waiting += part[at : at + size]
+            if len(waiting) >= size:
+                yield waiting
+                waiting = b""
+    yield waiting
+    async for piece in snapshot.pieces():
+        yield piece
+
+
+def with_snapshot(message: Message, snapshot: Snapshot) -> Message:
+    """Return a copy of a MsgSnap with another snapshot."""
+    return Message(
+        message.type,
+        to=message.to,
+        from_=message.from_,
+        term=message.term,
+        log_term=message.log_term,
+        index=message.index,
+        entries=message.entries,
+        commit=message.commit,
+        snapshot=snapshot,
+        reject=message.reject,
+        reject_hint=message.reject_hint,
+        context=message.context,
+    )

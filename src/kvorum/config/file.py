@@ -1,0 +1,161 @@
+"""``--config-file``: the settings in a YAML file. ``keys.py`` has the keys.
+
+etcd converts the file to JSON and decodes that into Go's types. So this module accepts the same values, with
+the same error texts, as ``encoding/json``. It accepts more in two cases: a setting of text takes any value as
+it is typed, and a duration may have Go's format (``100ms``) besides nanoseconds. The calling code reads the
+file. Source of behaviour: etcd ``embed.ConfigFromFile``.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from kvorum.base.duration import Duration, parse_duration
+from kvorum.base.golang import MAX_INT64, MAX_UINT32, MAX_UINT64, MIN_INT64
+from kvorum.config.flag_table import REMOVED, SETTINGS
+from kvorum.config.flags import BOOL, DURATION, GATES, INT, LIST, NAMES, STRING, UINT, UINT32, Flag, Value
+from kvorum.config.keys import ETCDS_KEYS, KEYS, KEYS_WITHOUT_EFFECT, SECTIONS, known_key, nearest_key
+from kvorum.config.yaml_values import Node, Scalar, read_yaml
+from kvorum.telemetry.logging import Logger
+
+_RANGES: Final = {UINT: (0, MAX_UINT64), UINT32: (0, MAX_UINT32), INT: (MIN_INT64, MAX_INT64)}
+_LISTS: Final = frozenset(("log-outputs", "log-output", "cipher-suites", "discovery-endpoints"))
+_UNCHECKED: Final = REMOVED | {"discovery-fallback", "v2-deprecation"}
+"""etcd 3.7 starts with any value of these in a file."""
+
+
+class ConfigFileError(Exception):
+    """The file is not a valid configuration. The message is etcd's if etcd has one."""
+
+
+def parse_config_file(data: bytes, log: Logger) -> dict[str, tuple[str, Value]]:
+    """Return the key and the value of each setting in a file. Keys without effect get a warning.
+
+    Raises:
+        ConfigFileError: With one line that names the key.
+    """
+    try:
+        document = read_yaml(data)
+    except ValueError as error:
+        raise ConfigFileError(f"error converting YAML to JSON: yaml: {error}") from None
+    if document is None:
+        return {}
+    if not isinstance(document, dict):
+        mismatch = _mismatch(document, "", "embed.configYAML")
+        raise ConfigFileError(f"{mismatch}; write each setting as 'key: value', with a plain space")
+    settings: dict[str, tuple[str, Value]] = {}
+    for key, item in _known_items(document, "", log):
+        name = KEYS[key]
+        try:
+            value = _value(SETTINGS[name], key, item)
+        except ConfigFileError as error:
+            if name not in _UNCHECKED:
+                raise
+            log.warn("key in the configuration file has no effect", key=key, reason=error)
+            continue
+        if value is None:
+            continue
+        if key in ETCDS_KEYS:
+            log.warn("Kvorum reads this key, but etcd ignores it", key=key, key_of_etcd=ETCDS_KEYS[key])
+        settings[name] = key, value
+    _check_data_dir({known_key(key): item for key, item in document.items()})
+    return settings
+
+
+def _check_data_dir(document: dict[str, Node]) -> None:
+    """Refuse to start empty beside the member's data. Releases with format 2 read ``name: 010`` as 8."""
+    given = document.get("data-dir")
+    item, suffix = (
+        (given, "") if isinstance(given, Scalar) and given.text else (document.get("name"), ".etcd")
+    )
+    if isinstance(item, Scalar) and not isinstance(item.value, str):
+        typed, converted = item.text + suffix, str(item.value).lower() + suffix
+        if os.path.isdir(converted) and not os.path.exists(typed):
+            raise ConfigFileError(
+                f'data directory {typed} is missing, but {converted} exists: write data-dir: "{converted}"'
+                f' to use it, or data-dir: "{typed}" for an empty member'
+            )
+
+
+def _known_items(section: dict[str, Node], prefix: str, log: Logger) -> Iterator[tuple[str, Node]]:
+    for typed, item in section.items():
+        key = "" if "." in typed else known_key(prefix + typed)
+        if not key:
+            log.warn(
+                "unknown key in the configuration file has no effect",
+                key=prefix + typed.partition(":")[0],  # without a space, a password is a part of its key
+                nearest_key=nearest_key(prefix + typed),
+            )
+        elif item is None:  # JSON's null leaves the default
+            continue
+        elif key in KEYS_WITHOUT_EFFECT:
+            log.warn("key in the configuration file has no effect", key=key, reason=KEYS_WITHOUT_EFFECT[key])
+        elif key not in SECTIONS:
+            yield key, item
+        elif isinstance(item, dict):
+            yield from _known_items(item, f"{key}.", log)
+        else:
+            raise _mismatch(item, key, SECTIONS[key])
+
+
+def _value(flag: Flag, key: str, item: Node) -> Value | None:
+    """Return the value of a setting, or None if the item leaves the default."""
+    kind = flag.kind
+    if kind in (BOOL, DURATION, *_RANGES):
+        return _number(kind, key, item)
+    if isinstance(item, list) and (kind == LIST or flag.name in _LISTS):
+        texts = tuple("" if part is None else _text(part, key) for part in item)
+        return (tuple(sorted(set(texts))) if kind == NAMES else texts) or None
+    if flag.name in _LISTS:
+        raise _mismatch(item, key, "[]string")
+    text = _text(item, key)
+    if not text and kind != STRING:
+        return None
+    if kind == LIST:  # ``AllowedCN`` is one name, which may contain a comma
+        return (text,)
+    try:
+        return flag.parse(text)
+    except ValueError as error:
+        if flag.name == "initial-cluster-state":
+            return text  # etcd checks it later, with another error text
+        if kind == GATES:
+            raise ConfigFileError(str(error)) from None
+        raise ConfigFileError(f"unexpected error setting up {flag.name}: {error}") from None
+
+
+def _number(kind: str, key: str, item: Node) -> bool | int:
+    value = item.value if isinstance(item, Scalar) else None
+    if kind == BOOL:
+        if isinstance(value, bool):
+            return value
+        raise _mismatch(item, key, kind)
+    low, high = _RANGES.get(kind, _RANGES[INT])
+    if type(value) is int and low <= value <= high:
+        return Duration(value) if kind == DURATION else value
+    if kind == DURATION and isinstance(value, str):
+        with suppress(ValueError):
+            return parse_duration(value)
+    raise _mismatch(item, key, "time.Duration" if kind == DURATION else kind, show_number=True)
+
+
+def _text(item: Node, key: str) -> str:
+    if isinstance(item, Scalar):
+        return item.text
+    raise _mismatch(item, key, "string")
+
+
+def _mismatch(item: Node, key: str, wanted: str, *, show_number: bool = False) -> ConfigFileError:
+    if not isinstance(item, Scalar):
+        found = "array" if isinstance(item, list) else "object"
+    elif isinstance(item.value, bool):
+        found = "bool"
+    elif isinstance(item.value, str):
+        found = "string"
+    else:
+        found = f"number {item.text}" if show_number else "number"
+    where = f"struct field configYAML.{key}" if key else "value"
+    return ConfigFileError(
+        "error unmarshaling JSON: while decoding JSON: json: "
+        f"cannot unmarshal {found} into Go {where} of type {wanted}"
+    )

@@ -1,0 +1,199 @@
+"""Command line flags in Go's syntax: ``-name value``, ``--name=value``, booleans without a value.
+
+A flag has a kind, which decides how its text is parsed. etcd's flags are in ``flag_table.py``, the ones
+without full support in ``flag_support.py``. ``sources.py`` combines the values from all sources. This
+module is pure. Source of behaviour and error texts: Go's ``flag`` package and etcd ``pkg/flags``.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from kvorum.base.duration import Duration, parse_duration
+from kvorum.base.golang import (
+    MAX_UINT32,
+    GoRangeError,
+    GoSyntaxError,
+    parse_bool,
+    parse_int,
+    parse_uint,
+    quote,
+)
+from kvorum.base.urls import Url, parse_urls
+from kvorum.config.feature_gates import parse_gates
+
+BOOL: Final = "bool"
+UINT: Final = "uint"
+UINT32: Final = "uint32"
+INT: Final = "int"
+DURATION: Final = "duration"
+STRING: Final = "string"
+CHOICE: Final = "choice"  # one of `Flag.choices`
+CHOICES: Final = "choices"  # a comma-separated list of `Flag.choices`
+URLS: Final = "urls"  # comma-separated member URLs; an empty text means the default
+ORIGINS: Final = "origins"  # comma-separated URLs, or "*"
+NAMES: Final = "names"  # comma-separated texts, sorted and without duplicates
+LIST: Final = "list"  # comma-separated texts in their order
+GATES: Final = "gates"  # feature gates; a repeated flag adds to the earlier ones
+IGNORED: Final = "ignored"  # flags of etcd 0.4, accepted without effect
+
+Value = bool | int | Duration | str | tuple[str, ...] | tuple[Url, ...]
+
+
+class FlagError(Exception):
+    """The command line is invalid. The user gets one line, and the exit code is 2."""
+
+
+@dataclass(frozen=True)
+class Flag:
+    """One flag: its name, kind, default and help text."""
+
+    name: str
+    kind: str
+    default: str
+    help: str
+    group: str = ""
+    choices: tuple[str, ...] = ()
+    shown_default: str = ""
+    """The default in ``--help`` and in the documentation, if it depends on another flag."""
+
+    @property
+    def environment(self) -> str:
+        """The environment variable that sets the flag: ``ETCD_`` and the name in capitals."""
+        return "ETCD_" + self.name.upper().replace("-", "_")
+
+    @property
+    def default_value(self) -> Value:
+        """The default, parsed like any other value."""
+        if not self.default:
+            return () if self.kind in _LISTS else ""
+        return self.parse(self.default)
+
+    def parse(self, text: str) -> Value:
+        """Parse ``text`` as a value of this flag.
+
+        Raises:
+            ValueError: The text is invalid. The message is the part of Go's message after its last colon.
+        """
+        kind = self.kind
+        if kind in _NUMBERS:
+            return self._number(text)
+        if kind == DURATION:
+            try:
+                return parse_duration(text)
+            except ValueError:
+                raise ValueError("parse error") from None
+        if kind in (URLS, ORIGINS):
+            return self._urls(text)
+        if kind == NAMES:
+            return tuple(sorted(set(text.split(","))))
+        if kind == LIST:
+            return tuple(text.split(","))
+        if kind == GATES:
+            return parse_gates(text)
+        if kind == CHOICE and text not in self.choices:
+            raise ValueError("invalid value")
+        if kind == CHOICES:
+            wrong = [part for part in text.split(",") if part not in self.choices]
+            if wrong:
+                raise ValueError(f"invalid value {quote(wrong[0])}")
+        return text
+
+    def _number(self, text: str) -> bool | int:
+        try:
+            if self.kind == BOOL:
+                return parse_bool(text)
+            if self.kind == INT:
+                return parse_int(text)
+            if self.kind == UINT32:
+                return parse_uint(text, MAX_UINT32)
+            return parse_uint(text)
+        except GoSyntaxError:
+            problem = "parse error", "invalid syntax"
+        except GoRangeError:
+            problem = "value out of range", "value out of range"
+        if self.kind == UINT32:  # etcd's own type for it returns strconv's error unchanged
+            raise ValueError(f"strconv.ParseUint: parsing {quote(text)}: {problem[1]}")
+        raise ValueError(problem[0])
+
+    def _urls(self, text: str) -> Value:
+        if self.kind == ORIGINS:
+            return ("*",) if text in ("*", "") else tuple(str(url) for url in _parse_url_list(text))
+        if not text:
+            return self.default_value
+        return _parse_url_list(text)
+
+
+def _parse_url_list(text: str) -> tuple[Url, ...]:
+    """Parse URLs that are separated by commas. A repeated one counts once. Raises ValueError."""
+    parts = text.split(",")
+    try:
+        return tuple(dict.fromkeys(parse_urls(parts)))
+    except ValueError:
+        if any("@" in part and ":/" not in part for part in parts[1:]):
+            raise ValueError("write a comma in a password as %2C") from None  # the error shows a part of it
+        raise
+
+
+_NUMBERS: Final = frozenset((BOOL, UINT, UINT32, INT))
+_LISTS: Final = frozenset((URLS, NAMES, LIST, GATES))
+
+
+@dataclass(frozen=True)
+class CommandLine:
+    """A parsed command line: values by flag name, the remaining words, and whether help was requested."""
+
+    values: Mapping[str, Value]
+    rest: tuple[str, ...] = ()
+    help: bool = False
+
+
+def parse_command_line(arguments: Sequence[str], table: Mapping[str, Flag]) -> CommandLine:
+    """Parse ``arguments`` (without the program's name) up to the first word that is not a flag.
+
+    Raises:
+        FlagError: With the text of Go's ``flag`` package.
+    """
+    values: dict[str, Value] = {}
+    words = list(arguments)
+    while words:
+        word = words[0]
+        if len(word) < 2 or word[0] != "-":
+            break
+        del words[0]
+        if word == "--":
+            break
+        name, equals, text = _split(word)
+        flag = table.get(name)
+        if flag is None:
+            if name in ("help", "h"):
+                return CommandLine(values, help=True)
+            raise FlagError(f"flag provided but not defined: -{name}")
+        if not equals and flag.kind in (BOOL, IGNORED):
+            text = "true"
+        elif not equals:
+            if not words:
+                raise FlagError(f"flag needs an argument: -{name}")
+            text = words.pop(0)
+        value, earlier = _parse(flag, text), values.get(name)
+        if flag.kind == GATES and isinstance(earlier, tuple) and isinstance(value, tuple):
+            value = tuple(map(str, (*earlier, *value)))
+        values[name] = value
+    return CommandLine(values, tuple(words))
+
+
+def _split(word: str) -> tuple[str, bool, str]:
+    body = word[2:] if word.startswith("--") else word[1:]
+    if not body or body[0] in "-=":
+        raise FlagError(f"bad flag syntax: {word}")
+    name, equals, text = body.partition("=")
+    return name, bool(equals), text
+
+
+def _parse(flag: Flag, text: str) -> Value:
+    try:
+        return flag.parse(text)
+    except ValueError as error:
+        what = "boolean value" if flag.kind == BOOL else "value"
+        where = f"for -{flag.name}" if flag.kind == BOOL else f"for flag -{flag.name}"
+        raise FlagError(f"invalid {what} {quote(text)} {where}: {error}") from None

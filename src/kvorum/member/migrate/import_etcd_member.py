@@ -1,0 +1,261 @@
+"""Converts a stopped member of etcd 3.4 to 3.7 into a Kvorum member, in place or into another directory.
+
+The member keeps its member ID, its cluster ID and its log. The database is converted from the bbolt file.
+
+etcd stores the v2 tree only in its ``.snap`` files, so the tree is older than the database. The log entries
+between the two are applied to the tree. Then both have the same index, and the member replays the log from
+there as usual.
+
+A directory without ``db`` is from a time before the v3 store, or from ``etcdctl backup``. Then all data comes
+from the ``.snap`` and the log. But unless the ``.snap`` is from etcd 2, the file was lost, and the
+directory is refused.
+
+In place, the last step renames the new database over etcd's. Until then the member is etcd's, and after a
+crash the next start begins again. ``etcd_original.py`` keeps the way back.
+
+Source: etcd ``server/etcdserver/server.go`` (NewServer), ``backend.go`` (recoverSnapshotBackend),
+``api/snap/snapshotter.go``, ``etcdutl/backup_command.go`` for backups of the v2 store.
+"""
+
+import os
+import re
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, final
+
+from kvorum.member.migrate.etcd_original import copy_file, etcd_locks, keep_original
+from kvorum.member.migrate.member_folders import (
+    MemberFolders,
+    MemberLog,
+    TakeoverError,
+    creating,
+    locked,
+    replacing_database,
+)
+from kvorum.member.migrate.old_layout import upgrade_layout
+from kvorum.member.migrate.v2_replay import ReplayError, replay
+from kvorum.raft.types import Snapshot
+from kvorum.storage import layout
+from kvorum.storage.mvcc.backend import BackendError, lock_path
+from kvorum.storage.mvcc.lmdb_files import BulkWriter
+from kvorum.storage.mvcc.lmdb_truncation import is_lmdb_file
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot.bbolt_format import BboltError
+from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
+from kvorum.storage.snapshot.import_bbolt import IMPORT_ERRORS, import_database
+from kvorum.storage.snapshot.schema import META, SchemaError, etcds_position
+from kvorum.storage.snapshot.snap_file import Snapshotter
+from kvorum.storage.v2.dump import load_v2
+from kvorum.storage.wal import segments
+from kvorum.storage.wal.disk import OsDisk
+from kvorum.storage.wal.errors import WalError
+from kvorum.storage.wal.segments import LOCK_NAME
+from kvorum.telemetry.logging import Logger, hex_id
+
+_VERSION_2: Final = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"2\.')
+"""The cluster version in the v2 tree of a snapshot."""
+
+
+@final
+@dataclass(frozen=True)
+class Converted:
+    """The result of a conversion."""
+
+    member_id: int
+    cluster_id: int
+    index: int
+    """The log index of the database."""
+    revision: int
+    records: int
+    left_out: tuple[str, ...]
+    """Unknown buckets of etcd's database, which were not converted."""
+    last_index: int
+
+
+def is_etcd_member(folders: MemberFolders) -> bool:
+    """Return whether the folders belong to an etcd member, not to a Kvorum member."""
+    database = str(layout.database_file(folders.snap))
+    if not folders.segments() or is_lmdb_file(database):
+        return False
+    # Before the v3 store, etcd wrote only a log. A Kvorum member has always had a lock file, too.
+    return is_bbolt_file(database) or not (folders.member / LOCK_NAME).exists()
+
+
+def convert_if_needed(data_dir: str, wal_dir: str, log: Logger) -> None:
+    """Convert the files of etcd or of an older Kvorum in the data directory. Blocks until it is done.
+
+    Raises:
+        TakeoverError: the directory can't be converted.
+        WalError: the log is damaged.
+        BackendError, OSError: the disk failed.
+    """
+    folders = MemberFolders.of(Path(data_dir), wal_dir)
+    upgrade_layout(Path(data_dir), wal_dir, log)
+    unfinished = layout.unfinished(folders.member)
+    if unfinished.exists() and not folders.member.exists():
+        raise TakeoverError(
+            f"`kvorumutl` was interrupted and left {unfinished}: convert or restore the directory again"
+        )
+    _check_wal_dir(folders, log)
+    if not is_etcd_member(folders):
+        return
+    if wal_dir and not folders.snap.exists():
+        raise TakeoverError(
+            f"{wal_dir} has a log, but {folders.snap} is missing: check --data-dir, or remove the log's"
+            " files too, for an empty member"
+        )
+    with locked(folders.member), etcd_locks(folders):
+        if is_etcd_member(folders):  # another process may have been faster
+            _take_over(folders, log)
+
+
+def _take_over(folders: MemberFolders, log: Logger) -> None:
+    log.info("taking over the data directory of an etcd member", path=str(folders.member))
+    started = time.monotonic()
+    entries = folders.read_log()
+    with replacing_database(folders) as database:
+        done = _Conversion(folders, database).run(entries)
+        keep_original(folders)
+        Snapshotter(str(folders.snap)).remove_newer(entries.snapshot.metadata)
+    for bucket in done.left_out:
+        log.warn("skipped an unknown bucket", bucket=bucket)
+    log.info(
+        "took over the data directory of an etcd member; the original is unchanged",
+        {
+            "path": str(folders.member),
+            "original": str(folders.member / layout.ETCD_ORIGINAL),
+            "cluster-id": hex_id(done.cluster_id),
+            "local-member-id": hex_id(done.member_id),
+            "consistent-index": done.index,
+            "current-rev": done.revision,
+            "records": done.records,
+            "took": f"{time.monotonic() - started:.3f}s",
+        },
+    )
+
+
+def _check_wal_dir(folders: MemberFolders, log: Logger) -> None:
+    """Refuse to replay an old log over a backup that was restored without ``--wal-dir``."""
+    inner = MemberFolders.of(folders.member.parent, "")
+    if not inner.segments() or not folders.segments() or inner.wal.samefile(folders.wal):
+        return
+    with suppress(WalError):  # it is left from a move of the log
+        if inner.read_log().snapshot.metadata.index > folders.read_log().snapshot.metadata.index:
+            raise TakeoverError(
+                f"{folders.snap} belongs to the log in {inner.wal}, not to that in {folders.wal}: start"
+                " without --wal-dir, or restore again with --wal-dir"
+            )
+    log.warn("ignoring a second log; was a backup restored without --wal-dir?", path=str(inner.wal))
+
+
+def convert(original: MemberFolders, target: MemberFolders) -> Converted:
+    """Convert the folders of a stopped etcd member into those of a Kvorum member.
+
+    After an error, nothing of the target is left. Raises the same errors as ``convert_if_needed``.
+    """
+    with creating(target) as temporary, etcd_locks(original):
+        log = original.read_log()
+        done = _Conversion(original, temporary.database).run(log)
+        for segment in segments.select_segments(OsDisk(), str(original.wal), log.snapshot.metadata.index):
+            copy = temporary.wal / Path(segment.path).name
+            copy_file(Path(segment.path), copy)
+            copy.chmod(0o600)
+        if not log.snapshot.is_empty():
+            Snapshotter(str(temporary.snap)).save(Snapshot(metadata=log.snapshot.metadata))
+        return done
+
+
+@final
+class _Conversion:
+    """One conversion of a database. It only reads the original."""
+
+    def __init__(self, original: MemberFolders, target: Path) -> None:
+        self._original: Final = original
+        self._target: Final = target
+
+    def run(self, log: MemberLog) -> Converted:
+        """Create and sync the database."""
+        records, left_out = self._make_database(log.snapshot)
+        index, revision = self._catch_up(log)
+        names = tuple(name.decode("utf-8", "backslashreplace") for name in left_out)
+        ids = log.metadata
+        return Converted(ids.NodeID, ids.ClusterID, index, revision, records, names, log.last_index)
+
+    def _make_database(self, snapshot: Snapshot) -> tuple[int, tuple[bytes, ...]]:
+        """Create the database from etcd's bbolt file and the snapshot's v2 tree."""
+        path = str(self._target)
+        source = self._source(snapshot.metadata.index)
+        try:
+            if source is not None:
+                taken = import_database(str(source), path, None, snapshot.data)
+                return taken.records, taken.unknown_buckets
+            if not snapshot.is_empty() and not _VERSION_2.search(snapshot.data):
+                raise TakeoverError(
+                    f"the log in {self._original.wal} begins behind the snapshot at index"
+                    f" {snapshot.metadata.index}, and there is no database {self._original.database}:"
+                    " restore the member's directory as a whole"
+                )
+            writer = BulkWriter(path, len(snapshot.data))
+            try:
+                load_v2(snapshot.data, writer)
+                writer.finish()
+            except BaseException:
+                writer.abandon()
+                raise
+        except IMPORT_ERRORS as error:
+            if isinstance(error, BackendError | OSError):
+                raise
+            raise TakeoverError(f"cannot convert {self._original.member}: {error}") from error
+        return 0, ()
+
+    def _source(self, snapshot_index: int) -> Path | None:
+        """Return the bbolt file to convert, or None. It must not be older than the snapshot."""
+        path = self._original.database
+        if not path.exists():
+            return None
+        found = _index_of(path)
+        received = self._original.snap / f"{snapshot_index:016x}.snap.db"
+        if found >= snapshot_index:
+            return path
+        if received.exists():  # etcd stopped before it had installed the received file
+            return received
+        raise TakeoverError(
+            f"{path} stands at log index {found}, but the log begins behind the snapshot at index"
+            f" {snapshot_index}: start etcd again, or restore the member's directory as a whole"
+        )
+
+    def _catch_up(self, log: MemberLog) -> tuple[int, int]:
+        """Bring v2 tree, members and configuration to the database's index. Returns index and revision."""
+        metadata, _, snapshot, entries = log
+        path = str(self._target)
+        store = Store.open(path, clock=time.monotonic)
+        try:
+            index = max(store.consistent_index, snapshot.metadata.index)
+            if index > log.last_index:
+                raise TakeoverError(
+                    f"{self._original.database} stands at log index {index}, but the log in"
+                    f" {self._original.wal} ends at {log.last_index}: restore the member's directory as a"
+                    " whole"
+                )
+            store.consistent_index = index
+            replay(store, snapshot, entries, cluster_id=metadata.ClusterID, member_id=metadata.NodeID)
+            revision = store.revision
+        except ReplayError as error:
+            store.backend.abandon()
+            raise TakeoverError(f"cannot convert {self._original.member}: {error}") from error
+        except BaseException:
+            store.backend.abandon()
+            raise
+        store.close()
+        os.unlink(lock_path(path))
+        return index, revision
+
+
+def _index_of(path: Path) -> int:
+    try:
+        with BboltReader(str(path)) as reader:
+            return etcds_position(dict(reader.records(META)).get).index
+    except (BboltError, SchemaError) as error:
+        raise TakeoverError(f"cannot convert {path}: {error}") from error

@@ -1,0 +1,298 @@
+"""What both kinds of call share: buffer accounting, the plan of a request, and messages in several frames."""
+
+import asyncio
+import functools
+from collections import OrderedDict
+from collections.abc import Callable, Coroutine
+from time import thread_time
+from typing import TYPE_CHECKING, Any, Final, Protocol, final
+
+from kvorum.base import limits
+from kvorum.base.subclasses import mypyc_attr
+from kvorum.errors import OK
+from kvorum.net.grpc.call_counters import ClientCounters, MethodCounters, RpcCounters
+from kvorum.net.grpc.messages import PREFIX_BYTES, check_prefix, decompress, encode_status_message
+from kvorum.net.http2.frames import encode_fields
+from kvorum.net.http2.streams import OPEN, Stream
+
+if TYPE_CHECKING:
+    from kvorum.net.grpc.stream_call import StreamCall
+    from kvorum.net.grpc.unary_call import UnaryCall
+
+RECEIVING: Final = 0
+RUNNING: Final = 1
+ANSWERED: Final = 2
+CANCELLED: Final = 3
+
+RESPONSE_HEADERS: Final = [(":status", "200"), ("content-type", "application/grpc")]
+RESPONSE_HEADER_BLOCK: Final = encode_fields(RESPONSE_HEADERS)
+OK_TRAILER_BLOCK: Final = encode_fields([("grpc-status", "0")])
+NO_DEADLINE: Final = float("inf")
+MESSAGE_OVERHEAD: Final = 64
+"""Bytes counted for each queued message beyond its size, so that many empty ones are bounded as well."""
+
+TOO_MANY_WAITING: Final = "grpc: too many requests waiting on this connection"
+
+UnaryHandler = Callable[["UnaryCall", bytes], None]
+StreamHandler = Callable[["StreamCall"], Coroutine[Any, Any, None]]
+
+
+@functools.lru_cache(maxsize=256)
+def status_block(code: int, message: str, with_headers: bool, http_status: int = 200) -> bytes:
+    """Return the trailer block for a status.
+
+    With ``with_headers`` it is a complete answer (gRPC's "Trailers-Only").
+    """
+    fields = [(":status", str(http_status)), RESPONSE_HEADERS[1]] if with_headers else []
+    fields.append(("grpc-status", str(code)))
+    if message:
+        fields.append(("grpc-message", encode_status_message(message)))
+    return encode_fields(fields)
+
+
+@final
+class CallPlan:
+    """How to handle a request: handler, deadline and encoding. Calls with equal headers share one plan.
+
+    ``timeout`` is in seconds, or NO_DEADLINE. ``refusal`` is the complete answer for a request without a
+    handler, and ``refusal_code`` its status. ``origin`` is the field that browsers send.
+    """
+
+    __slots__ = (
+        "client",
+        "counters",
+        "encoding",
+        "origin",
+        "refusal",
+        "refusal_code",
+        "stream_handler",
+        "timeout",
+        "unary_handler",
+    )
+
+    def __init__(self) -> None:
+        self.unary_handler: UnaryHandler | None = None
+        self.stream_handler: StreamHandler | None = None
+        self.counters: MethodCounters = _NOT_COUNTED
+        self.client: ClientCounters = _NO_CLIENT
+        self.timeout = NO_DEADLINE
+        self.encoding = ""
+        self.origin = ""
+        self.refusal = b""
+        self.refusal_code = OK
+
+
+_NOT_COUNTED: Final = MethodCounters("", "")
+_NO_CLIENT: Final = ClientCounters()
+
+
+_ABSTRACT: Final = "GrpcProtocol implements this"
+
+
+class CallEngine(Protocol):
+    """What calls use of the HTTP/2 engine (``net/http2/engine.py``)."""
+
+    now: float
+    peer_header_list: int
+    send_budget: int
+    streams: dict[int, Stream]
+    unsent: int
+
+    @property
+    def congested(self) -> bool:
+        """Whether the client has too many unread answers."""
+
+    def respond(self, stream: Stream, message: bytes) -> None:
+        """Send a complete answer with status OK."""
+
+    def respond_in_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+        """Send the same for a large message in pieces."""
+
+    def send_headers(self, stream: Stream, block: bytes) -> None:
+        """Send the headers of a streamed answer."""
+
+    def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
+        """Send messages of a streamed answer."""
+
+    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+        """Send one large message of a streamed answer in pieces."""
+
+    def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
+        """Send the same, if other streams may send its pieces as well."""
+
+    def send_trailers(self, stream: Stream, block: bytes) -> None:
+        """Send the status, which ends the stream."""
+
+    def unsent_of(self, stream: Stream) -> int:
+        """Return how many bytes of a stream wait for the client's window."""
+
+    def expect(self, stream: Stream, missing: int) -> None:
+        """Let the client send a message that needs ``missing`` more bytes."""
+
+    def consumed(self, stream: Stream, size: int) -> None:
+        """Let the client send as many bytes as the call has read."""
+
+    def grant(self, stream: Stream, size: int) -> None:
+        """Open a stream's window beyond its normal size."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class CallConnection:
+    """What a call needs from its connection. ``protocol.GrpcProtocol`` is the only implementation.
+
+    ``held`` counts the bytes of messages that are incomplete or not read yet. ``grants`` are requests for
+    larger stream windows that have to wait. ``granted`` counts the bytes that were granted to clients beyond
+    their normal windows. When a congested client has read again, ``waiting`` is what to run for each call,
+    with the size of its request, and ``writers`` are the streams to resume.
+    """
+
+    __slots__ = (
+        "call_counters",
+        "engine",
+        "flush_pending",
+        "granted",
+        "grants",
+        "held",
+        "max_message_bytes",
+        "peer",
+        "waiting",
+        "writers",
+    )
+
+    engine: CallEngine
+    call_counters: RpcCounters
+    peer: str
+
+    def __init__(self, call_counters: RpcCounters, max_message_bytes: int) -> None:
+        self.call_counters = call_counters
+        self.max_message_bytes = max_message_bytes
+        self.peer = ""
+        self.flush_pending = False
+        self.held = 0
+        self.granted = 0
+        self.grants: OrderedDict[IncompleteMessage, tuple[Stream, int]] = OrderedDict()
+        self.waiting: OrderedDict[Stream, tuple[int, Callable[[], None]]] = OrderedDict()
+        self.writers: dict[StreamCall, None] = {}
+
+    def flush_soon(self) -> None:
+        """Schedule a flush at the end of this turn of the loop."""
+        raise AssertionError(_ABSTRACT)
+
+    def handler_failed(self, call: "UnaryCall | StreamCall", error: Exception) -> None:
+        """Log an unexpected exception of a handler."""
+        raise AssertionError(_ABSTRACT)
+
+    def start(self, call: "StreamCall", coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        """Run a stream's handler as a task."""
+        raise AssertionError(_ABSTRACT)
+
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
+        raise AssertionError(_ABSTRACT)
+
+    def hold(self, size: int) -> bool:
+        """Count ``size`` buffered bytes. Returns False, without counting them, if they exceed the bound."""
+        if self.held + size > limits.MAX_UNFINISHED_BYTES + self.granted:
+            return False
+        self.held += size
+        return True
+
+    def release(self, size: int) -> None:
+        """Subtract bytes that are no longer buffered."""
+        self.held -= size
+
+    def defer(self, call: Stream, size: int, work: Callable[[], None]) -> bool:
+        """Run ``work`` when the client has read its answers, unless the call has ended by then.
+
+        ``size`` is the memory of the call's request. Returns False if too many requests wait.
+        """
+        if not self.hold(size):
+            return False
+        self.waiting[call] = size, work
+        self.flush_soon()  # which reports the size
+        return True
+
+    def forget(self, call: Stream) -> None:
+        """Drop what ``defer`` has kept for a call, because the call has ended."""
+        waiting = self.waiting.pop(call, None)
+        if waiting is not None:
+            self.release(waiting[0])
+
+    def resume_first(self) -> None:
+        """Run what has waited longest."""
+        _, (size, work) = self.waiting.popitem(last=False)
+        self.release(size)
+        work()
+
+    def ask_grant(self, stream: Stream, incomplete: "IncompleteMessage", size: int) -> None:
+        """Request ``size`` more bytes of window for a stream.
+
+        Requests are granted in order, within the bound.
+        """
+        self.grants[incomplete] = stream, size
+        self.give_grants()
+
+    def give_grants(self) -> None:
+        """Open the windows that fit into the bound. One grant is always possible, whatever its size."""
+        while self.grants:
+            incomplete, (stream, size) = next(iter(self.grants.items()))
+            if stream.state != OPEN:
+                del self.grants[incomplete]
+                continue
+            if self.granted and self.granted + size > limits.MAX_UNFINISHED_BYTES:
+                return
+            del self.grants[incomplete]
+            self.granted += size
+            incomplete.granted += size
+            self.engine.grant(stream, size)
+
+    def end_grant(self, incomplete: "IncompleteMessage") -> None:
+        """Release the grant of a message that is complete or abandoned, or its request for one."""
+        if self.grants.pop(incomplete, None) is not None or incomplete.granted:
+            self.granted -= incomplete.granted
+            incomplete.granted = 0
+            self.give_grants()
+
+
+@final
+class IncompleteMessage:
+    """A message that arrives in several DATA frames.
+
+    ``need`` is its size with the prefix, or -1 until the prefix has arrived. ``granted`` is the extra window
+    that was opened for it.
+    """
+
+    __slots__ = ("body", "granted", "need")
+
+    def __init__(self) -> None:
+        self.body = bytearray()
+        self.need = -1
+        self.granted = 0
+
+    def read_prefix(self, encoding: str, max_size: int) -> bool:
+        """Return whether the prefix has arrived, and check it.
+
+        Raises:
+            StatusError: from ``check_prefix``.
+        """
+        if self.need >= 0:
+            return True
+        if len(self.body) < PREFIX_BYTES:
+            return False
+        length = int.from_bytes(self.body[1:PREFIX_BYTES], "big")
+        check_prefix(self.body[0], length, encoding, max_size)
+        self.need = length + PREFIX_BYTES
+        return True
+
+    def take(self, max_size: int) -> bytes:
+        """Return the complete message, decompressed. Bytes after it stay in ``body``.
+
+        Raises:
+            StatusError: from ``decompress``.
+        """
+        content = bytes(memoryview(self.body)[PREFIX_BYTES : self.need])
+        if self.body[0]:
+            content = decompress(content, max_size, thread_time)
+        del self.body[: self.need]
+        self.need = -1
+        return content

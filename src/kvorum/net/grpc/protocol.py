@@ -1,0 +1,549 @@
+"""One gRPC connection: the transport and timer around the HTTP/2 engine.
+
+The engine knows HTTP/2, and this module adds sockets and time. Bytes from the transport go to the engine,
+which runs the calls. The answers collect in the engine and are written once, at the end of the turn of the
+event loop.
+
+    data_received -> Engine.receive -> UnaryCall.run -> handler -> reply -> Engine.out
+                                                                        flush -> transport.write
+
+When a client does not read its answers, its connection is congested (``net/http2/outbound.py``). Further
+requests then wait in ``waiting``, and streams that want to write wait in ``writers``. ``flush`` resumes both.
+"""
+
+import asyncio
+import socket
+import sys
+from collections.abc import Callable, Coroutine
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, cast, final
+
+from kvorum.base import limits
+from kvorum.base.urls import format_remote_address
+from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED
+from kvorum.net.grpc.connection import (
+    NO_DEADLINE,
+    OK_TRAILER_BLOCK,
+    RECEIVING,
+    RESPONSE_HEADER_BLOCK,
+    CallConnection,
+    CallPlan,
+    status_block,
+)
+from kvorum.net.grpc.http_stream import HttpStream
+from kvorum.net.grpc.methods import GrpcOptions
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
+from kvorum.net.http2 import frames
+from kvorum.net.http2.engine import Engine
+from kvorum.net.http2.requests import Request
+from kvorum.net.http2.streams import OPEN, ResponseTemplate, Stream, StreamFactory
+from kvorum.net.sockets import end_sending
+
+if TYPE_CHECKING:
+    from kvorum.net.grpc.server import GrpcServer
+
+_OVERFLOW_BLOCK: Final = status_block(8, "grpc: too many unread answers on this connection", True)
+_FOREIGN_ORIGIN_BLOCK: Final = status_block(
+    PERMISSION_DENIED, "the call comes from a web page whose origin is not allowed (see --cors)", True, 403
+)
+_TEMPLATE: Final = ResponseTemplate(RESPONSE_HEADER_BLOCK, OK_TRAILER_BLOCK, _OVERFLOW_BLOCK)
+_HTTP_PLAN: Final = CallPlan()
+"""The plan of all requests for HTTP routes."""
+_TIMER_GRAIN_SECONDS: Final = 0.002
+"""Deadlines closer together than this are checked together."""
+_WRITERS_AT_ONCE: Final = 16
+"""Writers that a connection resumes together. More follow in the next turn, if these have left room."""
+_CLOSE_SECONDS: Final = 1.0
+"""How long a client may take to read a GOAWAY before its connection is cut (as in grpc-go)."""
+
+
+@final
+class GrpcProtocol(CallConnection, asyncio.Protocol):
+    """One client connection.
+
+    Another protocol may hand over its transport: it calls ``connection_made(transport)``, then
+    ``data_received`` with the bytes it has read.
+    """
+
+    __slots__ = (
+        "_close_at",
+        "_goaway_at",
+        "_handlers",
+        "_last_read",
+        "_loop",
+        "_made_at",
+        "_next_deadline",
+        "_noted",
+        "_noted_calls",
+        "_noted_unsent",
+        "_ping_at",
+        "_reading",
+        "_scheduled",
+        "_server",
+        "_sweep_at",
+        "_sweep_id",
+        "_sweep_progress",
+        "_timer",
+        "_timer_at",
+        "_transport",
+        "_unhandled",
+        "_unhandled_at",
+        "_until",
+        "_waking",
+        "open_http",
+    )
+
+    def __init__(self, server: "GrpcServer") -> None:
+        super().__init__(server.call_counters, server.options.max_message_bytes)
+        self._server = server
+        self.open_http: Callable[[], asyncio.Protocol | None] | None = None
+        """If set, it returns the protocol for a request that is not gRPC, or None if there are too many."""
+        self._transport: asyncio.Transport | None = None
+        self._reading = True
+        self._unhandled = b""
+        """A read that is long or takes long, until all of it is handled."""
+        self._unhandled_at = 0
+        self._until = 0.0
+        """When the engine has to stop handling the bytes that it has now."""
+        self._scheduled = False
+        """Whether the connection is in the server's ``receive_queue``."""
+        self._waking = False
+        """Whether the connection is in the server's ``woken_writers``."""
+        self._noted = self._noted_unsent = self._noted_calls = 0
+        self._handlers = 0
+        """The tasks of streaming calls."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = NO_DEADLINE
+        self._next_deadline = NO_DEADLINE
+        self._ping_at = NO_DEADLINE
+        self._goaway_at = NO_DEADLINE
+        self._close_at = NO_DEADLINE
+        self._sweep_id = 0
+        self._sweep_progress = -1
+
+    # -- asyncio.Protocol ----------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start to serve a transport, new or taken over."""
+        self._transport = cast("asyncio.Transport", transport)
+        self._loop = asyncio.get_running_loop()
+        options = self._server.options
+        now = self._loop.time()
+        self._made_at = self._last_read = now
+        self._sweep_at = now + options.unfinished_request_seconds
+        self.peer = _address(transport.get_extra_info("peername"))
+        self._transport.set_write_buffer_limits(high=limits.SEND_BUFFER_BYTES)
+        _set_user_timeout(transport.get_extra_info("socket"), options)
+        self.engine: Engine = Engine(
+            self,
+            _TEMPLATE,
+            min(options.max_concurrent_streams or sys.maxsize, limits.MAX_CONCURRENT_STREAMS),
+            options.keepalive_min_time,
+            now,
+        )
+        self.engine.shared = self._server.unsent.shared
+        # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
+        self.engine.pings.is_enforced = self.open_http is None
+        self.flush_soon()
+        first_ping = options.keepalive_interval if options.keepalive_interval > 0 else NO_DEADLINE
+        self._arm(now + min(options.handshake_seconds, options.unfinished_request_seconds, first_ping))
+        if not self._server.opened(self):
+            self.drain()
+
+    def data_received(self, data: bytes) -> None:
+        """Handle the client's bytes, then send the answers. A long read is handled in pieces."""
+        self._last_read = now = self._loop.time()
+        if self._unhandled:
+            self._unhandled = self._unhandled[self._unhandled_at :] + data
+            self._unhandled_at = 0
+            return
+        self.flush_pending = True
+        self._until = self._server.receive_queue.short_reads.end(self._loop, now)
+        if len(data) <= limits.RECEIVE_PIECE_BYTES and now < self._until:
+            data = self.engine.receive(data, now, self._has_time)
+        if data:
+            self._unhandled = bytes(data)
+            self._take_turn()
+        self.flush()  # which stops reading while bytes are unhandled
+        self._note_unfinished()
+
+    def _has_time(self) -> bool:
+        return self._loop.time() < self._until and not self.engine.must_flush
+
+    def _take_turn(self) -> None:
+        """Continue with waiting requests and a long read, now or after other connections."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._server.receive_queue.add(self)
+
+    def receive_piece(self) -> bool:
+        """Run a request that waited, or handle a piece of a long read. Returns whether there are more."""
+        if self._can_resume():
+            self.resume_first()
+        elif self._can_handle():
+            self._handle_piece()
+        self._scheduled = self._can_resume() or self._can_handle()
+        return self._scheduled
+
+    def _can_handle(self) -> bool:
+        """Return whether there are bytes to handle now. Without flushes, refusals would take megabytes."""
+        return bool(self._unhandled) and not self.engine.must_flush
+
+    def _can_resume(self) -> bool:
+        """Return whether requests have waited for the client to read, and it has."""
+        return bool(self.waiting) and not self.engine.congested
+
+    def _handle_piece(self) -> None:
+        at, end = self._unhandled_at, self._unhandled_at + limits.RECEIVE_PIECE_BYTES
+        piece = self._unhandled[at:end]
+        self._unhandled_at = end
+        if end >= len(self._unhandled):
+            self._unhandled = b""
+            self._unhandled_at = 0
+        if piece:
+            self.flush_soon()
+            now = self._loop.time()
+            self._until = now + limits.RECEIVE_SECONDS_PER_TURN
+            try:
+                rest = self.engine.receive(piece, now, self._has_time)
+            except Exception:
+                self.abort()
+                raise
+            if rest:
+                self._unhandled = rest + self._unhandled[self._unhandled_at :]
+                self._unhandled_at = 0
+            self._note_unfinished()
+
+    def _note_unfinished(self) -> None:
+        """Report the size of the buffered requests to the server, if it has changed."""
+        engine = self.engine
+        held = (
+            self.held
+            + engine.header_bytes
+            + len(self._unhandled)
+            + len(engine.buffer)
+            + (0 if engine.block is None else len(engine.block))
+        )
+        if held != self._noted and self._transport is not None and not self._transport.is_closing():
+            self._noted = held
+            self._server.unfinished.note(self, held)
+
+    def eof_received(self) -> bool | None:
+        """Close the connection. No gRPC client half-closes, so the client is gone."""
+        return None
+
+    def pause_writing(self) -> None:
+        """Note that the transport has buffered SEND_BUFFER_BYTES."""
+        self.engine.set_paused(True)
+
+    def resume_writing(self) -> None:
+        """Continue to send, because the transport's buffer has drained."""
+        self.engine.set_paused(False)
+        if not self.flush_pending:
+            self.flush_soon()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """End every call, because the transport is closed."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        self._transport = None
+        self._unhandled = b""
+        self._server.unfinished.forget(self)
+        self._server.unsent.forget(self)
+        self._server.open_calls.forget(self)
+        self.engine.lost()
+        self.engine.out.clear()
+        self.waiting.clear()
+        self.grants.clear()
+        self.engine.stream_factory = cast("StreamFactory", None)  # a cycle: it is this object
+        self._server.closed(self)
+
+    # -- StreamFactory -------------------------------------------------------------------------------------
+
+    def prepare(self, request: Request) -> None:
+        """Work out what a header section asks for, once for all requests that repeat it."""
+        plan = self._server.methods.plan(request)
+        if plan.refusal and self.open_http is not None and not _is_grpc(request):
+            plan = _HTTP_PLAN
+        allows = self._server.allows_origin
+        if plan.origin and allows is not None and not allows(plan.origin, request.authority or "", self):
+            plan.unary_handler = plan.stream_handler = None
+            plan.refusal_code = PERMISSION_DENIED
+            plan.refusal = _FOREIGN_ORIGIN_BLOCK
+        request.plan = plan
+        request.announce = plan.unary_handler is None
+
+    def new_stream(self, stream_id: int, request: Request, send_window: int) -> Stream:
+        """Create the call for a new request, and set its deadline."""
+        plan: CallPlan = request.plan
+        call: UnaryCall | StreamCall
+        if plan.unary_handler is not None or plan.refusal:
+            call = UnaryCall(stream_id, request, send_window, self)
+        elif plan is _HTTP_PLAN:
+            assert self.open_http is not None, "as in `prepare`"
+            assert self._transport is not None, "it has received the request"
+            return HttpStream(stream_id, request, send_window, self, self._transport, self.open_http())
+        else:
+            call = StreamCall(stream_id, request, send_window, self, self._server.stream_reads)
+        if plan.timeout < NO_DEADLINE:
+            call.deadline = deadline = self.engine.now + plan.timeout
+            if deadline < self._next_deadline:
+                self._next_deadline = deadline
+                self._arm(deadline)
+        return call
+
+    def lost(self, streams: list[Stream]) -> None:
+        """Cancel the calls of this connection, because it is lost: up to 16,384, some in each turn."""
+        streams.reverse()
+        self._server.lost_calls.add_repeated(lambda: streams.pop().aborted(frames.CANCEL), len(streams), self)
+
+    # -- CallConnection ------------------------------------------------------------------------------------
+
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows (``peercert``, ``ssl_object``...), or None."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
+
+    def flush_soon(self) -> None:
+        """Schedule a flush at the end of this turn of the loop."""
+        if not self.flush_pending:
+            self.flush_pending = True
+            self._loop.call_soon(self.flush)
+
+    def start(self, call: StreamCall, coroutine: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        """Run a stream's handler as a task."""
+        task = self._loop.create_task(coroutine)
+        task.add_done_callback(self._handler_ended)
+        self._handlers += 1
+        return task
+
+    def _handler_ended(self, _task: "asyncio.Task[None]") -> None:
+        self._handlers -= 1
+        self._note_calls()
+
+    def _note_calls(self) -> None:
+        """Report the memory of the open calls to the server, also of those whose answers are not sent."""
+        size = len(self.engine.streams) * limits.CALL_BYTES + self._handlers * limits.STREAM_HANDLER_BYTES
+        if size != self._noted_calls and self._transport is not None and not self._transport.is_closing():
+            self._noted_calls = size
+            self._server.open_calls.note(self, size)
+
+    def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
+        """Log an unexpected exception of a handler."""
+        self._server.logger.error("handler failed", exc_info=error, extra={"method": call.method})
+
+    # -- sending -------------------------------------------------------------------------------------------
+
+    def flush(self) -> None:
+        """Write all buffered output at once, then resume waiting writers and requests."""
+        self.flush_pending = False
+        transport = self._transport
+        if transport is None:
+            return
+        engine = self.engine
+        out = engine.out
+        if out and (not engine.paused or engine.terminated):
+            data = b"".join(out)
+            out.clear()
+            transport.write(data)
+            engine.flushed(engine.paused)
+        if engine.terminated or engine.draining:
+            self._close_when_done(transport)
+        if (self.waiting or self.writers) and engine.send_budget > 0:
+            self._resume_waiting()
+        if self._unhandled and not engine.must_flush:
+            self._take_turn()
+        if engine.paused or self._unhandled or not self._reading:
+            self._pause_or_resume_reading(transport)
+        if out and not engine.paused:
+            self.flush_soon()
+        if self.held + engine.header_bytes != self._noted:
+            self._note_unfinished()
+        if (engine.unsent or self._noted_unsent) and not transport.is_closing():
+            self._noted_unsent = engine.unsent
+            self._server.unsent.note(self, engine.unsent - engine.shared_saving, engine.shared_bytes)
+        self._note_calls()
+
+    def _resume_waiting(self) -> None:
+        """Resume the streams' writers first, then the requests that waited."""
+        if self.writers and not self._waking:
+            self._waking = True
+            self._server.woken_writers.add(self._wake_writers, self)
+        if self._can_resume():
+            self._take_turn()
+
+    def _wake_writers(self) -> None:
+        """Resume the writers that have waited longest. A small window would wake thousands in vain."""
+        self._waking = False
+        engine = self.engine
+        if self._transport is None or engine.send_budget <= 0:
+            return
+        able = (call for call in self.writers if engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES)
+        first = list(islice(able, _WRITERS_AT_ONCE))
+        for call in first:
+            call.writable()
+        if len(first) == _WRITERS_AT_ONCE:
+            self.flush_soon()
+
+    def _pause_or_resume_reading(self, transport: asyncio.Transport) -> None:
+        """Stop reading while bytes are unhandled, or the client doesn't read its answers."""
+        stop = self.engine.stop_reading or bool(self._unhandled)
+        if stop == self._reading and not transport.is_closing():
+            self._reading = not stop
+            if stop:
+                transport.pause_reading()
+            else:
+                transport.resume_reading()
+
+    # -- ending --------------------------------------------------------------------------------------------
+
+    def drain(self) -> None:
+        """Ask the client to use another connection, and close this one when its calls have ended."""
+        self.engine.goaway_begin()
+        self._goaway_at = self._loop.time() + limits.GOAWAY_SECONDS
+        self._arm(self._goaway_at)
+        self.flush_soon()
+
+    def abort(self) -> None:
+        """Cut the connection."""
+        if self._transport is not None:
+            self._transport.abort()
+            self.engine.unshare_all()
+
+    def _close_when_done(self, transport: asyncio.Transport) -> None:
+        """Close the connection after GOAWAY, when no calls or bytes are left."""
+        if self._close_at < NO_DEADLINE:
+            return
+        if not self.engine.terminated and (not self.engine.drained or self.engine.out):
+            return
+        if self.engine.terminated or not self._reading:
+            # Only the sending side is closed yet: unread bytes would turn a full close into a TCP reset,
+            # and the client might never read the GOAWAY and the last answers.
+            self.engine.lost()  # it ignores these bytes
+            end_sending(transport)
+        else:
+            transport.close()
+        self._close_at = self._loop.time() + _CLOSE_SECONDS
+        self._arm(self._close_at)
+
+    # -- time ----------------------------------------------------------------------------------------------
+
+    def _arm(self, when: float) -> None:
+        """Set the timer to fire at ``when`` or earlier."""
+        if when < self._timer_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_at = when
+            self._timer = self._loop.call_at(when, self._tick)
+
+    def _tick(self) -> None:
+        """Do whatever is due, and set the connection's only timer again."""
+        self._timer = None
+        self._timer_at = NO_DEADLINE
+        now = self._loop.time()
+        if now >= self._close_at or not self._alive(now):
+            self.abort()
+            return
+        if now >= self._goaway_at:
+            self._goaway_at = NO_DEADLINE
+            self.engine.goaway_final()
+        has_time = now < self._server.time_for_late_calls.end(self._loop, now)  # all connections share it
+        if now >= self._next_deadline and has_time:
+            self._expire(now)
+        if now >= self._sweep_at and has_time:
+            self._sweep(now)
+        when = min(self._close_at, self._goaway_at, self._next_deadline, self._sweep_at, self._alive_at())
+        self._arm(max(when, now + _TIMER_GRAIN_SECONDS))
+        self.flush_soon()
+
+    def _expire(self, now: float) -> None:
+        """End calls whose deadline has passed, and find the next deadline."""
+        following = NO_DEADLINE
+        left = limits.ENDED_CALLS_PER_TURN
+        for stream in list(self.engine.streams.values()):
+            call = cast("UnaryCall | StreamCall", stream)
+            deadline = call.deadline
+            if deadline is None:
+                continue
+            if deadline <= now:
+                if not left:
+                    following = now
+                    break
+                call.expire()
+                self.engine.reset(call, frames.CANCEL)  # if its status waits behind data that is not read
+                left -= 1
+            elif deadline < following:
+                following = deadline
+        self._next_deadline = following
+
+    def _alive(self, now: float) -> bool:
+        """Return whether the client is still alive, and send a keepalive ping if one is due (as in grpc-go).
+
+        Before the first SETTINGS, this checks the time limit of the handshake.
+        """
+        options = self._server.options
+        if not self.engine.seen_settings:
+            return now < self._made_at + options.handshake_seconds
+        if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
+            return True
+        if self._unhandled and not self.engine.stop_reading:  # its answer may be behind these bytes
+            self._last_read = now
+        if self._last_read >= self._ping_at or self._ping_at == NO_DEADLINE:
+            self._ping_at = NO_DEADLINE
+            if now >= self._last_read + options.keepalive_interval:
+                self._ping_at = now
+                self.engine.keepalive_ping()
+            return True
+        return now < self._ping_at + options.keepalive_timeout
+
+    def _alive_at(self) -> float:
+        """Return when ``_alive`` has to be called again."""
+        options = self._server.options
+        if not self.engine.seen_settings:
+            return self._made_at + options.handshake_seconds
+        if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
+            return NO_DEADLINE
+        if self._ping_at < NO_DEADLINE:
+            return self._ping_at + options.keepalive_timeout
+        return self._last_read + options.keepalive_interval
+
+    def _sweep(self, now: float) -> None:
+        """End requests that began before the last sweep and are still incomplete."""
+        left = limits.ENDED_CALLS_PER_TURN
+        engine = self.engine
+        if (engine.buffer or engine.block is not None) and engine.progress == self._sweep_progress:
+            engine.terminate(frames.PROTOCOL_ERROR, "request never finished")
+            return
+        for stream in list(engine.streams.values()):
+            if stream.id > self._sweep_id:
+                break
+            if isinstance(stream, UnaryCall) and stream.phase == RECEIVING and stream.state == OPEN:
+                if not left:
+                    return  # the next tick continues
+                stream.refuse(DEADLINE_EXCEEDED, "request never finished")
+                left -= 1
+        self._sweep_id = engine.last_id
+        self._sweep_progress = engine.progress
+        self._sweep_at = now + self._server.options.unfinished_request_seconds
+
+
+def _is_grpc(request: Request) -> bool:
+    """Return whether a request is for gRPC. Source: etcd ``server/embed/serve.go`` (grpcHandlerFunc)."""
+    return any(name == "content-type" and "application/grpc" in value for name, value in request.fields)
+
+
+def _address(name: Any) -> str:
+    """Return a peer address as Go prints it."""
+    if isinstance(name, tuple) and len(name) >= 2:
+        return format_remote_address(name)
+    return str(name) if name else ""
+
+
+def _set_user_timeout(sock: socket.socket | None, options: GrpcOptions) -> None:
+    """Set TCP_USER_TIMEOUT, as grpc-go does with keepalive, to cut a peer that acknowledges nothing."""
+    option = getattr(socket, "TCP_USER_TIMEOUT", None)
+    if sock is None or option is None or options.keepalive_timeout <= 0 or options.keepalive_interval <= 0:
+        return
+    if sock.family in (socket.AF_INET, socket.AF_INET6):
+        sock.setsockopt(socket.IPPROTO_TCP, option, int(options.keepalive_timeout * 1000))

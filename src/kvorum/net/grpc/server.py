@@ -1,0 +1,145 @@
+"""The gRPC server, and the names that other packages import from this one.
+
+A :class:`GrpcServer` has a method table and connections. A connection is a ``GrpcProtocol``
+(``protocol.py``). It can also take over the transport of another protocol.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final, TypeAlias, final
+
+from kvorum.base import limits
+from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, MethodCounters, RpcCounters
+from kvorum.net.grpc.connection import CallConnection, StreamHandler, UnaryHandler
+from kvorum.net.grpc.messages import StatusError, unreadable_message
+from kvorum.net.grpc.methods import GrpcOptions, MethodTable
+from kvorum.net.grpc.protocol import GrpcProtocol
+from kvorum.net.grpc.stream_call import StreamCall
+from kvorum.net.grpc.unary_call import UnaryCall
+from kvorum.net.receive_queue import ReceiveQueue
+from kvorum.net.sockets import wait_or_abort
+from kvorum.runtime.buffer_limit import BufferLimit
+from kvorum.runtime.turn_queue import TurnQueue, TurnTime
+from kvorum.runtime.turn_steps import TurnSteps
+
+__all__ = [
+    "GrpcOptions", "GrpcProtocol", "GrpcServer", "MethodCounters", "RpcCounters", "StatusError",
+    "StreamCall", "UnaryCall", "unreadable_message",
+]  # fmt: skip
+
+_WAKING_CONNECTIONS_PER_TURN: Final = 32
+"""Connections that resume some writers in one turn of the loop. Each takes up to half a millisecond."""
+
+AllowsOrigin: TypeAlias = Callable[[str, str, CallConnection], bool]
+"""Returns whether a call with this ``origin`` and ``:authority`` on a connection may be answered."""
+
+
+@final
+class GrpcServer:
+    """The method table, and all connections that use it.
+
+    Calling the server (or ``protocol``) returns a protocol object: ``loop.create_server(server, host,
+    port)``.
+    """
+
+    def __init__(
+        self,
+        options: GrpcOptions | None = None,
+        logger: logging.Logger | None = None,
+        *,
+        alike: "GrpcServer | None" = None,
+        allows_origin: AllowsOrigin | None = None,
+        unfinished_bytes: int = limits.TOTAL_UNFINISHED_BYTES,
+        unsent_bytes: int = limits.TOTAL_UNSENT_BYTES,
+        call_bytes: int = limits.TOTAL_CALL_BYTES,
+    ) -> None:
+        """Create a server.
+
+        Args:
+            options: timeouts and sizes, from flags.
+            logger: for failed handlers; by default ``kvorum.net``.
+            alike: another server whose methods this one serves as well. The connections are separate.
+            allows_origin: decides on calls with the field ``origin``, which browsers send.
+            unfinished_bytes: bound on buffered unfinished requests, over all connections of both servers.
+            unsent_bytes: the same for answers.
+            call_bytes: the same for the open calls themselves.
+        """
+        self.allows_origin: Final = allows_origin
+        self.options: Final = options if options is not None else GrpcOptions()
+        self.logger: Final = logger if logger is not None else logging.getLogger("kvorum.net")
+        self.call_counters: Final[RpcCounters] = (
+            RpcCounters(self._active_streams) if alike is None else alike.call_counters
+        )
+        self.connections: Final[dict[GrpcProtocol, None]] = {}
+        self.methods: Final[MethodTable] = MethodTable(self.call_counters) if alike is None else alike.methods
+        self.unfinished: Final[BufferLimit] = (
+            BufferLimit(unfinished_bytes) if alike is None else alike.unfinished
+        )
+        self.unsent: Final[BufferLimit] = BufferLimit(unsent_bytes) if alike is None else alike.unsent
+        self.open_calls: Final[BufferLimit] = BufferLimit(call_bytes) if alike is None else alike.open_calls
+        self.receive_queue: Final[ReceiveQueue] = ReceiveQueue() if alike is None else alike.receive_queue
+        self.stream_reads: Final[TurnSteps] = (
+            TurnSteps(limits.STREAM_READS_PER_TURN) if alike is None else alike.stream_reads
+        )
+        self.lost_calls: Final[TurnQueue] = (
+            TurnQueue(limits.ENDED_CALLS_PER_TURN) if alike is None else alike.lost_calls
+        )
+        self.woken_writers: Final[TurnQueue] = (
+            TurnQueue(_WAKING_CONNECTIONS_PER_TURN) if alike is None else alike.woken_writers
+        )
+        self.time_for_late_calls: Final[TurnTime] = (
+            TurnTime(limits.READ_SECONDS_PER_TURN) if alike is None else alike.time_for_late_calls
+        )
+        self._stopping = False
+        self._all_closed: asyncio.Event | None = None
+
+    def unary(self, path: str, handler: UnaryHandler) -> None:
+        """Register a synchronous handler for "/service/method"."""
+        self.methods.add(path, handler, None, UNARY)
+
+    def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
+        """Register a coroutine for "/service/method". ``kind`` is its ``grpc_type`` in the metrics."""
+        self.methods.add(path, None, handler, kind)
+
+    @property
+    def services(self) -> list[str]:
+        """The names of the services with at least one method, sorted."""
+        return sorted(self.methods.services)
+
+    def protocol(self) -> "GrpcProtocol":
+        """Return a protocol object for one new connection."""
+        return GrpcProtocol(self)
+
+    __call__ = protocol
+
+    def drain(self) -> None:
+        """Ask all clients to send new calls elsewhere. ``shutdown`` does that, too."""
+        self._stopping = True
+        for connection in list(self.connections):
+            connection.drain()
+
+    async def shutdown(self, grace_seconds: float) -> None:
+        """Accept no more calls, give the open ones ``grace_seconds`` to end, then close all connections."""
+        self.drain()
+        if self.connections:
+            self._all_closed = asyncio.Event()
+            await wait_or_abort(self.connections, self._all_closed, grace_seconds)
+        self.lost_calls.finish()
+
+    # -- for GrpcProtocol ----------------------------------------------------------------------------------
+
+    def opened(self, connection: "GrpcProtocol") -> bool:
+        """Register a new connection. Returns False if the server is shutting down."""
+        self.connections[connection] = None
+        self.call_counters.connections += 1
+        return not self._stopping
+
+    def closed(self, connection: "GrpcProtocol") -> None:
+        """Remove a closed connection."""
+        self.connections.pop(connection, None)
+        if not self.connections and self._all_closed is not None:
+            self._all_closed.set()
+
+    def _active_streams(self) -> int:
+        return sum(len(connection.engine.streams) for connection in self.connections)

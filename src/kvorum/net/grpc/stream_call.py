@@ -1,0 +1,442 @@
+"""A streaming call (of any of gRPC's three kinds): a coroutine that reads and writes messages.
+
+Flow control includes the handler. Until the handler reads a message, the message occupies a part of the
+client's window. While the client does not read, the handler's writes wait.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import final
+
+from kvorum.base import limits
+from kvorum.errors import CANCELLED as CODE_CANCELLED
+from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError, drop_frames
+from kvorum.net.grpc.connection import (
+    ANSWERED,
+    CANCELLED,
+    MESSAGE_OVERHEAD,
+    RECEIVING,
+    RESPONSE_HEADER_BLOCK,
+    RUNNING,
+    TOO_MANY_WAITING,
+    CallConnection,
+    CallPlan,
+    IncompleteMessage,
+    StreamHandler,
+    status_block,
+)
+from kvorum.net.grpc.messages import StatusError, metadata_of
+from kvorum.net.http2.frames import DEFAULT_WINDOW
+from kvorum.net.http2.requests import Request
+from kvorum.net.http2.streams import Stream
+from kvorum.runtime.callbacks import settle
+from kvorum.runtime.turn_steps import TurnSteps
+
+
+@final
+class StreamCall(Stream):
+    """A streaming call; its handler is a coroutine that runs as a task.
+
+    When the coroutine returns, the call ends with OK, or with the status given to ``fail``. When the call is
+    cancelled, so is the task. Only one task may wait in ``read``; several may wait in ``write``.
+    """
+
+    __slots__ = (
+        "_ended",
+        "_messages",
+        "_on_writable",
+        "_reader",
+        "_started",
+        "_steps",
+        "_writers",
+        "connection",
+        "deadline",
+        "incomplete",
+        "on_cancel",
+        "phase",
+        "started",
+        "task",
+    )
+
+    def __init__(
+        self, stream_id: int, request: Request, send_window: int, connection: CallConnection, steps: TurnSteps
+    ) -> None:
+        super().__init__(stream_id, request, send_window)
+        self.connection = connection
+        self.deadline: float | None = None
+        self.on_cancel: Callable[[], None] | None = None
+        self.phase: int = RECEIVING
+        self.incomplete = IncompleteMessage()
+        self.task: asyncio.Task[None] | None = None
+        self.started = connection.engine.now
+        self._messages: deque[tuple[bytes, int]] = deque()
+        self._ended = False
+        self._started = False
+        self._steps = steps
+        self._reader: asyncio.Future[None] | None = None
+        self._writers: list[asyncio.Future[None]] = []
+        self._on_writable: Callable[[], None] | None = None
+
+    @property
+    def method(self) -> str:
+        """The path, "/service/method"."""
+        return self.request.path
+
+    @property
+    def peer(self) -> str:
+        """The client's address as text."""
+        return self.connection.peer
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the client no longer receives what is written."""
+        return self.phase == CANCELLED
+
+    def metadata(self) -> Mapping[str, list[str]]:
+        """Return the request's metadata by lower-case name. Values of "-bin" names are base64, as sent."""
+        return metadata_of(self.request.fields, self.request.authority)
+
+    async def read(self) -> bytes | None:
+        """Return the next message, or None once the client has half-closed.
+
+        If the handlers of all streams have used up this turn of the loop, the message waits for a later one.
+        """
+        if await self._arrived():
+            await self._steps.next(self.connection)
+        if not self._messages and not await self._arrived():  # the end of the call drops its messages
+            return None
+        message, size = self._messages.popleft()
+        self.connection.release(len(message) + MESSAGE_OVERHEAD)
+        self.connection.engine.consumed(self, size)
+        if not self.connection.flush_pending:
+            self.connection.flush_soon()
+        return message
+
+    async def read_some(self, most: Callable[[], int]) -> list[bytes]:
+        """Read a message, and return it with those that have arrived after it: ``most()`` at most.
+
+        Long messages make the list shorter. It is empty once the client has half-closed.
+        """
+        first = await self.read()
+        if first is None:
+            return []
+        messages, count = [first], most()
+        length = consumed = 0
+        while self._messages and len(messages) < count and length < limits.STREAM_BATCH_BYTES:
+            message, size = self._messages.popleft()
+            messages.append(message)
+            length += len(message)
+            consumed += size
+        if len(messages) > 1:
+            self.connection.release(length + MESSAGE_OVERHEAD * (len(messages) - 1))
+            self.connection.engine.consumed(self, consumed)
+        return messages
+
+    async def _arrived(self) -> bool:
+        """Wait for a message. Returns False once the client has half-closed."""
+        while not self._messages:
+            if self._ended:
+                return False
+            assert self._reader is None, "two readers of one stream"
+            self._reader = asyncio.get_running_loop().create_future()
+            try:
+                await self._reader
+            finally:
+                self._reader = None
+        return True
+
+    async def write(self, message: bytes) -> None:
+        """Send a message. Waits while the client's window and our buffers are full."""
+        while not self.write_nowait(message):
+            await self.drained()
+
+    def write_nowait(self, message: bytes) -> bool:
+        """Send a message if there is buffer space. Returns False if nothing was queued.
+
+        Returns True for a call that has ended.
+        """
+        return self.write_batch([message])
+
+    def write_batch(self, messages: list[bytes]) -> bool:
+        """Send messages if there is buffer space for one of them. Returns False if nothing was queued.
+
+        Small messages share a frame. The whole batch is buffered even if only its first message fits, so the
+        caller has to bound it. Returns True for a call that has ended.
+        """
+        if self.phase != RUNNING:
+            return True
+        if not self._has_room():
+            return False
+        self._sending(len(messages), sum(map(len, messages)))
+        self.connection.engine.send_messages(self, messages)
+        return True
+
+    def write_pieces(self, head: bytes, pieces: list[bytes]) -> bool:
+        """Send one large message as ``write_batch`` does, without joining it. Calls may share ``pieces``."""
+        if self.phase != RUNNING:
+            return True
+        if not self._has_room():
+            return False
+        size = sum(map(len, pieces))
+        self._sending(1, len(head) + size)
+        self.connection.engine.send_shared(self, head, pieces, size)
+        return True
+
+    def queue_pieces(self, pieces: list[bytes]) -> None:
+        """Send one large message after ``caught_up``, even if other calls have filled the buffers since.
+
+        The limit on unsent answers then counts it. It would not count a message whose writer waits.
+        """
+        if self.phase == RUNNING:
+            length = sum(map(len, pieces))
+            self._sending(1, length)
+            self.connection.engine.send_pieces(self, pieces, length)
+
+    def _has_room(self) -> bool:
+        engine = self.connection.engine
+        return engine.send_budget > 0 and engine.unsent_of(self) < limits.STREAM_SEND_BUFFER_BYTES
+
+    def _sending(self, messages: int, size: int) -> None:
+        """Count messages that are about to be sent, after the headers."""
+        connection = self.connection
+        if not self._started:
+            self._started = True
+            connection.engine.send_headers(self, RESPONSE_HEADER_BLOCK)
+        self.request.plan.counters.sent += messages
+        connection.call_counters.sent_bytes += size
+        if not connection.flush_pending:
+            connection.flush_soon()
+
+    async def drained(self) -> None:
+        """Wait until ``write_nowait`` may succeed."""
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._writers.append(waiter)
+        self.connection.writers[self] = None
+        await waiter
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether the client has too many unread answers on its connection."""
+        return self.connection.engine.congested
+
+    async def caught_up(self) -> None:
+        """Wait until the client has read its earlier answers, so that it may get another large one."""
+        while self.phase == RUNNING:
+            if self.is_congested:
+                waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+                if not self.connection.defer(self, MESSAGE_OVERHEAD, partial(settle, waiter, None)):
+                    raise EtcdError(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)
+                await waiter
+            elif self._has_room():
+                return
+            else:
+                await self.drained()
+
+    @contextmanager
+    def keeping(self, request_bytes: int) -> Iterator[None]:
+        """Count a request as a buffer of the connection, while the handler keeps it and waits for the client.
+
+        Raises:
+            EtcdError: RESOURCE_EXHAUSTED: the connection holds too much.
+        """
+        if not self.connection.hold(request_bytes):
+            raise EtcdError(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)
+        self.connection.flush_soon()  # which reports the size
+        try:
+            yield
+        finally:
+            self.connection.release(request_bytes)
+            self.connection.flush_soon()
+
+    def when_writable(self, callback: Callable[[], None]) -> None:
+        """Call ``callback`` once, when ``write_nowait`` may succeed or the call has ended.
+
+        This is for writers without a task; there is one at a time. The callback runs in the middle of
+        sending, so it should only schedule work, or write.
+        """
+        assert self._on_writable is None, "a stream has one writer that waits"
+        self._on_writable = callback
+        self.connection.writers[self] = None
+
+    def send_headers(self) -> None:
+        """Send the response headers before the first message, for clients that wait for them."""
+        if self.phase == RUNNING and not self._started:
+            self._started = True
+            self.connection.engine.send_headers(self, RESPONSE_HEADER_BLOCK)
+            if not self.connection.flush_pending:
+                self.connection.flush_soon()
+
+    def fail(self, code: int, message: str) -> None:
+        """End the call with a status other than OK."""
+        if self.phase == RUNNING:
+            self.finish(code, message)
+
+    def close(self, code: int, message: str) -> None:
+        """End the call from outside its handler, with a status. The handler's task is cancelled."""
+        if self.phase == RUNNING:
+            self.finish(code, message)
+            self._cancel_handler()
+
+    # -- from the engine -----------------------------------------------------------------------------------
+
+    def opened(self) -> None:
+        """Start the handler."""
+        plan: CallPlan = self.request.plan
+        assert plan.stream_handler is not None
+        self.phase = RUNNING
+        plan.counters.started += 1
+        plan.client.stream += 1
+        self.task = self.connection.start(self, self._run(plan.stream_handler))
+
+    def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
+        """Handle content: queue the messages that are complete. An invalid message ends the call."""
+        if self.phase != RUNNING:
+            return
+        connection = self.connection
+        self.incomplete.body += memoryview(buffer)[start:stop]
+        connection.held += stop - start
+        try:
+            self._queue_messages(self.incomplete)
+            if connection.held > limits.MAX_UNFINISHED_BYTES + connection.granted:
+                raise StatusError(RESOURCE_EXHAUSTED, "grpc: too many unread messages on this connection")
+            if ended and self.incomplete.body:
+                raise StatusError(INTERNAL, "unexpected EOF")
+        except StatusError as error:
+            self.close(error.code, error.message)
+            return
+        self._ended = ended
+        if self._reader is not None and not self._reader.done() and (self._messages or ended):
+            self._reader.set_result(None)
+
+    def writable(self) -> None:
+        """Resume the writers, because the queued data has shrunk."""
+        writers, self._writers = self._writers, []
+        self.connection.writers.pop(self, None)
+        for writer in writers:
+            if not writer.done():
+                writer.set_result(None)
+        callback, self._on_writable = self._on_writable, None
+        if callback is not None:
+            self._call(callback)
+
+    def _call(self, callback: Callable[[], None]) -> None:
+        try:
+            callback()
+        except Exception as error:
+            self.connection.handler_failed(self, error)
+            self.fail(INTERNAL, "internal error")
+
+    def aborted(self, code: int) -> None:
+        """Cancel the call after a reset, an error or the loss of the connection."""
+        if self.phase == RUNNING:
+            self._count_end(CODE_CANCELLED)
+            self.phase = CANCELLED
+        self._cancel_handler()
+
+    def expire(self) -> None:
+        """End the call because its deadline has passed."""
+        if self.phase == RUNNING:
+            self.finish(DEADLINE_EXCEEDED, "context deadline exceeded")
+            self.phase = CANCELLED
+            self._cancel_handler()
+
+    def finish(self, code: int, message: str) -> None:
+        """Send the status, which ends the call."""
+        if self.phase != RUNNING:
+            return
+        self.phase = ANSWERED
+        self._count_end(code)
+        connection = self.connection
+        block = status_block(code, message, not self._started)
+        if len(block) + 128 > connection.engine.peer_header_list:
+            block = status_block(code, "", not self._started)
+        connection.engine.send_trailers(self, block)
+        self._release_unread()
+        self.writable()
+        if not connection.flush_pending:
+            connection.flush_soon()
+
+    # -- inside --------------------------------------------------------------------------------------------
+
+    def _count_end(self, code: int) -> None:
+        self.request.plan.counters.handled[code] += 1
+        counters = self.connection.call_counters
+        if self.started < counters.reported_before:
+            counters.report(self, code, [])
+
+    async def _run(self, handler: StreamHandler) -> None:
+        try:
+            await handler(self)
+            self.finish(OK, "")
+        except (EtcdError, StatusError) as refusal:
+            self.fail(refusal.code, refusal.message)
+            drop_frames(refusal)
+        except Exception as error:
+            self.connection.handler_failed(self, error)
+            self.fail(INTERNAL, "internal error")
+        finally:
+            self.task = None  # a cycle: the traceback of a task's exception refers to this call
+            self.finish(CODE_CANCELLED, "context canceled")
+
+    def _queue_messages(self, incomplete: IncompleteMessage) -> None:
+        """Queue the messages that a frame completes.
+
+        A frame is handled without a pause, and gzip can make 16 MB of it. So the messages that begin in it
+        may together grow only by the size of the largest message.
+        """
+        connection = self.connection
+        plan: CallPlan = self.request.plan
+        limit = connection.max_message_bytes
+        grown = 0
+        while True:
+            known = incomplete.need >= 0
+            if not incomplete.read_prefix(plan.encoding, limit):
+                return
+            missing = incomplete.need - len(incomplete.body)
+            if missing > 0:
+                if not known and incomplete.need > DEFAULT_WINDOW:
+                    connection.ask_grant(self, incomplete, incomplete.need - DEFAULT_WINDOW)
+                connection.engine.expect(self, missing)
+                return
+            size = incomplete.need
+            granted = incomplete.granted
+            message = incomplete.take(limit)
+            connection.end_grant(incomplete)
+            connection.held += len(message) + MESSAGE_OVERHEAD - size
+            connection.call_counters.received_bytes += len(message)
+            plan.counters.received += 1
+            self._messages.append((message, size - granted))
+            if not known:
+                grown += len(message) - size
+                if grown > limit:
+                    text = f"grpc: messages of one frame after decompression larger than max {limit}"
+                    raise StatusError(RESOURCE_EXHAUSTED, text)
+
+    def _release_unread(self) -> None:
+        """Free the buffers of unread messages."""
+        connection = self.connection
+        held = len(self.incomplete.body)
+        for message, _size in self._messages:
+            held += len(message) + MESSAGE_OVERHEAD
+        connection.release(held)
+        connection.end_grant(self.incomplete)
+        self._messages.clear()
+        self.incomplete.body.clear()
+
+    def _cancel_handler(self) -> None:
+        """Free the buffers, resume the writers, and cancel the handler's task."""
+        self.connection.forget(self)
+        self._release_unread()
+        self.writable()
+        callback, self.on_cancel = self.on_cancel, None
+        if callback is not None:
+            try:
+                callback()
+            except Exception as error:
+                self.connection.handler_failed(self, error)
+        task, self.task = self.task, None
+        if task is not None:
+            task.cancel()

@@ -1,0 +1,327 @@
+"""A call with one request message and one answer. This is the hot path.
+
+A call and its HTTP/2 stream are one object, not two that refer to each other. Its states:
+
+    RECEIVING -- message complete --> RUNNING -- reply, fail --> ANSWERED
+        |                                |
+        +-- reset, disconnect, deadline -+--> CANCELLED
+
+Only a RUNNING call can be answered. A second answer, or one that comes too late, has no effect.
+"""
+
+import functools
+from collections.abc import Callable, Mapping
+from typing import Final, final
+
+from kvorum.base import limits
+from kvorum.errors import CANCELLED as CODE_CANCELLED
+from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError, drop_frames
+from kvorum.net.grpc.connection import (
+    ANSWERED,
+    CANCELLED,
+    MESSAGE_OVERHEAD,
+    RECEIVING,
+    RUNNING,
+    TOO_MANY_WAITING,
+    CallConnection,
+    CallPlan,
+    IncompleteMessage,
+    status_block,
+)
+from kvorum.net.grpc.messages import StatusError, metadata_of
+from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
+from kvorum.net.http2.requests import Request
+from kvorum.net.http2.streams import OPEN, Stream
+
+_ALWAYS_KEPT_BYTES: Final = 1024
+_CALLS_WITH_LONG_REQUESTS: Final = 16
+"""Longer requests are kept for the log only while a connection has so few calls. No limit counts them."""
+_CONGESTED: Final = limits.CONGESTED_BYTES
+
+
+@final
+class UnaryCall(Stream):
+    """A call with one request message and one answer.
+
+    The handler is called synchronously with the complete, decompressed message. It answers exactly once, then
+    or later, with ``reply`` or ``fail``. ``deadline`` is in the loop's seconds, or None, and so is
+    ``started``, the time at which the request arrived. ``message`` is the request, unless it is long.
+
+    When the call is cancelled (reset, disconnect, deadline), ``cancelled`` becomes true and ``on_cancel`` is
+    called. Answers have no effect afterwards.
+    """
+
+    __slots__ = ("connection", "deadline", "incomplete", "message", "on_cancel", "phase", "started")
+
+    def __init__(
+        self, stream_id: int, request: Request, send_window: int, connection: CallConnection
+    ) -> None:
+        # Stream.__init__ is inlined: this constructor takes a tenth of a call's time.
+        self.id = stream_id
+        self.request = request
+        self.state = OPEN
+        self.send_window = send_window
+        self.incoming = None
+        self.outgoing = None
+        self.connection = connection
+        self.deadline: float | None = None
+        self.on_cancel: Callable[[], None] | None = None
+        self.phase: int = RECEIVING
+        self.incomplete: IncompleteMessage | None = None
+        self.started = connection.engine.now
+
+    @property
+    def method(self) -> str:
+        """The path, "/service/method"."""
+        return self.request.path
+
+    @property
+    def peer(self) -> str:
+        """The client's address as text."""
+        return self.connection.peer
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the client no longer waits for the answer."""
+        return self.phase == CANCELLED
+
+    def metadata(self) -> Mapping[str, list[str]]:
+        """Return the request's metadata by lower-case name. Values of "-bin" names are base64, as sent."""
+        return metadata_of(self.request.fields, self.request.authority)
+
+    def reply(self, message: bytes) -> None:
+        """Answer with a serialized message and status OK."""
+        if self.phase != RUNNING:
+            return
+        self.phase = ANSWERED
+        connection = self.connection
+        self.request.plan.counters.handled[OK] += 1
+        counters = connection.call_counters
+        counters.sent_bytes += len(message)
+        if self.started < counters.reported_before:
+            counters.report(self, OK, [message])
+        self.message = b""  # the answer may wait for long
+        connection.engine.respond(self, message)
+        if not connection.flush_pending:
+            connection.flush_soon()
+
+    def reply_in_pieces(self, pieces: list[bytes]) -> None:
+        """Answer as ``reply`` does, with the pieces of a message that may be too large to join."""
+        length = sum(map(len, pieces))
+        if length <= DEFAULT_MAX_FRAME_SIZE:
+            self.reply(b"".join(pieces))
+        elif length > limits.MAX_SEND_BYTES:
+            text = f"grpc: trying to send message larger than max ({length} vs. {limits.MAX_SEND_BYTES})"
+            self.fail(RESOURCE_EXHAUSTED, text)
+        elif self.phase == RUNNING:
+            self.phase = ANSWERED
+            connection = self.connection
+            self.request.plan.counters.handled[OK] += 1
+            counters = connection.call_counters
+            counters.sent_bytes += length
+            if self.started < counters.reported_before:
+                counters.report(self, OK, pieces)
+            self.message = b""
+            connection.engine.respond_in_pieces(self, pieces, length)
+            connection.flush_soon()
+
+    def fail(self, code: int, message: str) -> None:
+        """Answer with a status other than OK."""
+        if self.phase != RUNNING:
+            return
+        self.phase = ANSWERED
+        self._count_failure(code)
+        self._send_status(code, message)
+
+    def _fail_with(self, refusal: EtcdError) -> None:
+        self.fail(refusal.code, refusal.message)
+        drop_frames(refusal)
+
+    def _count_failure(self, code: int) -> None:
+        self.request.plan.counters.handled[code] += 1
+        counters = self.connection.call_counters
+        if self.started < counters.reported_before:
+            counters.report(self, code, [])
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether the client has too many unread answers on its connection."""
+        return self.connection.engine.congested
+
+    def when_writable(self, work: Callable[[], None], request_bytes: int) -> None:
+        """Run ``work``, which makes a large answer, as soon as the client has read the earlier ones.
+
+        Many large answers can become possible at once, for example after one ReadIndex. Without this, all of
+        them would be in memory together. ``work`` keeps the request, which has ``request_bytes``. It is not
+        run for a call that was cancelled in the meantime. If it raises, the error is the answer.
+        """
+        if not self.is_congested:
+            self.run_deferred(work)
+        elif self.phase == RUNNING:
+            again = functools.partial(self.run_deferred, work)
+            if not self.connection.defer(self, request_bytes + MESSAGE_OVERHEAD, again):
+                self.fail(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)
+
+    # -- from the engine -----------------------------------------------------------------------------------
+
+    def opened(self) -> None:
+        """Answer a request that has no handler. The engine calls this only for such requests."""
+        plan = self.request.plan
+        self.phase = ANSWERED
+        self.connection.call_counters.failed[plan.refusal_code] += 1
+        self.connection.engine.send_trailers(self, plan.refusal)
+        self.connection.flush_soon()
+
+    def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
+        """Handle content; run the handler if the message is complete."""
+        if (
+            ended
+            and self.incomplete is None
+            and int.from_bytes(buffer[start : start + 5], "big") == stop - start - 5
+        ):
+            # One DATA frame with one uncompressed message. The flag for compression is the first byte.
+            self.run(buffer[start + 5 : stop])
+        elif self.phase == RECEIVING:
+            try:
+                self._collect(buffer, start, stop, ended)
+            except StatusError as error:
+                self.refuse(error.code, error.message)
+
+    def run(self, message: bytes) -> None:
+        """Call the handler, or defer the request while the connection is congested."""
+        connection = self.connection
+        engine = connection.engine
+        if engine.send_budget <= 0 or engine.unsent > _CONGESTED:
+            self.wait(message)
+            return
+        plan = self.request.plan
+        self.phase = RUNNING
+        plan.counters.started += 1
+        plan.client.unary += 1
+        size = len(message)
+        connection.call_counters.received_bytes += size
+        is_kept = size <= _ALWAYS_KEPT_BYTES or (
+            size <= limits.REPORTED_REQUEST_BYTES and len(engine.streams) <= _CALLS_WITH_LONG_REQUESTS
+        )
+        self.message = message if is_kept else b""
+        try:
+            plan.unary_handler(self, message)
+        except EtcdError as refusal:
+            self._fail_with(refusal)
+        except Exception as error:
+            connection.handler_failed(self, error)
+            self.fail(INTERNAL, "internal error")
+
+    def wait(self, message: bytes) -> None:
+        """Defer the request, because the client does not read its answers."""
+        again = functools.partial(self.resume, message)
+        if not self.connection.defer(self, len(message) + MESSAGE_OVERHEAD, again):
+            self.refuse(RESOURCE_EXHAUSTED, TOO_MANY_WAITING)
+
+    def resume(self, message: bytes) -> None:
+        """Run a request that ``wait`` has deferred."""
+        if self.phase == RECEIVING:
+            self.run(message)
+
+    def run_deferred(self, work: Callable[[], None]) -> None:
+        """Run work that a handler left for later. Does nothing if the call has ended."""
+        if self.phase != RUNNING:
+            return
+        try:
+            work()
+        except EtcdError as refusal:
+            self._fail_with(refusal)
+        except Exception as error:
+            self.connection.handler_failed(self, error)
+            self.fail(INTERNAL, "internal error")
+
+    def aborted(self, code: int) -> None:
+        """Cancel the call after a reset, an error or the loss of the connection."""
+        self._drop_incomplete()
+        if self.phase == RUNNING:
+            self._count_failure(CODE_CANCELLED)
+        self.cancel()
+
+    def expire(self) -> None:
+        """End the call because its deadline has passed."""
+        message = "context deadline exceeded"
+        if self.phase == RECEIVING:
+            self.refuse(DEADLINE_EXCEEDED, message)
+        elif self.phase == RUNNING:
+            self._count_failure(DEADLINE_EXCEEDED)
+            self._send_status(DEADLINE_EXCEEDED, message)
+        else:
+            return
+        self.phase = RUNNING
+        self.cancel()
+
+    def refuse(self, code: int, message: str) -> None:
+        """Answer a call whose handler was not called."""
+        self._drop_incomplete()
+        self.phase = ANSWERED
+        self.connection.call_counters.failed[code] += 1
+        self._send_status(code, message)
+
+    def cancel(self) -> None:
+        """Call ``on_cancel``, because the client no longer waits for the answer."""
+        if self.phase == ANSWERED:
+            return
+        self.phase = CANCELLED
+        self.connection.forget(self)
+        callback, self.on_cancel = self.on_cancel, None
+        if callback is not None:
+            try:
+                callback()
+            except Exception as error:
+                self.connection.handler_failed(self, error)
+        self.request = self.request.without_texts()  # the call may stay in a queue, which does not count them
+
+    def _send_status(self, code: int, message: str) -> None:
+        connection = self.connection
+        block = status_block(code, message, True)
+        if len(block) + 128 > connection.engine.peer_header_list:
+            block = status_block(code, "", True)
+        connection.engine.send_trailers(self, block)
+        if not connection.flush_pending:
+            connection.flush_soon()
+
+    def _collect(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
+        """Collect a message that comes in several frames, is compressed, or is malformed."""
+        connection = self.connection
+        incomplete = self.incomplete
+        if incomplete is None:
+            incomplete = self.incomplete = IncompleteMessage()
+        if not connection.hold(stop - start):
+            raise StatusError(RESOURCE_EXHAUSTED, "grpc: too many unfinished requests on this connection")
+        incomplete.body += memoryview(buffer)[start:stop]
+        known = incomplete.need >= 0
+        plan: CallPlan = self.request.plan
+        if incomplete.read_prefix(plan.encoding, connection.max_message_bytes):
+            if len(incomplete.body) > incomplete.need:
+                raise StatusError(
+                    INTERNAL,
+                    "cardinality violation: received multiple request messages for non-client-streaming RPC",
+                )
+            if not known and not ended and incomplete.need > DEFAULT_WINDOW:
+                connection.ask_grant(self, incomplete, incomplete.need - DEFAULT_WINDOW)
+        if not ended:
+            return
+        if not incomplete.body:
+            raise StatusError(
+                INTERNAL, "cardinality violation: received no request message from non-client-streaming RPC"
+            )
+        if len(incomplete.body) != incomplete.need:
+            raise StatusError(INTERNAL, "unexpected EOF")
+        size = len(incomplete.body)
+        message = incomplete.take(connection.max_message_bytes)
+        connection.release(size)
+        connection.end_grant(incomplete)
+        self.incomplete = None
+        self.run(message)
+
+    def _drop_incomplete(self) -> None:
+        incomplete = self.incomplete
+        if incomplete is not None:
+            self.incomplete = None
+            self.connection.release(len(incomplete.body))
+            self.connection.end_grant(incomplete)

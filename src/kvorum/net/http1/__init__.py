@@ -1,0 +1,1 @@
+"""HTTP/1.1 and WebSocket. Handlers see ``types.py``, and register with ``server.py``."""

@@ -1,0 +1,650 @@
+"""One HTTP/1.1 connection: it reads requests and writes the answers in order.
+
+* Reading: ``http1_parser`` takes bytes. A complete request joins ``_queue``.
+* Answering: ``_dispatch`` takes the next request from the queue, if no other is being answered (``_current``)
+  and the client reads.
+* Writing: answers collect in ``_out``, which is written once at the end of a turn of the event loop.
+
+``_closing`` means that the last answer was written. Time is the server's coarse clock: ``_deadline`` is set
+when a wait begins, and ``sweep`` enforces it.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextlib import aclosing
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, cast, final
+
+from kvorum.base import limits
+from kvorum.base.urls import format_remote_address
+from kvorum.net.http1 import wire
+from kvorum.net.http1.parser import BodyReader, RequestParser
+from kvorum.net.http1.router import Route
+from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
+from kvorum.net.sockets import end_sending
+
+if TYPE_CHECKING:
+    from kvorum.net.http1.server import HttpServer
+
+
+@final
+class HttpConnection(asyncio.Protocol):
+    """One connection, with its queued requests and the one that is being answered."""
+
+    __slots__ = (
+        "_attached", "_closing", "_current", "_current_bytes", "_deadline", "_dispatching", "_eof",
+        "_feeding", "_loop", "_out", "_out_bytes", "_parser", "_queue", "_queued_bytes", "_reading_paused",
+        "_scheduled", "_server", "_stall_bytes", "_stall_since", "_started_at", "_task", "_transport",
+        "_turn_ends_at", "_unread_since", "_unwritten", "_writable", "_write_paused",
+    )  # fmt: skip
+
+    def __init__(self, server: "HttpServer", loop: asyncio.AbstractEventLoop) -> None:
+        self._server: Final = server
+        self._loop: Final = loop
+        self._transport: asyncio.Transport | None = None
+        self._attached: object = None
+        # Reading.
+        self._parser: Final = RequestParser(server, self)
+        self._feeding = False
+        self._turn_ends_at = 0.0
+        self._reading_paused = False
+        self._unread_since = 0.0
+        self._eof = False
+        # Answering.
+        self._queue: Final[deque[HttpRequest]] = deque()
+        self._queued_bytes = 0
+        self._current: HttpRequest | None = None
+        self._current_bytes = 0
+        """Memory of the current request while its handler runs as a task, if the request is long."""
+        self._started_at = inf
+        """When the current request began to wait for its answer."""
+        self._task: asyncio.Task[None] | None = None
+        self._dispatching = False
+        self._scheduled = False
+        self._closing = False
+        # Writing.
+        self._out: list[bytes] = []
+        self._out_bytes = 0
+        self._unwritten = 0
+        """Memory for the part of the answer that is not written yet."""
+        self._write_paused = False
+        self._writable: asyncio.Future[None] | None = None
+        self._stall_since = inf
+        self._stall_bytes = 0
+        self._deadline = inf
+
+    # --- what the transport calls -----------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Start the timer for the first request."""
+        self._transport = cast("asyncio.Transport", transport)
+        self._server.opened(self, self._loop)
+        self._deadline = self._server.now + self._server.request_seconds
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Cancel everything that still waits for an answer."""
+        self._closing = True
+        self._transport = None
+        self._cancel_pending()
+        self._parser.release()
+        if self._writable is not None and not self._writable.done():
+            self._writable.set_result(None)
+        self._attached = None
+        self._server.closed(self)
+
+    def data_received(self, data: bytes) -> None:
+        """Handle the client's bytes when it is this connection's turn, which may be now."""
+        if self._closing:
+            return  # bytes are dropped until the client closes
+        self._parser.ahead += data
+        self._take_turn()
+        if self._scheduled:
+            self._pause_or_resume_reading()
+
+    def _take_turn(self) -> None:
+        """Continue with the client's requests, now or after other connections."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._server.turns.add(self)
+
+    def receive_piece(self) -> bool:
+        """Parse some bytes, and answer some requests. Returns whether there are more."""
+        try:
+            self._scheduled = not self._closing and self._continue()
+        except Exception:
+            self.abort()
+            raise
+        if self._scheduled and self._queue and self.turn_is_over:
+            self._rest(limits.PAUSE_TURNS + 1)
+            return False
+        return self._scheduled
+
+    def _rest(self, turns: int) -> None:
+        """Continue after some turns of the loop, because pipelined requests have used up this one."""
+        if turns:
+            self._loop.call_soon(self._rest, turns - 1)
+        else:
+            self._server.turns.add(self)
+
+    def _continue(self) -> bool:
+        self._feeding = True
+        self._turn_ends_at = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
+        try:
+            self._parser.feed()
+        finally:
+            self._feeding = False
+        self._answer_some()
+        if self._transport is None:  # another protocol has taken over
+            return False
+        if self._parser.request is not None or self._queued_bytes or self._current_bytes:
+            self._server.has_unfinished(self)
+        elif self._server.unfinished:
+            self._server.unfinished.pop(self, None)
+        self._pause_or_resume_reading()
+        if self._eof and not self._parser.ahead and not self._closing and not self._answers_after_eof():
+            self._close()
+        can_parse = self._parser.ahead and not self.has_enough_queued
+        can_answer = (self._queue or self._parser.ahead) and self._is_free()
+        return bool(can_parse or can_answer) and not self._closing
+
+    def eof_received(self) -> bool:
+        """Answer the requests that came before the client closed its side, but cancel long polls."""
+        self._eof = True
+        if self._parser.ahead and not self._closing:
+            return self.extra_info("sslcontext") is None
+        return self._answers_after_eof()
+
+    def _answers_after_eof(self) -> bool:
+        """Return whether answers are left for a client that has closed its side."""
+        self._parser.close()
+        current = self._current
+        if self._closing or (current is None and not self._queue):
+            return False
+        if current is not None and _waits_for_events(current):
+            return False
+        # TLS has no half-closed connections.
+        return self.extra_info("sslcontext") is None
+
+    def pause_writing(self) -> None:
+        """Stop answering, because the client does not read."""
+        self._write_paused = True
+        self._stall_since = self._server.now
+        self._stall_bytes = self._unsent()
+        self._count_unsent()
+        self._pause_or_resume_reading()
+
+    def resume_writing(self) -> None:
+        """Continue to answer."""
+        self._write_paused = False
+        self._stall_since = inf
+        self._unread_since = self._server.now
+        self._count_unsent()
+        if self._writable is not None and not self._writable.done():
+            self._writable.set_result(None)
+        if self._current is not None and self._current.on_writable is not None:
+            self._call(self._current, self._current.on_writable)
+        self._dispatch()
+        self._pause_or_resume_reading()
+
+    # --- what the server calls ----------------------------------------------------------------------------
+
+    def begin_shutdown(self) -> None:
+        """Close the connection after the current answer, or now if it is idle or only a long poll waits."""
+        current = self._current
+        if current is None or _waits_for_events(current):
+            self._cancel_pending()
+            self._close()
+
+    def abort(self) -> None:
+        """Drop the connection without an answer."""
+        if self._transport is not None:
+            self._closing = True
+            self._transport.abort()
+
+    def drop_body(self) -> None:
+        """Free the buffered part of a request that will not be answered."""
+        self._parser.close()
+        self._drop_queue()
+        self._release_current()
+
+    def sweep(self, now: float) -> None:
+        """Drop the connection if its deadline has passed or its client has stopped reading."""
+        if now > self._deadline or self._may_be_gone(now):
+            self.abort()
+        elif self._stall_since != inf:
+            unsent = self._unsent()
+            if unsent != self._stall_bytes:
+                self._stall_since, self._stall_bytes = now, unsent
+            elif now - self._stall_since > self._server.stall_seconds:
+                self.abort()
+
+    # --- what the parser calls ----------------------------------------------------------------------------
+
+    def start_request_timer(self) -> None:
+        """Start the timer for a request, or for the next piece of a streamed body.
+
+        The body of a long poll may take any time.
+        """
+        current = self._current
+        if current is None or current is not self._parser.request or not _waits_for_events(current):
+            self._deadline = self._server.now + self._server.request_seconds
+
+    def stop_request_timer(self) -> None:
+        """Stop the timer, because the client now waits for us."""
+        self._deadline = inf
+
+    def enqueue(self, request: HttpRequest) -> None:
+        """Queue a request, which is answered in its turn."""
+        self._queue.append(request)
+        self._hold(request.size)
+
+    def count_queued_body(self, size: int) -> None:
+        """Count the complete streamed body of the newest request, if that waits behind another one."""
+        if len(self._queue) > 1 or (self._queue and self._current is not None):
+            self._queue[-1].size += size
+            self._hold(size)
+
+    @property
+    def has_enough_queued(self) -> bool:
+        """Whether enough pipelined requests are queued."""
+        is_long = len(self._queue) >= limits.HTTP1_PIPELINED_REQUESTS
+        return is_long or self._queued_bytes > limits.HTTP1_WRITE_BYTES
+
+    @property
+    def turn_is_over(self) -> bool:
+        """Whether other connections should be served before more bytes are parsed."""
+        return self._loop.time() > self._turn_ends_at
+
+    def send_continue(self) -> bool:
+        """Send 100 Continue. Returns False if earlier answers have to be sent first."""
+        if self._queue or self._current is not None:
+            return False
+        self._write(wire.CONTINUE)
+        return True
+
+    def parser_failed(self, error: BaseException) -> None:
+        """Log an internal error and drop the connection."""
+        self._server.logger.error("HTTP/1.1 connection failed", error=error, remote_addr=self._peer())
+        self.abort()
+
+    # --- what requests call -------------------------------------------------------------------------------
+
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows, or None."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
+
+    async def read_body(self, request: HttpRequest) -> bytes:
+        """Return the next piece of a streamed body, or b"" at its end.
+
+        Raises:
+            ConnectionError: the client disconnected.
+        """
+        reader: BodyReader | None = request.reader
+        if reader is None:
+            return b""
+        if request.expects_continue:
+            request.expects_continue = False
+            self._write(wire.CONTINUE)
+            self._flush()
+        piece = await reader.read()
+        self._pause_or_resume_reading()
+        return piece
+
+    def respond(self, request: HttpRequest, response: HttpResponse) -> None:
+        """Write the answer to the current request. It is dropped if the request was cancelled."""
+        if request.cancelled or self._transport is None:
+            return
+        assert request is self._current, "answered twice"
+        self._started_at = inf
+        if request is self._parser.request:
+            request.keep_alive = False  # the handler did not read the whole body
+        elif self._is_last():
+            request.keep_alive = False
+        body = response.body
+        if isinstance(body, bytes):
+            self._write(wire.response_head(request, response, len(body), self._server.date()))
+            if body and request.method != "HEAD":
+                self._write(body)
+            self._completed(request)
+        else:
+            if request.version == "1.0":
+                request.keep_alive = False
+            self._write(wire.response_head(request, response, -1, self._server.date()))
+            self._flush()
+            self._task = self._loop.create_task(self._pump(request, response))
+
+    def begin(self, request: HttpRequest, response: HttpResponse) -> None:
+        """Send the head of a stream whose pieces follow with `send`. Such a stream needs no task."""
+        if request.cancelled or self._transport is None:
+            return
+        assert request is self._current, "answered twice"
+        request.waits = True
+        if request.version == "1.0" or self._is_last():
+            request.keep_alive = False
+        self._write(wire.response_head(request, response, -1, self._server.date()))
+        if not self._feeding and not self._dispatching:
+            self._flush()
+
+    def send(self, request: HttpRequest, piece: bytes) -> bool:
+        """Send a piece of a stream. Returns False if the client should first read what it has."""
+        if not request.cancelled and self._transport is not None:
+            assert request is self._current, "the stream has not begun"
+            self._write(wire.framed(request, piece))
+            self._flush()
+        return not self._write_paused
+
+    def note_unsent(self, request: HttpRequest, size: int) -> None:
+        """Note the memory that the handler holds for the next pieces of a stream."""
+        if not request.cancelled and self._transport is not None:
+            assert request is self._current, "the stream has not begun"
+            self._set_unwritten(size)
+
+    def end(self, request: HttpRequest, piece: bytes = b"") -> None:
+        """End a stream. An optional last piece is sent in the same write."""
+        if not request.cancelled and self._transport is not None:
+            assert request is self._current, "the stream has not begun"
+            self._set_unwritten(0)
+            self._write(wire.framed(request, piece, last=True))
+            self._completed(request)
+
+    def take_over(self, request: HttpRequest, protocol: asyncio.Protocol) -> bool:
+        """Hand the connection to another protocol and remove it from the server.
+
+        Returns False if the client has sent more bytes already. They are lost.
+        """
+        transport, self._transport = self._transport, None
+        assert transport is not None, "the connection is lost"
+        assert request is self._current, "answered already"
+        is_complete = not self._queue and not self._parser.has_more
+        self._current = None
+        self._drop_queue()
+        self._release_current()
+        self._closing = True
+        self._parser.release()
+        self._server.closed(self)
+        self._attached = None
+        if self._reading_paused:
+            transport.resume_reading()
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
+        transport.write(b"".join(self._out))  # if the client does not read, the new protocol has to wait
+        return is_complete
+
+    def attached(self, make: Callable[[ExtraInfo], object]) -> object:
+        """Return the object that belongs to this connection."""
+        if self._attached is None:
+            self._attached = make(self.extra_info)
+        return self._attached
+
+    # --- answering ----------------------------------------------------------------------------------
+
+    def _dispatch(self) -> None:
+        """Write the answers, and continue with the queued requests."""
+        if self._dispatching or self._feeding:
+            return
+        self._flush()
+        if (self._queue or self._parser.ahead) and self._is_free():
+            self._take_turn()
+
+    def _answer_some(self) -> None:
+        """Answer some queued requests, until one has to wait, or the client does not read."""
+        self._dispatching = True
+        until = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
+        try:
+            for _ in range(limits.HTTP1_ANSWERS_PER_TURN):
+                if self._queue and self._is_free():
+                    self._start(self._queue.popleft())
+                    if self._queue and self._loop.time() > until:
+                        break
+        finally:
+            self._dispatching = False
+        self._flush()
+
+    def _hold(self, more: int) -> None:
+        """Count the memory of queued requests; a negative number when it is freed."""
+        self._queued_bytes += more
+        self._server.buffered_bytes += more
+
+    def _drop_queue(self) -> None:
+        self._queue.clear()
+        self._hold(-self._queued_bytes)
+
+    def _hold_current(self, size: int) -> None:
+        """Count the memory of a long request while its handler waits."""
+        if size > limits.SHORT_REQUEST_BYTES:
+            self._current_bytes = size
+            self._server.buffered_bytes += size
+
+    def _release_current(self) -> None:
+        """Stop counting the current request. Does nothing if it is not counted."""
+        if self._current_bytes:
+            self._server.buffered_bytes -= self._current_bytes
+            self._current_bytes = 0
+            if self._parser.request is None and not self._queued_bytes:
+                self._server.unfinished.pop(self, None)
+
+    def _is_free(self) -> bool:
+        """Return whether the next request may be answered."""
+        return self._current is None and not self._write_paused and not self._closing
+
+    def _start(self, request: HttpRequest) -> None:
+        self._current = request
+        self._started_at = self._server.now
+        self._hold(-request.size)
+        if request is self._parser.request and _waits_for_events(request):
+            self._deadline = inf
+        early = request.early_answer
+        if isinstance(early, bytes):
+            self._write(early)
+            self._completed(request)
+        elif early is not None:
+            self.respond(request, early)
+        else:
+            route: Route = request.route
+            result: Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None
+            try:
+                result = route.handler(request)
+            except Exception as error:
+                result = self._failed(request, error)
+            if isinstance(result, HttpResponse):
+                self.respond(request, result)
+            elif result is not None:
+                self._hold_current(request.size)
+                self._task = self._loop.create_task(self._run(request, result))
+                self._task.add_done_callback(lambda _: result.close())  # a cancelled task may never begin
+
+    async def _run(self, request: HttpRequest, handling: Coroutine[Any, Any, HttpResponse | None]) -> None:
+        try:
+            response = await self._server.handler_steps.run(handling, self)
+        except ConnectionError:
+            self.abort()
+            return
+        except Exception as error:
+            response = self._failed(request, error)
+        if self._task is asyncio.current_task():  # else the next request has begun already
+            self._task = None
+            self._release_current()
+        if response is not None:
+            self.respond(request, response)
+
+    async def _pump(self, request: HttpRequest, response: HttpResponse) -> None:
+        """Send a stream piece by piece, no faster than the client reads."""
+        stream = cast("Any", response.body)
+        try:
+            if request.method != "HEAD":
+                if isinstance(stream, deque):
+                    await self._send_large(request, stream, as_one_chunk=False)
+                else:
+                    self._set_unwritten(response.held_bytes)
+                    async for piece in stream:
+                        if isinstance(piece, deque):
+                            await self._send_large(request, piece, as_one_chunk=True)
+                        else:
+                            await self._send_piece(wire.framed(request, piece))
+                    self._set_unwritten(0)
+                self._write(wire.framed(request, b"", last=True))
+        except Exception as error:
+            self._failed(request, error)
+            self.abort()
+            return
+        finally:
+            if hasattr(stream, "aclose"):
+                async with aclosing(stream):
+                    pass
+        self._task = None
+        if not request.cancelled:
+            self._completed(request)
+
+    async def _send_large(self, request: HttpRequest, pieces: deque[bytes], *, as_one_chunk: bool) -> None:
+        """Remove and send one piece in each turn of the event loop. The rest counts as not sent."""
+        if as_one_chunk:
+            wire.frame_pieces(request, pieces)
+        self._unwritten = sum(map(len, pieces))
+        while pieces:
+            piece = pieces.popleft()
+            self._unwritten -= len(piece)
+            self._count_unsent()
+            await self._send_piece(piece if as_one_chunk else wire.framed(request, piece))
+            await asyncio.sleep(0)
+
+    async def _send_piece(self, piece: bytes) -> None:
+        if piece:
+            self._write(piece)
+            self._flush()
+            await self._until_writable()
+
+    def _call(self, request: HttpRequest, callback: Callable[[], None]) -> None:
+        """Run a handler's callback. An exception is logged and does not affect the connection."""
+        try:
+            callback()
+        except Exception as error:
+            self._failed(request, error)
+
+    def _failed(self, request: HttpRequest, error: Exception) -> HttpResponse:
+        self._server.logger.error(
+            "HTTP handler failed",
+            error=error,
+            method=request.method,
+            path=request.path,
+            remote_addr=self._peer(),
+        )
+        return error_response(500, "Internal Server Error")
+
+    def _completed(self, request: HttpRequest) -> None:
+        """Close the connection after an answer, or continue with the next request."""
+        self._current = None
+        self._release_current()
+        if not request.keep_alive or self._is_last():
+            self._close(linger=self._parser.refused or self._parser.request is not None)
+            return
+        if not self._queue:
+            if self._parser.request is None:
+                self._deadline = self._server.now + self._server.idle_seconds
+            else:
+                self._parser.ask_for_body()
+        if not self._feeding and not self._dispatching:
+            self._dispatch()
+            self._pause_or_resume_reading()
+
+    def _is_last(self) -> bool:
+        """Return whether no request can follow the current one."""
+        return (self._eof or self._server.closing) and not self._queue
+
+    def _cancel_pending(self) -> None:
+        """Cancel the current handler and drop the queued requests."""
+        current, self._current = self._current, None
+        self._drop_queue()
+        self._release_current()
+        if current is not None:
+            current.cancelled = True
+            current.on_writable = None  # a cycle, which would keep all that the handler has not sent
+            if current.on_cancel is not None:
+                self._call(current, current.on_cancel)
+        task, self._task = self._task, None
+        if task is not None and task is not asyncio.current_task():
+            task.cancel()
+
+    # --- writing ------------------------------------------------------------------------------------
+
+    def _write(self, data: bytes) -> None:
+        self._out.append(data)
+        self._out_bytes += len(data)
+        if self._out_bytes > limits.HTTP1_WRITE_BYTES:
+            self._flush()
+
+    def _flush(self) -> None:
+        if self._out:
+            out, self._out, self._out_bytes = self._out, [], 0
+            if self._transport is not None:
+                self._transport.write(b"".join(out) if len(out) > 1 else out[0])
+
+    async def _until_writable(self) -> None:
+        while self._write_paused and self._transport is not None:
+            if self._writable is None or self._writable.done():
+                self._writable = self._loop.create_future()
+            await self._writable
+
+    def _close(self, *, linger: bool = False) -> None:
+        self._flush()
+        self._closing = True
+        transport = self._transport
+        if transport is None:
+            return
+        if linger and not self._eof and transport.can_write_eof():
+            end_sending(transport)
+            self._deadline = self._server.now + self._server.linger_seconds
+            self._pause_or_resume_reading()  # the client may read only after it has sent everything
+        else:
+            self._deadline = self._server.now + self._server.stall_seconds
+            transport.close()
+
+    def _pause_or_resume_reading(self) -> None:
+        """Read from the client only while there is space for its requests."""
+        if self._transport is None or self._transport.is_closing():
+            return
+        full = not self._closing and (self._write_paused or self.has_enough_queued or self._parser.is_full)
+        if full and not self._reading_paused:
+            self._reading_paused = True
+            self._unread_since = self._server.now
+            self._transport.pause_reading()
+        elif not full and self._reading_paused:
+            self._reading_paused = False
+            self._transport.resume_reading()
+
+    def _may_be_gone(self, now: float) -> bool:
+        """Return whether the client waits, but has long closed its side or sent more than the server reads.
+
+        A client that has gone also closes its side, and only writing to it would show the difference. While a
+        connection is not read, its end is not noticed.
+        """
+        if self._eof and now - self._started_at > self._server.half_closed_seconds:
+            return True
+        if (
+            not self._reading_paused
+            or self._write_paused
+            or now - self._unread_since <= self._server.stall_seconds
+        ):
+            return False
+        return self._current is not None and _waits_for_events(self._current)
+
+    def _set_unwritten(self, size: int) -> None:
+        """Note the memory that the rest of the answer needs until it is written."""
+        if size != self._unwritten:
+            self._unwritten = size
+            self._count_unsent()
+
+    def _count_unsent(self) -> None:
+        """Count what this client has not read. If all clients have too much, the server drops some."""
+        self._server.unsent.note(self, self._unwritten + (self._unsent() if self._write_paused else 0))
+
+    def _unsent(self) -> int:
+        return 0 if self._transport is None else self._transport.get_write_buffer_size()
+
+    def _peer(self) -> str:
+        return format_remote_address(self.extra_info("peername"))
+
+
+def _waits_for_events(request: HttpRequest) -> bool:
+    """Return whether the answer to a request may take any time."""
+    return request.waits or (isinstance(request.route, Route) and request.route.long_poll)

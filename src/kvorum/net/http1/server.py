@@ -1,0 +1,201 @@
+"""An HTTP/1.1 server for many small requests and for long polls (RFC 9112; behaves as Go's net/http).
+
+`HttpServer` holds the routes and limits of its connections (``connection.py``). A connection answers
+its requests one at a time and in order; pipelined requests wait in a queue. A handler may answer in four
+ways:
+
+* At once: a plain function returns the response. This costs no task and no future.
+* Later: a plain function returns None, and calls ``request.respond`` in another turn of the event loop.
+* As a coroutine, which runs as a task. It returns the response, or None to answer later.
+* As a stream: the handler uses ``request.begin``, ``send`` and ``end`` in any turn.
+
+Protection against hostile or broken clients:
+
+* Every size has a bound (``base/limits.py``).
+* Once a second, a sweep ends what takes too long: a request's bytes, an idle connection, a response that is
+  not read.
+* The connection is not read while its queue or buffers are full, or while its client does not read.
+* The rest of a refused request is read and dropped for a moment, so that a TCP reset does not overtake the
+  answer.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from email.utils import formatdate
+from typing import Final, Protocol, TypeAlias, final
+
+from kvorum.base import limits
+from kvorum.net.http1.connection import HttpConnection
+from kvorum.net.http1.router import Handler, Router
+from kvorum.net.http1.types import HttpRequest, HttpResponse
+from kvorum.net.receive_queue import ReceiveQueue
+from kvorum.net.sockets import wait_or_abort
+from kvorum.runtime.buffer_limit import BufferLimit
+from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.telemetry.logging import Logger
+
+Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
+
+_SWEEP_SECONDS: Final = 1.0
+_HANDLER_STEPS_PER_TURN: Final = 128
+"""Handlers with a task that begin or continue in one turn of the loop. So many short ones fill its time."""
+
+
+class ServedConnection(Protocol):
+    """An open connection: one that reads requests, or a WebSocket that began as a request."""
+
+    def begin_shutdown(self) -> None:
+        """Close the connection, after the current answer if there is one."""
+
+    def abort(self) -> None:
+        """Drop the connection without an answer."""
+
+    def drop_body(self) -> None:
+        """Free the buffered part of a request that will not be answered."""
+
+    def sweep(self, now: float) -> None:
+        """Drop the connection if something has taken too long."""
+
+
+@final
+class HttpServer:
+    """Routes, limits and open connections.
+
+    If ``gate`` is given, it is called first for every routed request. It may return a response, or set
+    ``request.extra_head`` (complete header lines), which the response then includes. ``unsent`` counts the
+    answers that clients have not read; other servers may share it.
+    """
+
+    def __init__(
+        self,
+        logger: Logger,
+        *,
+        gate: Gate | None = None,
+        unsent: BufferLimit | None = None,
+        clock: Callable[[], float] = time.time,
+        header_bytes: int = limits.HTTP1_HEADER_BYTES,
+        buffered_bytes: int = limits.HTTP1_BUFFERED_BYTES,
+        unfinished_requests: int = limits.HTTP1_UNFINISHED_REQUESTS,
+        request_seconds: float = limits.HTTP1_REQUEST_SECONDS,
+        idle_seconds: float = limits.HTTP1_IDLE_SECONDS,
+        stall_seconds: float = limits.HTTP1_STALL_SECONDS,
+        half_closed_seconds: float = limits.HTTP1_HALF_CLOSED_SECONDS,
+        linger_seconds: float = limits.HTTP1_LINGER_SECONDS,
+    ) -> None:
+        self.logger: Final = logger
+        self.gate: Final = gate
+        self.unsent: Final = unsent or BufferLimit(limits.TOTAL_UNSENT_BYTES)
+        self.header_bytes: Final = header_bytes
+        self.buffered_bytes_bound: Final = buffered_bytes
+        self.unfinished_bound: Final = unfinished_requests
+        self.request_seconds: Final = request_seconds
+        self.idle_seconds: Final = idle_seconds
+        self.stall_seconds: Final = stall_seconds
+        self.half_closed_seconds: Final = half_closed_seconds
+        self.linger_seconds: Final = linger_seconds
+        self.router: Final = Router()
+        self.connections: Final[dict[ServedConnection, None]] = {}
+        self.unfinished: Final[dict[ServedConnection, None]] = {}
+        self.turns: Final = ReceiveQueue()
+        self.handler_steps: Final = TurnSteps(_HANDLER_STEPS_PER_TURN)
+        self.buffered_bytes = 0
+        self.closing = False
+        self.now = 0.0
+        self._clock = clock
+        self._date = b""
+        self._date_second = -1
+        self._sweeper: asyncio.TimerHandle | None = None
+        self._sweep_seconds = min(_SWEEP_SECONDS, request_seconds, idle_seconds, stall_seconds)
+        self._empty = asyncio.Event()
+        self._empty.set()
+
+    def route(
+        self,
+        methods: str | Iterable[str],
+        path: str,
+        handler: Handler,
+        *,
+        max_body_bytes: int = limits.HTTP1_BODY_BYTES,
+        long_poll: bool = False,
+        stream_body: bool = False,
+    ) -> None:
+        """Register a handler.
+
+        Args:
+            methods: one method or several; ``"*"`` for all methods without a route of their own.
+            path: an exact path, or with a slash at its end everything below it.
+            handler: see the module's docstring.
+            max_body_bytes: a larger body gets 413.
+            long_poll: the answer may take any time. It is cancelled at shutdown and as soon as the client
+                closes its sending side, while other handlers may still answer then.
+            stream_body: call the handler when the headers are complete. It reads the body with
+                ``request.read()``.
+        """
+        self.router.add(
+            methods,
+            path,
+            handler,
+            max_body_bytes=max_body_bytes,
+            long_poll=long_poll,
+            stream_body=stream_body,
+        )
+
+    def protocol(self) -> HttpConnection:
+        """Return the protocol object of a new connection (a factory for asyncio)."""
+        return HttpConnection(self, asyncio.get_running_loop())
+
+    def date(self) -> bytes:
+        """Return the line of the Date header. It is updated once a second."""
+        second = int(self._clock())
+        if second != self._date_second:
+            self._date_second = second
+            self._date = f"Date: {formatdate(second, usegmt=True)}\r\n".encode()
+        return self._date
+
+    async def shutdown(self, grace_seconds: float) -> None:
+        """Close idle connections and long polls, and wait up to ``grace_seconds`` for the other answers."""
+        self.closing = True
+        for connection in list(self.connections):
+            connection.begin_shutdown()
+        await wait_or_abort(self.connections, self._empty, grace_seconds)
+
+    def opened(self, connection: ServedConnection, loop: asyncio.AbstractEventLoop) -> None:
+        """Register a connection. The first one starts the sweep."""
+        self.connections[connection] = None
+        self._empty.clear()
+        if self._sweeper is None:
+            self.now = loop.time()
+            self._sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
+
+    def closed(self, connection: ServedConnection) -> None:
+        """Remove a connection."""
+        self.connections.pop(connection, None)
+        self.unsent.forget(connection)
+        self.unfinished.pop(connection, None)
+        if not self.connections:
+            self._empty.set()
+            if self._sweeper is not None:
+                self._sweeper.cancel()
+                self._sweeper = None
+
+    def has_unfinished(self, connection: ServedConnection) -> None:
+        """Note a connection with an unfinished request.
+
+        If there are too many of them, or their bodies are too large together, the oldest ones are dropped.
+        """
+        unfinished = self.unfinished
+        unfinished.setdefault(connection)
+        while unfinished and (
+            len(unfinished) > self.unfinished_bound or self.buffered_bytes > self.buffered_bytes_bound
+        ):
+            oldest = next(iter(unfinished))
+            del unfinished[oldest]
+            oldest.abort()
+            oldest.drop_body()
+
+    def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.now = loop.time()
+        self._sweeper = loop.call_later(self._sweep_seconds, self._sweep, loop)
+        for connection in list(self.connections):
+            connection.sweep(self.now)

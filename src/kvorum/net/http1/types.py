@@ -1,0 +1,303 @@
+"""HTTP/1.1 requests and responses, as handlers see them, and the parsing of queries and forms.
+
+Nothing here uses a socket. Where clients can observe the rules of Go's ``net/http`` and ``net/url``, the same
+rules are implemented: which pairs of a query count, for example, or how an error text is framed.
+"""
+
+import asyncio
+import json
+import re
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Any, Final, Protocol, TypeAlias, final
+from urllib.parse import unquote_to_bytes
+
+from kvorum.base.limits import HTTP1_FORM_PAIRS
+from kvorum.base.urls import format_remote_address
+
+TEXT_PLAIN: Final = ("Content-Type", "text/plain; charset=utf-8")
+APPLICATION_JSON: Final = ("Content-Type", "application/json")
+NO_SNIFF: Final = ("X-Content-Type-Options", "nosniff")
+
+Body: TypeAlias = bytes | deque[bytes] | AsyncIterator[bytes | deque[bytes]]
+Values: TypeAlias = dict[str, list[str]]
+ExtraInfo: TypeAlias = Callable[[str], Any]
+
+_BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})").search
+
+
+class Exchange(Protocol):
+    """The connection, as a request sees it. Responses may be sent in any turn of the event loop."""
+
+    def respond(self, request: "HttpRequest", response: "HttpResponse") -> None:
+        """Send the answer."""
+
+    def begin(self, request: "HttpRequest", response: "HttpResponse") -> None:
+        """Send the head of a stream."""
+
+    def send(self, request: "HttpRequest", piece: bytes) -> bool:
+        """Send a piece of a stream. Returns False if the client should first read what it has."""
+
+    def note_unsent(self, request: "HttpRequest", size: int) -> None:
+        """Note the memory that the handler holds for the next pieces of a stream."""
+
+    def end(self, request: "HttpRequest", piece: bytes = b"") -> None:
+        """End a stream, with an optional last piece."""
+
+    async def read_body(self, request: "HttpRequest") -> bytes:
+        """Return the next piece of a streamed body, or b"" at its end."""
+
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows (``peername``, ``ssl_object``, ``peercert``...), or None."""
+
+    def take_over(self, request: "HttpRequest", protocol: asyncio.Protocol) -> bool:
+        """Hand the connection to another protocol. Returns False if bytes of the client were lost."""
+
+    def attached(self, make: Callable[[ExtraInfo], object]) -> object:
+        """Return the object that belongs to the connection."""
+
+    def abort(self) -> None:
+        """Drop the connection."""
+
+
+@final
+class HttpResponse:
+    """An answer: status, headers in the order in which they are sent, and a body.
+
+    ``body`` is bytes, or an async iterator for a stream, whose pieces are sent at once as chunks. A very
+    large body is a deque of pieces. They are sent one by one as chunks, and removed from the deque. A
+    stream may yield a deque, too, whose pieces form one chunk.
+
+    The connection adds Date, Content-Length, Transfer-Encoding and Connection.
+
+    ``held_bytes`` is the memory that an async iterator holds until its end. It counts as not sent.
+    """
+
+    __slots__ = ("body", "headers", "held_bytes", "status")
+
+    def __init__(
+        self,
+        status: int = 200,
+        body: Body = b"",
+        headers: Sequence[tuple[str, str]] = (TEXT_PLAIN,),
+        held_bytes: int = 0,
+    ) -> None:
+        self.status = status
+        self.body = body
+        self.headers = headers
+        self.held_bytes = held_bytes
+
+
+def error_response(status: int, text: str, headers: Sequence[tuple[str, str]] = ()) -> HttpResponse:
+    """Return an error as Go's ``http.Error`` sends it: the text, a line end, and ``nosniff``."""
+    return HttpResponse(
+        status, text.encode("utf-8", "surrogateescape") + b"\n", (*headers, TEXT_PLAIN, NO_SNIFF)
+    )
+
+
+def json_response(value: object, status: int = 200) -> HttpResponse:
+    """Return a value as compact JSON."""
+    return HttpResponse(status, json.dumps(value, separators=(",", ":")).encode(), (APPLICATION_JSON,))
+
+
+@final
+class HttpRequest:
+    """A complete request (if its route streams bodies, only the headers).
+
+    ``path`` is decoded and begins with ``/``. ``query_string`` is the text after the question mark, as sent.
+    ``headers`` are pairs of lower-case name and value, in their order.
+
+    ``cancelled`` becomes True when the client no longer waits for the answer. Then ``on_cancel``, if set, is
+    called once, and answers are dropped. ``waits`` is True while a stream of events is the answer (`begin`).
+    If `send` returned False, ``on_writable``, if set, is called when the client has read enough.
+    """
+
+    __slots__ = (
+        "_exchange",
+        "_query",
+        "body",
+        "cancelled",
+        "early_answer",
+        "expects_continue",
+        "extra_head",
+        "headers",
+        "keep_alive",
+        "method",
+        "on_cancel",
+        "on_writable",
+        "path",
+        "query_string",
+        "reader",
+        "received",
+        "route",
+        "size",
+        "target",
+        "version",
+        "waits",
+    )
+
+    def __init__(self, exchange: Exchange) -> None:
+        self._exchange: Final = exchange
+        self._query: Values | None = None
+        self.method = ""
+        self.target = b""
+        self.path = ""
+        self.query_string = ""
+        self.version = "1.1"
+        self.headers: list[tuple[bytes, bytes]] = []
+        self.body = b""
+        self.keep_alive = False
+        self.cancelled = False
+        self.on_cancel: Callable[[], None] | None = None
+        self.on_writable: Callable[[], None] | None = None
+        self.waits = False
+        # Used by the connection only.
+        self.size = 0  # the memory of headers and body
+        self.received = bytearray()  # not a list, because a client can send a body in pieces of one byte
+        self.route: Any = None
+        self.reader: Any = None
+        self.early_answer: HttpResponse | bytes | None = None
+        self.extra_head = b""
+        self.expects_continue = False
+
+    def header(self, name: str) -> str | None:
+        """Return the first value of a header, or None. The case of the name does not matter."""
+        wanted = name.lower().encode()
+        for key, value in self.headers:
+            if key == wanted:
+                return value.decode("latin-1")
+        return None
+
+    def query(self) -> Values:
+        """Return the query's values by name. Badly encoded pairs are left out, as in Go."""
+        if self._query is None:
+            self._query = parse_query(self.query_string)[0]
+        return self._query
+
+    def form(self) -> Values:
+        """Return the values of body and query by name, the body's first (Go's ``ParseForm``).
+
+        The body counts for POST, PUT and PATCH with ``application/x-www-form-urlencoded``.
+
+        Raises:
+            ValueError: a pair is badly encoded.
+        """
+        values, fault = self._post_form()
+        query, query_fault = parse_query(self.query_string)
+        if fault or query_fault:
+            raise ValueError(fault or query_fault)
+        for name, more in query.items():
+            values.setdefault(name, []).extend(more)
+        return values
+
+    def _post_form(self) -> tuple[Values, str]:
+        kind = (self.header("content-type") or "").partition(";")[0].strip().lower()
+        if self.method not in ("POST", "PUT", "PATCH") or kind != "application/x-www-form-urlencoded":
+            return {}, ""
+        return parse_query(self.body.decode("utf-8", "surrogateescape"))
+
+    def free_content(self) -> None:
+        """Free headers, query and body. Handlers call it after reading them: an answer can take long."""
+        self.headers, self.body = [], b""
+        self.target, self.query_string, self._query = b"", "", None
+
+    @property
+    def peer(self) -> str:
+        """The client's address as ``host:port`` (IPv6 in brackets), or ``@`` for a Unix socket."""
+        return format_remote_address(self._exchange.extra_info("peername"))
+
+    def extra_info(self, name: str) -> Any:
+        """Return what the transport knows (``peername``, ``ssl_object``, ``peercert``...), or None."""
+        return self._exchange.extra_info(name)
+
+    def respond(self, response: HttpResponse) -> None:
+        """Send the answer, from a handler that returned None. It is dropped if the request was cancelled."""
+        self._exchange.respond(self, response)
+
+    def begin(self, response: HttpResponse) -> None:
+        """Send the status and headers of a stream, not the response's body. Pieces follow with `send`."""
+        self._exchange.begin(self, response)
+
+    def send(self, piece: bytes) -> bool:
+        """Send a piece of a stream. It is dropped if the request was cancelled.
+
+        Returns False if the client should first read what it has; ``on_writable`` is called when it has done
+        so.
+        """
+        return self._exchange.send(self, piece)
+
+    def note_unsent(self, size: int) -> None:
+        """Note the memory that the handler holds for the next pieces of a stream. It counts as not sent."""
+        self._exchange.note_unsent(self, size)
+
+    def end(self, piece: bytes = b"") -> None:
+        """End a stream, with an optional last piece."""
+        self._exchange.end(self, piece)
+
+    def take_over(self, protocol: asyncio.Protocol) -> bool:
+        """Hand the connection to ``protocol``, which writes the answer itself (Go's ``http.Hijacker``).
+
+        The handler must call this before it returns None. Returns False if the client has sent more bytes
+        already. They are lost.
+        """
+        return self._exchange.take_over(self, protocol)
+
+    def attached(self, make: Callable[[ExtraInfo], object]) -> object:
+        """Return the object that belongs to the client's connection.
+
+        The first call makes it, with the function that returns what the transport knows.
+        """
+        return self._exchange.attached(make)
+
+    def abort(self) -> None:
+        """Drop the client's connection."""
+        self._exchange.abort()
+
+    async def read(self) -> bytes:
+        """Return the next piece of the body on a route that streams bodies, or b"" at the end.
+
+        Raises:
+            ConnectionError: the client disconnected.
+        """
+        return await self._exchange.read_body(self)
+
+    def hold(self, more: int) -> None:
+        """Count bytes that the handler keeps of a body, or frees if the number is negative."""
+        if self.reader is not None:
+            self.reader.hold(more)
+
+
+def parse_query(text: str) -> tuple[Values, str]:
+    """Return the values by name, and the error of the first bad pair or "". Source: ``url.ParseQuery``."""
+    if text.count("&") >= HTTP1_FORM_PAIRS:
+        return {}, f"more than {HTTP1_FORM_PAIRS} form values"
+    values: Values = {}
+    fault = ""
+    for pair in text.split("&"):
+        if not pair:
+            continue
+        name, _, value = pair.partition("=")
+        try:
+            name, value = unescape_query(name), unescape_query(value)
+        except ValueError as error:
+            fault = fault or str(error)
+        else:
+            values.setdefault(name, []).append(value)
+    return values, fault
+
+
+def unescape_query(text: str) -> str:
+    """Decode ``+`` and ``%xx``. Raises ValueError in Go's words for a broken escape."""
+    if "+" in text:
+        text = text.replace("+", " ")
+    return unescape_path(text) if "%" in text else text
+
+
+def unescape_path(text: str) -> str:
+    """Decode ``%xx``. Bytes that are not UTF-8 become surrogates. Raises ValueError for a broken escape."""
+    raw = text.encode("utf-8", "surrogateescape")
+    broken = _BROKEN_ESCAPE(raw)
+    if broken is not None:
+        bad = raw[broken.start() :][:3].decode("utf-8", "replace")
+        raise ValueError(f'invalid URL escape "{bad}"')
+    return unquote_to_bytes(raw).decode("utf-8", "surrogateescape")

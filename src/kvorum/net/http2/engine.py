@@ -1,0 +1,437 @@
+"""The server side of an HTTP/2 connection (RFC 9113), without socket and clock.
+
+``receive`` takes bytes and the time, and calls methods of the streams, at once and in order. Answers are
+method calls on the engine. Their bytes collect in ``out``. Once per turn of the event loop, the connection
+(``net/grpc/protocol.py``) writes ``out`` to the transport and calls ``flushed``.
+
+Flow control:
+
+* **Receiving.** The connection's window is reopened as bytes arrive. A stream's window is reopened when the
+  call reports ``consumed`` or asks for a ``grant``. So the call, which knows the message sizes, decides how
+  much a client can make us buffer.
+* **Sending.** See ``outbound.py``: data that does not fit into the windows or the transport waits, and a
+  congested connection delays further requests.
+
+Speed: ``_frames`` makes one pass over the buffer and creates no frame objects. A request whose header block
+was seen before costs one dictionary lookup and one object. ``respond`` sends headers, message and trailers as
+one packed piece. Unusual frames go to slower methods, which check everything.
+
+The rules are from RFC 9113; comments cite the sections. A stream error resets the stream. A connection error
+(:class:`ConnectionFailed` inside, ``terminated`` outside) sends GOAWAY.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from kvorum.base import limits
+from kvorum.net.http2 import frames
+from kvorum.net.http2.control_frames import ConnectionControl
+from kvorum.net.http2.frames import (
+    CLIENT_PREFACE,
+    DEFAULT_WINDOW,
+    ENHANCE_YOUR_CALM,
+    FLOW_CONTROL_ERROR,
+    FRAME_SIZE_ERROR,
+    HEADER_SIZE,
+    PROTOCOL_ERROR,
+    REFUSED_STREAM,
+    STREAM_CLOSED,
+    ConnectionFailed,
+)
+from kvorum.net.http2.header_blocks import Field, HeaderDecoder
+from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Malformed, Request, build_request, check_trailers
+from kvorum.net.http2.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, Stream, StreamFactory
+
+_CACHED_LIST_BYTES: Final = 2048
+"""Blocks whose fields are longer are not cached. The fields of a call with a signed token fit."""
+_FIELD_BYTES: Final = 80
+"""Memory for a header field, besides its text."""
+_DATA: Final = frames.DATA
+_HEADERS: Final = frames.HEADERS
+_CONTINUATION: Final = frames.CONTINUATION
+_END_STREAM: Final = frames.END_STREAM
+_END_HEADERS: Final = frames.END_HEADERS
+_PADDED: Final = frames.PADDED
+_PLAIN_HEADERS_MASK: Final = frames.END_HEADERS | frames.PADDED | frames.PRIORITY_FLAG
+_UNPACK_HEADER: Final = frames.FRAME_HEADER.unpack_from
+
+
+@final
+class Engine(ConnectionControl):
+    """One connection: the receiving side. The base classes send answers and handle control frames.
+
+    Invariants (``check_invariants``): there are at most ``max_streams`` open streams, and no id is above
+    ``last_id``. The caches stay within their bounds.
+    """
+
+    __slots__ = (
+        "block", "block_flags", "block_frames", "block_stream", "blocks", "blocks_version", "buffer",
+        "decoder", "max_streams", "needed", "preface", "progress", "receive_window", "seen_settings",
+        "stream_factory",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        stream_factory: StreamFactory,
+        template: ResponseTemplate,
+        max_streams: int,
+        keepalive_min_seconds: float,
+        now: float,
+    ) -> None:
+        super().__init__(template, keepalive_min_seconds, now)
+        self.stream_factory = stream_factory
+        self.max_streams: Final = max_streams
+        # Receiving.
+        self.preface = True
+        self.buffer: Final = bytearray()
+        self.needed = len(CLIENT_PREFACE)
+        self.seen_settings = False
+        self.progress = 0
+        self.receive_window: int = limits.CONNECTION_RECEIVE_WINDOW
+        # Header blocks.
+        self.decoder: Final = HeaderDecoder(limits.MAX_HEADER_LIST_BYTES)
+        self.blocks: Final[dict[bytes, Request]] = {}
+        self.blocks_version = 0
+        self.block: bytearray | None = None
+        self.block_stream = 0
+        self.block_flags = 0
+        self.block_frames = 0
+        self._send_preface()
+
+    def _send_preface(self) -> None:
+        """Send the server's preface (RFC 9113 3.4)."""
+        settings = {
+            frames.SETTINGS_MAX_CONCURRENT_STREAMS: self.max_streams,
+            frames.SETTINGS_MAX_HEADER_LIST_SIZE: limits.MAX_HEADER_LIST_BYTES,
+        }
+        self.out.append(frames.settings_frame(settings))
+        self.out.append(frames.window_update_frame(0, limits.CONNECTION_RECEIVE_WINDOW - DEFAULT_WINDOW))
+
+    # -- the end -------------------------------------------------------------------------------------------
+
+    def terminate(self, code: int, reason: str) -> None:
+        """Send GOAWAY for a connection error (RFC 9113 5.4.1) and abort every stream. The caller closes."""
+        if self.terminated:
+            return
+        self.terminated = True
+        self.why = reason
+        self.out.append(frames.goaway_frame(self.last_id, code, reason.encode()))
+        self.lost()
+
+    def lost(self) -> None:
+        """Abort every stream, because the transport is closed or about to be."""
+        self.terminated = True
+        streams = list(self.streams.values())
+        for stream in streams:
+            self._close(stream)
+        if streams:
+            self.stream_factory.lost(streams)
+
+    # -- bytes in ------------------------------------------------------------------------------------------
+
+    def receive(self, data: bytes, now: float, has_time: Callable[[], bool] = lambda: True) -> bytes:
+        """Handle the bytes that the transport read at ``now`` (seconds). Invalid bytes never raise.
+
+        Returns the bytes for which there was no time. They must be passed again, before any others.
+        """
+        if self.terminated:
+            return b""
+        self.now = now
+        buffer = self.buffer
+        if buffer:
+            buffer += data
+            if len(buffer) < self.needed:
+                return b""
+            data = bytes(buffer)
+            buffer.clear()
+        is_late = False
+        try:
+            pos = self._preface(data) if self.preface else 0
+            if not self.preface:
+                pos, is_late = self._frames(data, pos, has_time)
+            if self.receive_window < limits.CONNECTION_RECEIVE_WINDOW // 2:
+                self._reopen_window()
+        except ConnectionFailed as error:
+            self.block = None
+            self.terminate(error.code, error.reason)
+            return b""
+        if pos:
+            self.progress += 1
+        if is_late:
+            return data[pos:]
+        if pos < len(data):
+            buffer += memoryview(data)[pos:]
+        return b""
+
+    def _preface(self, data: bytes) -> int:
+        """Check the client's preface (RFC 9113 3.4). Returns the position after it, 0 if it is incomplete."""
+        got = data[: len(CLIENT_PREFACE)]
+        if not CLIENT_PREFACE.startswith(got):
+            raise ConnectionFailed(PROTOCOL_ERROR, "no HTTP/2 preface")
+        if len(got) < len(CLIENT_PREFACE):
+            return 0
+        self.preface = False
+        return len(got)
+
+    def _frames(self, data: bytes, pos: int, has_time: Callable[[], bool]) -> tuple[int, bool]:
+        """Handle complete frames from ``pos`` on. Returns the next position, and whether time ran out."""
+        end = len(data)
+        streams, blocks = self.streams, self.blocks
+        limit = end - HEADER_SIZE
+        self.needed = HEADER_SIZE
+        while pos <= limit:
+            word, flags, stream_id = _UNPACK_HEADER(data, pos)
+            start = pos + HEADER_SIZE
+            stop = start + (word >> 8)
+            if word > 0x4000FF:  # DEFAULT_MAX_FRAME_SIZE << 8 | any type
+                raise ConnectionFailed(FRAME_SIZE_ERROR, "frame larger than SETTINGS_MAX_FRAME_SIZE")
+            if stop > end:
+                self.needed = stop - pos
+                break
+            kind = word & 0xFF
+            if self.block is not None or not self.seen_settings:
+                self._check_order(kind, flags, stream_id)
+            if kind == _DATA:
+                stream = streams.get(stream_id)
+                if (
+                    stream is not None
+                    and flags == _END_STREAM
+                    and stream.state == OPEN
+                    and stream.incoming is None
+                    and stream.request.content_length in (NO_CONTENT_LENGTH, stop - start)
+                ):  # the usual request: its only DATA frame, which always fits into the stream's window
+                    self.receive_window -= stop - start
+                    stream.state = HALF_CLOSED
+                    stream.data(data, start, stop, True)
+                else:
+                    self._data(data, start, stop, flags, stream_id & 0x7FFFFFFF)
+            elif kind == _HEADERS:
+                request = blocks.get(data[start:stop])
+                if (
+                    request is not None
+                    and flags & _PLAIN_HEADERS_MASK == _END_HEADERS
+                    and stream_id == self.last_id + 2
+                    and len(streams) < self.max_streams
+                    and not self.draining
+                ):
+                    self.last_id = stream_id
+                    self.requests += 1
+                    stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window)
+                    streams[stream_id] = stream
+                    if request.announce:
+                        stream.opened()
+                    if flags & _END_STREAM and stream.state == OPEN:
+                        self._ended_without_content(stream)
+                else:
+                    self._headers(data, start, stop, flags, stream_id & 0x7FFFFFFF)
+            elif kind == _CONTINUATION:
+                self._continuation(data, start, stop, flags)
+            else:
+                self._control_frame(kind, data, start, stop, flags, stream_id & 0x7FFFFFFF)
+            pos = stop
+            if pos <= limit and not has_time():  # even an empty frame can complete a large request
+                return pos, True
+        return pos, False
+
+    def _reopen_window(self) -> None:
+        """Reopen the connection's receive window with one WINDOW_UPDATE."""
+        increment = limits.CONNECTION_RECEIVE_WINDOW - self.receive_window
+        self.receive_window += increment
+        self._control(frames.window_update_frame(0, increment))
+
+    def _check_order(self, kind: int, flags: int, stream_id: int) -> None:
+        """Check the frame type in the two places where only one type may follow (RFC 9113 3.4 and 6.10)."""
+        if not self.seen_settings:
+            if kind != frames.SETTINGS or flags & frames.ACK:
+                raise ConnectionFailed(PROTOCOL_ERROR, "the first frame must be SETTINGS")
+            self.seen_settings = True
+        elif kind != _CONTINUATION or stream_id & 0x7FFFFFFF != self.block_stream:
+            raise ConnectionFailed(PROTOCOL_ERROR, "frame inside a header block")
+
+    # -- DATA ----------------------------------------------------------------------------------------------
+
+    def _data(self, data: bytes, start: int, stop: int, flags: int, stream_id: int) -> None:
+        """Handle any DATA frame (RFC 9113 6.1)."""
+        length = stop - start
+        self.receive_window -= length
+        if self.receive_window < 0:
+            raise ConnectionFailed(FLOW_CONTROL_ERROR, "connection window exceeded")
+        if stream_id == 0:
+            raise ConnectionFailed(PROTOCOL_ERROR, "DATA on stream 0")
+        if flags & _PADDED:
+            start, stop = frames.unpad(data, start, stop)
+        stream = self.streams.get(stream_id)
+        if stream is None:
+            self._frame_on_closed(stream_id, "DATA")
+            return
+        if stream.state != OPEN:
+            self._stream_error(stream_id, STREAM_CLOSED)
+            return
+        ended = bool(flags & _END_STREAM)
+        content = stop - start
+        if not content and not ended:
+            self._count_useless()
+        incoming = stream.incoming
+        if incoming is None:
+            incoming = stream.incoming = ReceiveWindow()
+        incoming.window -= length
+        if incoming.window < 0:
+            self._stream_error(stream_id, FLOW_CONTROL_ERROR)
+            return
+        incoming.total += content
+        expected = stream.request.content_length
+        if expected != NO_CONTENT_LENGTH and (
+            incoming.total > expected or (ended and incoming.total != expected)
+        ):
+            self._stream_error(stream_id, PROTOCOL_ERROR)  # 8.1.1
+            return
+        if ended:
+            stream.state = HALF_CLOSED
+        elif length > content:
+            self.consumed(stream, length - content)
+        stream.data(data, start, stop, ended)
+
+    # -- HEADERS -------------------------------------------------------------------------------------------
+
+    def _headers(self, data: bytes, start: int, stop: int, flags: int, stream_id: int) -> None:
+        """Handle any HEADERS frame (RFC 9113 6.2)."""
+        if stream_id == 0:
+            raise ConnectionFailed(PROTOCOL_ERROR, "HEADERS on stream 0")
+        if flags & _PADDED:
+            start, stop = frames.unpad(data, start, stop)
+        if flags & frames.PRIORITY_FLAG:
+            start += 5
+            if start > stop:
+                raise ConnectionFailed(FRAME_SIZE_ERROR, "HEADERS too short for its priority")
+        if flags & _END_HEADERS:
+            self._header_block(data[start:stop], flags, stream_id)
+            return
+        self.block = bytearray(data[start:stop])
+        self.block_stream = stream_id
+        self.block_flags = flags
+        self.block_frames = 1
+
+    def _continuation(self, data: bytes, start: int, stop: int, flags: int) -> None:
+        """Handle CONTINUATION (RFC 9113 6.10). ``_check_order`` has already checked its place."""
+        block = self.block
+        if block is None:
+            raise ConnectionFailed(PROTOCOL_ERROR, "CONTINUATION without HEADERS")
+        self.block_frames += 1
+        if (
+            len(block) + stop - start > limits.MAX_HEADER_BLOCK_BYTES
+            or self.block_frames > limits.MAX_CONTINUATION_FRAMES
+        ):
+            raise ConnectionFailed(ENHANCE_YOUR_CALM, "header block too large")
+        block += memoryview(data)[start:stop]
+        if flags & _END_HEADERS:
+            self.block = None
+            self._header_block(bytes(block), self.block_flags, self.block_stream)
+
+    def _header_block(self, block: bytes, flags: int, stream_id: int) -> None:
+        """Decode a complete header block and use it.
+
+        A block is decoded even if its stream is refused, because it can change the HPACK table.
+        """
+        request = self.blocks.get(block)
+        fields: list[Field] | None = None
+        cacheable = False
+        if request is None:
+            fields = self.decoder.decode(block)
+            if self.blocks_version != self.decoder.changes:
+                self.blocks_version = self.decoder.changes
+                self.blocks.clear()
+            else:
+                cacheable = (
+                    len(block) <= limits.HEADER_CACHE_BLOCK_BYTES
+                    and self.decoder.list_size <= _CACHED_LIST_BYTES
+                    and fields is not None
+                    and len(fields) <= limits.HEADER_CACHE_FIELDS
+                )
+        ended = bool(flags & _END_STREAM)
+        if stream_id <= self.last_id:
+            self._trailers(stream_id, fields if request is None else [], ended, request is not None)
+            return
+        if not self._accept_stream(stream_id):
+            return
+        if request is None:
+            if fields is None or len(fields) > limits.MAX_HEADER_FIELDS:
+                self._refuse(stream_id, ENHANCE_YOUR_CALM)
+                return
+            try:
+                request = build_request(fields)
+            except Malformed:
+                self._refuse(stream_id, PROTOCOL_ERROR)
+                return
+            self.stream_factory.prepare(request)
+            if cacheable:
+                if len(self.blocks) >= limits.HEADER_CACHE_ENTRIES:
+                    self.blocks.clear()
+                self.blocks[block] = request
+        self.requests += 1
+        stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window)
+        self.streams[stream_id] = stream
+        if fields is not None and not cacheable:
+            self.hold_headers(stream_id, self.decoder.list_size + _FIELD_BYTES * len(fields))
+        if request.announce:
+            stream.opened()
+        if ended and stream.state == OPEN:
+            self._ended_without_content(stream)
+
+    def _ended_without_content(self, stream: Stream) -> None:
+        """Handle a request that ends with its headers."""
+        stream.state = HALF_CLOSED
+        if stream.request.content_length > 0:
+            self._stream_error(stream.id, PROTOCOL_ERROR)
+        else:
+            stream.data(b"", 0, 0, True)
+
+    def _accept_stream(self, stream_id: int) -> bool:
+        """Return whether this id may open a stream (RFC 9113 5.1.1, 5.1.2, 6.8). If not, refuse it."""
+        if not stream_id & 1:
+            raise ConnectionFailed(PROTOCOL_ERROR, "even stream id")
+        if stream_id > self.last_id + 2:
+            self.gaps.append((self.last_id + 2 - (self.last_id == 0), stream_id - 2))
+        self.last_id = stream_id
+        if stream_id > self.final_id:
+            return False
+        if len(self.streams) >= self.max_streams:
+            self._refuse(stream_id, REFUSED_STREAM)
+            return False
+        return True
+
+    def _trailers(self, stream_id: int, fields: list[Field] | None, ended: bool, request: bool) -> None:
+        """Handle a header block on a stream that exists or existed.
+
+        ``request`` is set if the block is a valid request that is in the cache. Then it cannot be trailers.
+        """
+        stream = self.streams.get(stream_id)
+        if stream is None:
+            self._headers_on_closed(stream_id)
+            return
+        if stream.state != OPEN:
+            self._stream_error(stream_id, STREAM_CLOSED)
+            return
+        if fields is None or request or not ended:
+            self._stream_error(stream_id, PROTOCOL_ERROR if fields is not None else ENHANCE_YOUR_CALM)
+            return
+        try:
+            check_trailers(fields)
+        except Malformed:
+            self._stream_error(stream_id, PROTOCOL_ERROR)
+            return
+        expected = stream.request.content_length
+        total = stream.incoming.total if stream.incoming is not None else 0
+        if expected not in (NO_CONTENT_LENGTH, total):
+            self._stream_error(stream_id, PROTOCOL_ERROR)
+            return
+        stream.state = HALF_CLOSED
+        stream.data(b"", 0, 0, True)
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the classes, for tests."""
+        self.check_sending()
+        self.decoder.check_invariants()
+        assert len(self.streams) <= self.max_streams
+        assert len(self.blocks) <= limits.HEADER_CACHE_ENTRIES
+        assert self.receive_window <= limits.CONNECTION_RECEIVE_WINDOW
+        assert all(stream_id <= self.last_id for stream_id in self.streams)

@@ -1,0 +1,441 @@
+"""The sending side of a connection: answers, windows, and data that waits for them (RFC 9113 5.2, 6.9).
+
+A DATA frame is sent if the stream's window, the connection's window and ``send_budget`` allow it. Otherwise
+its bytes wait in the stream's :class:`SendQueue`.
+
+``send_budget`` is how many bytes may be sent before the transport has to be checked again. When it is zero,
+the connection is congested, and the calls delay further requests. So a client that does not read its answers
+cannot make us do work or fill memory.
+
+A long event goes to many connections at once. Its pieces count once for all of them (``send_shared``), until
+so little of it is left that the stream takes the next message.
+"""
+
+import struct
+from collections import OrderedDict, deque
+from typing import Final, cast
+
+from kvorum.base import limits
+from kvorum.net.http2 import frames
+from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW, MAX_WINDOW
+from kvorum.net.http2.streams import CLOSED, HALF_CLOSED, OPEN, ResponseTemplate, SendQueue, Stream
+from kvorum.runtime.shared_bytes import SharedBytes
+
+_MESSAGE_PREFIX: Final = 5
+"""Bytes before the content of a message (gRPC over HTTP/2, "Length-Prefixed-Message")."""
+_PACK_DATA: Final = struct.Struct(">IBIBI").pack
+"""Packs a DATA frame's header and a message's prefix."""
+_PACK_FRAME: Final = struct.Struct(">IBI").pack
+"""Packs a DATA frame's header alone."""
+_PREFIXES: Final = tuple(b"\0" + frames.U32.pack(size) for size in range(512))
+_SEND_BUDGET: Final = limits.SEND_BUFFER_BYTES
+_PIECE_BYTES: Final = 256
+"""What each piece of a shared message costs a stream. A reference is smaller, but it takes time to free."""
+_END_HEADERS: Final = frames.END_HEADERS
+_END_STREAM: Final = frames.END_STREAM
+
+
+def _queue_of(stream: Stream) -> SendQueue:
+    """Return the queue for a stream's next message."""
+    outgoing = stream.outgoing
+    if outgoing is None:
+        outgoing = stream.outgoing = SendQueue()
+    assert outgoing.trailers is None, "message after trailers"
+    return outgoing
+
+
+def _release_sent_part(chunks: deque[bytes | memoryview]) -> None:
+    """Copy the rest of the first chunk if most of it is sent. A view keeps the whole chunk in memory."""
+    first = chunks[0]
+    if isinstance(first, memoryview) and 2 * len(first) < len(cast("bytes", first.obj)):
+        chunks[0] = bytes(first)
+
+
+class Outbound:
+    """What a connection has to send.
+
+    Invariants, checked by ``check_sending``: ``streams`` contains no closed stream. ``unsent`` is the sum of
+    all ``outgoing.size``. Every stream that could send is in ``sendable``.
+
+    ``shared`` counts the shared pieces of all connections. ``shared_bytes`` is the size of those that this
+    one refers to. ``shared_saving`` is the part of ``unsent`` that needs no memory besides them.
+
+    ``headers`` is the memory for the headers of the open streams that share them with no other stream.
+    ``header_bytes`` is its sum.
+
+    ``table_announced`` is False if the client asked for a smaller HPACK table and our next header block has
+    to confirm it. ``answers`` counts the frames of answers. ``queued_control`` counts the bytes other than
+    DATA since the last flush.
+    """
+
+    __slots__ = (
+        "answers", "header_bytes", "headers", "initial_send_window", "out", "paused", "peer_frame_size",
+        "peer_header_list", "queued_control", "reset_ids", "send_budget", "send_window", "sendable",
+        "shared", "shared_bytes", "shared_saving", "streams", "table_announced", "template", "unsent",
+    )  # fmt: skip
+
+    def __init__(self, template: ResponseTemplate) -> None:
+        self.template: Final = template
+        self.streams: dict[int, Stream] = {}
+        self.headers: dict[int, int] = {}
+        self.header_bytes = 0
+        self.reset_ids: dict[int, None] = {}
+        self.answers = 0
+        self.send_window: int = DEFAULT_WINDOW
+        self.initial_send_window: int = DEFAULT_WINDOW
+        self.peer_frame_size: int = DEFAULT_MAX_FRAME_SIZE
+        self.peer_header_list: int = MAX_WINDOW
+        self.sendable: OrderedDict[Stream, None] = OrderedDict()
+        self.unsent = 0
+        self.shared = SharedBytes()
+        self.shared_bytes = 0
+        self.shared_saving = 0
+        self.send_budget: int = _SEND_BUDGET
+        self.paused = False
+        self.table_announced = True
+        self.out: list[bytes | memoryview] = []
+        self.queued_control = 0
+
+    def respond(self, stream: Stream, message: bytes) -> None:
+        """Answer with one message, using the connection's ResponseTemplate, and close the stream."""
+        length = len(message)
+        size = length + _MESSAGE_PREFIX
+        if (
+            size <= stream.send_window
+            and size <= self.send_window
+            and size <= self.send_budget
+            and size <= self.peer_frame_size
+            and self.table_announced
+            and stream.state == HALF_CLOSED
+        ):
+            self.send_window -= size
+            self.send_budget -= size
+            self.answers += 1
+            stream_id = stream.id
+            template = self.template
+            self.out += (
+                template.pack_head(
+                    template.head_start, stream_id, template.headers, size << 8, 0, stream_id, 0, length
+                ),
+                message,
+                template.pack_tail(template.tail_start, stream_id, template.trailers),
+            )
+            stream.state = CLOSED
+            del self.streams[stream_id]
+            if self.headers:
+                self._release_headers(stream_id)
+            return
+        if stream.state == CLOSED:
+            return
+        if self.unsent >= limits.MAX_UNSENT_BYTES:
+            self._finish(stream, self.template.overflow)
+            return
+        self.send_headers(stream, self.template.headers)
+        self.send_message(stream, message)
+        self.send_trailers(stream, self.template.trailers)
+
+    def respond_in_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+        """Answer as ``respond`` does, with a message of ``length`` bytes that is never joined in memory."""
+        if stream.state == CLOSED:
+            return
+        if self.unsent >= limits.MAX_UNSENT_BYTES:
+            self._finish(stream, self.template.overflow)
+            return
+        self.send_headers(stream, self.template.headers)
+        self.send_pieces(stream, pieces, length)
+        self.send_trailers(stream, self.template.trailers)
+
+    def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
+        """Send one large message of ``head`` and ``pieces``, which have ``size`` bytes and may be shared."""
+        own = self.unsent_of(stream) + len(head) + _PIECE_BYTES * len(pieces)
+        self.send_pieces(stream, [head, *pieces], len(head) + size)
+        outgoing = stream.outgoing
+        if outgoing is not None and outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
+            assert outgoing.shared is None, "the stream had no room for a message"
+            outgoing.shared = pieces, size, own
+            self.shared.add(pieces)
+            self.shared_bytes += size
+            self.shared_saving += outgoing.size - own
+
+    def unshare_all(self) -> None:
+        """Remove this connection's pieces from ``shared``, because it is cut."""
+        for stream in self.streams.values():
+            if stream.outgoing is not None:
+                self._unshare(stream.outgoing)
+
+    def _unshare(self, outgoing: SendQueue) -> None:
+        if outgoing.shared is not None:
+            pieces, size, own = outgoing.shared
+            outgoing.shared = None
+            self.shared.remove(pieces)
+            self.shared_bytes -= size
+            self.shared_saving -= outgoing.size - own
+
+    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+        """Send one large message as ``send_message`` does, without joining or copying its pieces."""
+        if stream.state == CLOSED:
+            return
+        outgoing = _queue_of(stream)
+        outgoing.chunks.append(b"\0" + frames.U32.pack(length))
+        outgoing.chunks.extend(pieces)
+        self._queue(stream, outgoing, length + _MESSAGE_PREFIX)
+
+    def _queue(self, stream: Stream, outgoing: SendQueue, size: int) -> None:
+        """Count what was added to a stream's queue, and send what is allowed."""
+        outgoing.size += size
+        self.unsent += size
+        self._enqueue(stream, outgoing)
+        self._pump()
+        if self.send_window <= 0:
+            self._refresh_send_budget()
+
+    def send_headers(self, stream: Stream, block: bytes) -> None:
+        """Send response headers."""
+        if stream.state != CLOSED:
+            self._header_frame(stream.id, block, _END_HEADERS)
+
+    def send_message(self, stream: Stream, message: bytes) -> None:
+        """Send one uncompressed message as DATA, now or when windows and budget allow it."""
+        if stream.state == CLOSED:
+            return
+        outgoing = _queue_of(stream)
+        size = len(message) + _MESSAGE_PREFIX
+        if (
+            not outgoing.size
+            and size <= stream.send_window
+            and size <= self.send_window
+            and size <= self.send_budget
+            and size <= self.peer_frame_size
+        ):
+            stream.send_window -= size
+            self.send_window -= size
+            self.send_budget -= size
+            self.answers += 1
+            self.out += (_PACK_DATA(size << 8, 0, stream.id, 0, len(message)), message)
+            return
+        prefix = b"\0" + frames.U32.pack(len(message))
+        # A large message is not copied. A small one is joined with its prefix.
+        if len(message) > DEFAULT_MAX_FRAME_SIZE:
+            outgoing.chunks.append(prefix)
+            outgoing.chunks.append(memoryview(message))
+        else:
+            outgoing.chunks.append(prefix + message)
+        self._queue(stream, outgoing, size)
+
+    def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
+        """Send several messages, in one DATA frame if they fit and nothing else waits."""
+        if len(messages) > 1 and stream.state != CLOSED:
+            body = b"".join([part for message in messages for part in (_prefix(len(message)), message)])
+            size = len(body)
+            outgoing = stream.outgoing
+            if (
+                (outgoing is None or (not outgoing.size and outgoing.trailers is None))
+                and size <= stream.send_window
+                and size <= self.send_window
+                and size <= self.send_budget
+                and size <= self.peer_frame_size
+            ):
+                stream.send_window -= size
+                self.send_window -= size
+                self.send_budget -= size
+                self.answers += 1
+                self.out += (_PACK_FRAME(size << 8, 0, stream.id), body)
+                return
+        for message in messages:
+            self.send_message(stream, message)
+
+    def send_trailers(self, stream: Stream, block: bytes) -> None:
+        """Send the trailers (HEADERS with END_STREAM) after all queued data, and close the stream."""
+        if stream.state == CLOSED:
+            return
+        outgoing = stream.outgoing
+        if outgoing is not None and outgoing.size:
+            assert outgoing.trailers is None, "trailers twice"
+            outgoing.trailers = block
+            return
+        self._finish(stream, block)
+
+    def send_content(self, stream: Stream, content: bytes) -> None:
+        """Send bytes of an answer that is not gRPC, now or when windows and budget allow it."""
+        if stream.state != CLOSED and content:
+            outgoing = _queue_of(stream)
+            outgoing.chunks.append(content)
+            self._queue(stream, outgoing, len(content))
+
+    def end_content(self, stream: Stream) -> None:
+        """End such an answer without trailers. When all is sent, the stream gets ``aborted(NO_ERROR)``."""
+        self.send_trailers(stream, b"")
+
+    def reset(self, stream: Stream, code: int) -> None:
+        """Send RST_STREAM. The call is not notified."""
+        if stream.state == CLOSED:
+            return
+        self._control(frames.rst_stream_frame(stream.id, code))
+        self._remember_reset(stream.id)
+        self._close(stream)
+
+    def unsent_of(self, stream: Stream) -> int:
+        """Return how many bytes of the stream wait to be sent."""
+        return stream.outgoing.size if stream.outgoing is not None else 0
+
+    @property
+    def congested(self) -> bool:
+        """Whether further requests should wait, because their answers could not be sent."""
+        return self.send_budget <= 0 or self.unsent > limits.CONGESTED_BYTES
+
+    @property
+    def must_flush(self) -> bool:
+        """Whether so many control frames are queued that the client's next frames should wait."""
+        return self.queued_control > limits.MAX_QUEUED_CONTROL_BYTES
+
+    @property
+    def stop_reading(self) -> bool:
+        """Whether the client makes us queue control frames without reading them."""
+        return self.paused and self.must_flush
+
+    def flushed(self, paused: bool) -> None:
+        """Note that ``out`` was written to the transport. ``paused``: the transport's buffer is full."""
+        self.paused = paused
+        self.queued_control = 0
+        self._refresh_send_budget()
+        if self.sendable:
+            self._pump()
+
+    def set_paused(self, paused: bool) -> None:
+        """Note that the transport's buffer is full, or has drained."""
+        self.paused = paused
+        self._refresh_send_budget()
+        if self.sendable:
+            self._pump()
+
+    def _control(self, data: bytes) -> None:
+        self.out.append(data)
+        self.queued_control += len(data)
+
+    def _header_frame(self, stream_id: int, block: bytes, flags: int) -> None:
+        if not self.table_announced:
+            block = b"\x20" + block
+            self.table_announced = True
+        self.answers += 1
+        kind: int = frames.HEADERS
+        while len(block) > DEFAULT_MAX_FRAME_SIZE:
+            self._control(frames.frame(kind, flags & _END_STREAM, stream_id, block[:DEFAULT_MAX_FRAME_SIZE]))
+            kind, flags, block = frames.CONTINUATION, _END_HEADERS, block[DEFAULT_MAX_FRAME_SIZE:]
+        self._control(frames.frame(kind, flags, stream_id, block))
+
+    def _refresh_send_budget(self) -> None:
+        if self.paused:
+            self.send_budget = 0
+        elif self.send_window <= 0:
+            self.send_budget = max(0, _SEND_BUDGET - self.unsent)
+        else:
+            self.send_budget = _SEND_BUDGET
+
+    def _enqueue(self, stream: Stream, outgoing: SendQueue) -> None:
+        if outgoing.size and stream.send_window > 0:
+            self.sendable[stream] = None
+
+    def _pump(self) -> None:
+        """Send what windows and budget allow, one frame of each stream in turn."""
+        sendable = self.sendable
+        while sendable and self.send_budget > 0 and self.send_window > 0:
+            stream = sendable.popitem(last=False)[0]
+            outgoing = stream.outgoing
+            assert outgoing is not None, "a closed stream is not sendable"
+            if stream.send_window <= 0:
+                continue
+            self._data_frame(stream, outgoing)
+            if outgoing.size:
+                self._enqueue(stream, outgoing)
+            elif outgoing.trailers is not None:
+                self._finish(stream, outgoing.trailers)
+
+    def _data_frame(self, stream: Stream, outgoing: SendQueue) -> None:
+        """Send one DATA frame of the queued data."""
+        size = min(
+            outgoing.size, stream.send_window, self.send_window, self.send_budget, self.peer_frame_size
+        )
+        before = outgoing.size
+        stream.send_window -= size
+        self.send_window -= size
+        self.send_budget -= size
+        self.unsent -= size
+        outgoing.size -= size
+        self.answers += 1
+        self.out.append(frames.FRAME_HEADER.pack(size << 8, 0, stream.id))
+        chunks = outgoing.chunks
+        while size:
+            chunk = chunks.popleft()
+            if len(chunk) > size:
+                self.out.append(memoryview(chunk)[:size])
+                chunks.appendleft(memoryview(chunk)[size:])
+                break
+            self.out.append(chunk)
+            size -= len(chunk)
+        if outgoing.shared is not None:
+            self.shared_saving -= before - outgoing.size
+            if outgoing.size < limits.STREAM_SEND_BUFFER_BYTES:
+                self._unshare(outgoing)
+        if chunks and outgoing.shared is None:
+            _release_sent_part(chunks)
+        if outgoing.trailers is None and outgoing.size < limits.STREAM_SEND_BUFFER_BYTES <= before:
+            stream.writable()
+
+    def _finish(self, stream: Stream, trailers: bytes) -> None:
+        if trailers:
+            self._header_frame(stream.id, trailers, _END_HEADERS | _END_STREAM)
+        else:
+            self._control(frames.frame(frames.DATA, _END_STREAM, stream.id, b""))
+        if stream.state == OPEN:
+            self._control(frames.rst_stream_frame(stream.id, frames.NO_ERROR))
+            self._remember_reset(stream.id)
+        self._close(stream)
+        if not trailers:
+            stream.aborted(frames.NO_ERROR)
+
+    def _close(self, stream: Stream) -> None:
+        stream.state = CLOSED
+        self.streams.pop(stream.id, None)
+        self._release_headers(stream.id)
+        if stream.outgoing is not None:
+            self.sendable.pop(stream, None)
+            self._unshare(stream.outgoing)
+            self.unsent -= stream.outgoing.size
+            stream.outgoing = None
+
+    def hold_headers(self, stream_id: int, size: int) -> None:
+        """Count the memory for a stream's headers until the stream ends."""
+        self.headers[stream_id] = size
+        self.header_bytes += size
+
+    def _release_headers(self, stream_id: int) -> None:
+        self.header_bytes -= self.headers.pop(stream_id, 0)
+
+    def _remember_reset(self, stream_id: int) -> None:
+        self.reset_ids[stream_id] = None
+        if len(self.reset_ids) > limits.REMEMBERED_RESETS:
+            del self.reset_ids[next(iter(self.reset_ids))]
+
+    def check_sending(self) -> None:
+        """Assert the invariants of the class, for tests."""
+        assert len(self.reset_ids) <= limits.REMEMBERED_RESETS
+        assert self.headers.keys() <= self.streams.keys()
+        assert self.header_bytes == sum(self.headers.values())
+        assert self.send_window >= 0
+        unsent = saving = 0
+        for stream_id, stream in self.streams.items():
+            assert stream.id == stream_id
+            assert stream.state != CLOSED
+            outgoing = stream.outgoing
+            if outgoing is not None:
+                assert outgoing.size == sum(len(chunk) for chunk in outgoing.chunks)
+                unsent += outgoing.size
+                saving += 0 if outgoing.shared is None else outgoing.size - outgoing.shared[2]
+                assert stream in self.sendable or not outgoing.size or stream.send_window <= 0
+        assert all(stream.id in self.streams and stream.outgoing is not None for stream in self.sendable)
+        assert (unsent, saving) == (self.unsent, self.shared_saving)
+
+
+def _prefix(size: int) -> bytes:
+    """Return the prefix of an uncompressed message."""
+    return _PREFIXES[size] if size < 512 else b"\0" + frames.U32.pack(size)

@@ -1,0 +1,428 @@
+"""Listening sockets, and the detection of each connection's protocol: one port serves HTTP/1.1 and gRPC.
+
+`Listener` binds every URL before it accepts, so that an address in use is reported before anything runs. It
+does not use the event loop's server, which does not offer three things:
+
+* The number of connections is bounded. The rest waits in the kernel's queue, as behind etcd's LimitListener.
+* When an accept fails because descriptors or memory run out, accepting pauses before it is tried again.
+* A connection that sends nothing is dropped.
+
+`ProtocolDetector` is the first protocol of a connection. It chooses HTTP/2 if ALPN agreed on it or the first
+bytes are its preface (prior knowledge, RFC 9113 section 3.3), else HTTP/1.1. The chosen protocol takes over
+the transport and gets the bytes received so far. With TLS, HTTP/2 also serves the routes of HTTP/1.1.
+"""
+
+import asyncio
+import errno
+import socket
+import ssl
+from collections.abc import Sequence, Sized
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Protocol, cast, final
+
+from kvorum.base import limits
+from kvorum.base.urls import Url
+from kvorum.net.connection_limit import ConnectionLimit
+from kvorum.net.grpc.protocol import GrpcProtocol
+from kvorum.net.host_names import handing_over
+from kvorum.net.sockets import ANY_IPV4, ListenError, ListeningSocket
+from kvorum.net.tls.handshake_queue import HandshakeQueue, PendingHandshake, ServerTls
+from kvorum.telemetry.logging import Logger
+
+PREFACE: Final = b"PRI * HTTP/2.0\r\n"
+"""The first line of HTTP/2's connection preface. No HTTP/1.1 request begins with it."""
+
+_NO_RESOURCES: Final = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM))
+_TRY_AGAIN: Final = frozenset((errno.EAGAIN, errno.EWOULDBLOCK, errno.EINTR))
+
+
+class ProtocolServer(Protocol):
+    """The server of one protocol: `HttpServer` or `GrpcServer`."""
+
+    @property
+    def connections(self) -> Sized:
+        """Its open connections."""
+
+    def protocol(self) -> asyncio.BaseProtocol:
+        """Return the protocol object of a new connection."""
+
+    async def shutdown(self, grace_seconds: float) -> None:
+        """Finish open requests, then close every connection."""
+
+
+@dataclass(frozen=True)
+class ListenerStatistics:
+    """Counters of a listener."""
+
+    connections: int
+    """Open connections, including silent ones."""
+    silent: int
+    """Connections that have not sent their first bytes."""
+    accepted: int
+    """Connections accepted since the start."""
+    dropped_silent: int
+    """Connections dropped because they sent nothing for too long, or because too many did."""
+    handshakes: int
+    """Connections in their TLS handshake."""
+    refused: int
+    """Connections refused during the TLS handshake."""
+    accept_failures: int
+    """Accepts that failed because descriptors or memory ran out."""
+
+
+@final
+class Listener:
+    """The listening sockets of a set of URLs, and the connections accepted on them.
+
+    Each connection is counted in exactly one place: in ``_connecting`` while its transport is created, in
+    ``_handshake_queue`` during a TLS handshake, in ``_silent`` until its protocol is chosen, then by that
+    protocol's server.
+    """
+
+    def __init__(
+        self,
+        logger: Logger,
+        *,
+        http1: ProtocolServer,
+        http2: ProtocolServer,
+        tls: ServerTls | ssl.SSLContext | None = None,
+        max_connections: int | None = None,
+        bound: ConnectionLimit | None = None,
+        for_peers: bool = False,
+        silent_connections: int = limits.HALF_OPEN_CONNECTIONS,
+        first_bytes_seconds: float = limits.FIRST_BYTES_SECONDS,
+        handshakes: int = limits.MAX_TLS_HANDSHAKES,
+        handshake_seconds: float = limits.TLS_HANDSHAKE_SECONDS,
+        reuse_port: bool = False,
+        only_grpc: bool = False,
+    ) -> None:
+        """Create a listener without sockets.
+
+        Args:
+            logger: for refusals and failures.
+            http1: serves connections that are not HTTP/2.
+            http2: serves connections that begin with HTTP/2's preface or agreed on ``h2``.
+            tls: for ``https`` and ``unixs`` URLs.
+            max_connections: bound on open connections; by default what RLIMIT_NOFILE allows, as in etcd.
+            bound: a limit shared with other listeners, instead of ``max_connections``.
+            for_peers: whether other members connect here, for whom the shared limit reserves a share.
+            silent_connections: bound on connections without first bytes.
+            first_bytes_seconds: how long a connection may be silent.
+            handshakes: bound on connections in their TLS handshake.
+            handshake_seconds: how long a handshake may take.
+            reuse_port: ``--socket-reuse-port``.
+            only_grpc: whether HTTP/2 serves only gRPC with TLS, too.
+        """
+        self.only_grpc: Final = only_grpc
+        self.http1: Final = http1
+        self.http2: Final = http2
+        self.first_bytes_seconds: Final = first_bytes_seconds
+        self._logger: Final = logger
+        self._handshake_queue: HandshakeQueue | None = None
+        if tls is not None:
+            served = ServerTls.of(tls) if isinstance(tls, ssl.SSLContext) else tls
+            self._handshake_queue = HandshakeQueue(
+                served,
+                logger,
+                self._first_bytes,
+                for_peers=for_peers,
+                bound=handshakes,
+                seconds=handshake_seconds,
+            )
+        self._bound: Final = bound or ConnectionLimit(max_connections)
+        self._bound.add(lambda: self.connections)
+        # A listener may use all of a limit that it does not share.
+        self._for_peers: Final = for_peers or bound is None
+        self._silent_bound: Final = silent_connections
+        self._reuse_port: Final = reuse_port
+        self._sockets: list[ListeningSocket] = []
+        self._connecting: set[asyncio.Task[None]] = set()
+        self._silent: dict[ProtocolDetector, None] = {}
+        self._accepting = False
+        self._accept_timer: asyncio.TimerHandle | None = None
+        self._sweeper: asyncio.TimerHandle | None = None
+        self._accepted = 0
+        self._dropped_silent = 0
+        self._accept_failures = 0
+
+    def bind(self, urls: Sequence[Url]) -> list[Url]:
+        """Bind every URL and listen. Returns the URLs as bound (port 0 replaced).
+
+        Two URLs with the same address, with and without TLS, share a socket, as in etcd. 0.0.0.0 also serves
+        IPv6, unless another URL has an IPv6 address with the same port.
+
+        Raises:
+            ListenError: a URL cannot be bound. All sockets are closed then.
+        """
+        bound: list[ListeningSocket] = []
+        as_bound: list[Url] = []
+        by_address: dict[str, ListeningSocket] = {}
+        ipv6_ports = {url.port for url in urls if not url.is_unix and ":" in url.host}
+        try:
+            for url in urls:
+                if url.secure and self._handshake_queue is None:
+                    raise ListenError(
+                        "TLS key/cert (--cert-file, --key-file) must be provided for client url"
+                        f" {url} with HTTPS scheme"
+                    )
+                shared = by_address.get(url.address)
+                if shared is None:
+                    only_ipv4 = not url.is_unix and url.host == ANY_IPV4 and url.port in ipv6_ports
+                    shared = ListeningSocket(url, reuse_port=self._reuse_port, only_ipv4=only_ipv4)
+                    bound.append(shared)
+                    by_address[shared.url.address] = shared
+                shared.secure = shared.secure or url.secure
+                shared.plain = shared.plain or not url.secure
+                as_bound.append(Url(url.scheme, shared.url.address))
+        except BaseException:
+            for one in bound:
+                one.close()
+            raise
+        self._sockets += bound
+        return as_bound
+
+    def start(self) -> None:
+        """Start to accept. Connections since `bind` have waited in the kernel's queue."""
+        self._accepting = True
+        self._watch_sockets()
+
+    def stop_accepting(self) -> None:
+        """Close the listening sockets, and drop connections without a protocol. The others stay open."""
+        self._accepting = False
+        if self._accept_timer is not None:
+            self._accept_timer.cancel()
+            self._accept_timer = None
+        loop = asyncio.get_running_loop()
+        for one in self._sockets:
+            loop.remove_reader(one.socket.fileno())
+            one.close()
+        self._sockets.clear()
+        for connection in list(self._silent):
+            connection.abort()
+        if self._handshake_queue is not None:
+            self._handshake_queue.close()
+
+    async def shutdown(self, grace_seconds: float) -> None:
+        """Stop accepting, and give open requests of both protocols up to ``grace_seconds`` to finish."""
+        self.stop_accepting()
+        for task in list(self._connecting):
+            task.cancel()
+        await asyncio.gather(*self._connecting, return_exceptions=True)
+        await asyncio.gather(self.http1.shutdown(grace_seconds), self.http2.shutdown(grace_seconds))
+        if self._sweeper is not None:
+            self._sweeper.cancel()
+            self._sweeper = None
+
+    def statistics(self) -> ListenerStatistics:
+        """Return the current counters."""
+        handshake_queue = self._handshake_queue
+        return ListenerStatistics(
+            connections=self.connections,
+            silent=len(self._silent),
+            accepted=self._accepted,
+            dropped_silent=self._dropped_silent,
+            handshakes=0 if handshake_queue is None else len(handshake_queue.pending),
+            refused=0 if handshake_queue is None else handshake_queue.refused,
+            accept_failures=self._accept_failures,
+        )
+
+    @property
+    def connections(self) -> int:
+        """The number of open connections of every kind."""
+        settled = len(self.http1.connections) + len(self.http2.connections)
+        handshakes = 0 if self._handshake_queue is None else len(self._handshake_queue.pending)
+        return len(self._connecting) + handshakes + len(self._silent) + settled
+
+    # --- accepting ------------------------------------------------------------------------------------------
+
+    def _watch_sockets(self) -> None:
+        loop = asyncio.get_running_loop()
+        if self._accepting and self._accept_timer is None:
+            for one in self._sockets:
+                loop.add_reader(one.socket.fileno(), self._accept, one)
+
+    def _unwatch_sockets(self) -> None:
+        loop = asyncio.get_running_loop()
+        for one in self._sockets:
+            loop.remove_reader(one.socket.fileno())
+
+    def _accept(self, one: "ListeningSocket") -> None:
+        """Accept the connections that wait on one socket, within the bounds."""
+        for _ in range(limits.ACCEPTS_PER_TURN):
+            if not self._bound.has_room(for_peers=self._for_peers):
+                self._pause_accepting()
+                return
+            try:
+                accepted, _ = one.socket.accept()
+            except OSError as error:
+                if error.errno in _NO_RESOURCES:
+                    self._accept_failures += 1
+                    self._logger.warn("accept failed", error=error, retry_seconds=limits.ACCEPT_PAUSE_SECONDS)
+                    self._pause_accepting()
+                    return
+                if error.errno in _TRY_AGAIN:
+                    return
+                continue  # ECONNABORTED and similar: this client is gone, others may wait
+            self._set_up(accepted, self._handshake_queue if one.secure else None, plain=one.plain)
+
+    def _set_up(
+        self, accepted: socket.socket, handshake_queue: HandshakeQueue | None, *, plain: bool
+    ) -> None:
+        accepted.setblocking(False)
+        loop = asyncio.get_running_loop()
+        self._accepted += 1
+        connection = (
+            ProtocolDetector(self, loop)
+            if handshake_queue is None
+            else PendingHandshake(handshake_queue, self.transport_ready, plain=plain)
+        )
+        task = loop.create_task(self._connect(loop, connection, accepted))
+        connection.setting_up = task
+        self._connecting.add(task)
+        task.add_done_callback(lambda done: self._connected(done, accepted))
+
+    def _connected(self, task: asyncio.Task[None], accepted: socket.socket) -> None:
+        self._connecting.discard(task)
+        if task.cancelled():  # perhaps before it ran at all
+            accepted.close()
+
+    async def _connect(
+        self, loop: asyncio.AbstractEventLoop, first: asyncio.Protocol, accepted: socket.socket
+    ) -> None:
+        with suppress(OSError), handing_over(accepted):
+            await loop.connect_accepted_socket(lambda: first, accepted)
+
+    def _first_bytes(self) -> "ProtocolDetector":
+        return ProtocolDetector(self, asyncio.get_running_loop())
+
+    def _pause_accepting(self) -> None:
+        """Stop accepting for a moment, because connections or descriptors have run out."""
+        self._unwatch_sockets()
+        self._accept_timer = asyncio.get_running_loop().call_later(
+            limits.ACCEPT_PAUSE_SECONDS, self._resume_accepting
+        )
+
+    def _resume_accepting(self) -> None:
+        self._accept_timer = None
+        self._watch_sockets()
+
+    # --- what connections call ------------------------------------------------------------------------------
+
+    def wait_for_first_bytes(self, connection: "ProtocolDetector") -> None:
+        """Register a connection whose protocol is unknown. If there are too many, the oldest is dropped."""
+        self.transport_ready(connection)
+        if not self._accepting:
+            connection.abort()
+            return
+        self._silent[connection] = None
+        if len(self._silent) > self._silent_bound:
+            oldest = next(iter(self._silent))
+            self._drop_silent(oldest)
+        if self._sweeper is None:
+            loop = asyncio.get_running_loop()
+            self._sweeper = loop.call_later(self.first_bytes_seconds, self._sweep, loop)
+
+    def transport_ready(self, connection: "ProtocolDetector | PendingHandshake") -> None:
+        """Stop counting a connection in ``_connecting``, because its transport exists."""
+        if connection.setting_up is not None:
+            self._connecting.discard(connection.setting_up)
+
+    def protocol_chosen(self, connection: "ProtocolDetector") -> None:
+        """Remove a connection that has chosen its protocol or was lost."""
+        self._silent.pop(connection, None)
+
+    def open_http(self) -> asyncio.Protocol | None:
+        """Return the protocol for a request over HTTP/2, which counts as a connection. None: no room."""
+        has_room = self._bound.has_room(for_peers=self._for_peers)
+        return cast("asyncio.Protocol", self.http1.protocol()) if has_room else None
+
+    def _drop_silent(self, connection: "ProtocolDetector") -> None:
+        self._silent.pop(connection, None)
+        self._dropped_silent += 1
+        connection.abort()
+
+    def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Drop the connections that were silent for too long, and schedule the next sweep."""
+        self._sweeper = None
+        now = loop.time()
+        while self._silent:
+            oldest = next(iter(self._silent))
+            due = oldest.since + self.first_bytes_seconds
+            if due > now:
+                self._sweeper = loop.call_at(due, self._sweep, loop)
+                return
+            self._drop_silent(oldest)
+
+
+@final
+class ProtocolDetector(asyncio.Protocol):
+    """A new connection whose protocol is not known yet."""
+
+    __slots__ = ("_buffer", "_listener", "_loop", "_transport", "setting_up", "since")
+
+    def __init__(self, listener: Listener, loop: asyncio.AbstractEventLoop) -> None:
+        self._listener: Final = listener
+        self._loop: Final = loop
+        self._transport: asyncio.Transport | None = None
+        self._buffer = b""
+        self.setting_up: asyncio.Task[None] | None = None
+        self.since = 0.0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Choose the protocol that ALPN agreed on, or wait for the first bytes."""
+        self._transport = cast("asyncio.Transport", transport)
+        self.since = self._loop.time()
+        tls = transport.get_extra_info("ssl_object")
+        agreed = tls.selected_alpn_protocol() if tls is not None else None
+        if agreed == "h2":
+            self._hand_over(self._listener.http2)
+        elif agreed == "http/1.1":
+            self._hand_over(self._listener.http1)
+        else:
+            self._listener.wait_for_first_bytes(self)
+
+    def data_received(self, data: bytes) -> None:
+        """Choose HTTP/2 after its preface, and HTTP/1.1 as soon as the bytes differ from it."""
+        self._buffer += data
+        if self._buffer.startswith(PREFACE):
+            self._hand_over(self._listener.http2)
+        elif not PREFACE.startswith(self._buffer):
+            self._hand_over(self._listener.http1)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Remove the connection, which never chose a protocol."""
+        self._transport = None
+        self._listener.protocol_chosen(self)
+
+    def abort(self) -> None:
+        """Drop the connection."""
+        if self._transport is not None:
+            self._transport.abort()
+
+    def _hand_over(self, server: ProtocolServer) -> None:
+        transport, listener = self._transport, self._listener
+        assert transport is not None
+        listener.transport_ready(self)
+        listener.protocol_chosen(self)
+        chosen = server.protocol()
+        if isinstance(chosen, GrpcProtocol) and transport.get_extra_info("ssl_object") is not None:
+            chosen.open_http = None if listener.only_grpc else listener.open_http
+        transport.set_protocol(chosen)
+        chosen.connection_made(transport)
+        if self._buffer:
+            deliver(chosen, self._buffer)
+
+
+def deliver(protocol: asyncio.BaseProtocol, data: bytes) -> None:
+    """Pass bytes to a protocol of either kind, as its transport would."""
+    if not isinstance(protocol, asyncio.BufferedProtocol):
+        cast("asyncio.Protocol", protocol).data_received(data)
+        return
+    view = memoryview(data)
+    while view:
+        buffer = memoryview(protocol.get_buffer(len(view)))
+        size = min(len(buffer), len(view))
+        buffer[:size] = view[:size]
+        protocol.buffer_updated(size)
+        view = view[size:]

@@ -1,0 +1,159 @@
+"""Listening sockets for URLs.
+
+Error texts are those of Go's net package, which etcd prints unchanged ("listen tcp 127.0.0.1:2379: bind:
+address already in use"). The choice between several addresses of a host follows Go as well.
+"""
+
+import asyncio
+import errno
+import os
+import socket
+from collections.abc import Iterable
+from typing import Final, Protocol, final
+
+from kvorum.base import limits
+from kvorum.base.urls import Url, join_host_port
+
+ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 - only used if a URL asks for it
+_TCP_KEEPIDLE: Final[int] = getattr(socket, "TCP_KEEPIDLE", 0x10)
+"""macOS calls it TCP_KEEPALIVE, which Python defines there since 3.10, with this number."""
+
+
+class ListenError(OSError):
+    """A listen URL cannot be served. The text is one line, in the words of Go's net package."""
+
+
+@final
+class ListeningSocket:
+    """One bound and listening socket."""
+
+    def __init__(self, url: Url, *, reuse_port: bool, only_ipv4: bool = False) -> None:
+        self.secure = url.secure
+        """Whether the socket serves TLS."""
+        self.plain = not url.secure
+        """Whether it serves connections without TLS. Both are true if two URLs name the same address."""
+        if url.is_unix:
+            self.socket = _listen_unix(url.address)
+            self.url = url
+            self._path: str | None = url.address
+            self._inode = os.stat(url.address).st_ino
+        else:
+            self.socket = listen_tcp(url.host, url.port, reuse_port=reuse_port, only_ipv4=only_ipv4)
+            self.url = Url(url.scheme, join_host_port(url.host, self.socket.getsockname()[1]))
+            self._path = None
+
+    def close(self) -> None:
+        """Close the socket. The file of a Unix socket is removed, unless another process has replaced it."""
+        self.socket.close()
+        if self._path is not None:
+            try:
+                if os.stat(self._path).st_ino == self._inode:
+                    os.unlink(self._path)
+            except FileNotFoundError:
+                pass
+            self._path = None
+
+
+class Abortable(Protocol):
+    """A connection of a server that shuts down."""
+
+    def abort(self) -> None:
+        """Close the connection at once."""
+
+
+async def wait_or_abort(
+    connections: Iterable[Abortable], all_closed: asyncio.Event, grace_seconds: float
+) -> None:
+    """Wait until all connections are closed. Abort those that are still open after ``grace_seconds``."""
+    try:
+        await asyncio.wait_for(all_closed.wait(), grace_seconds)
+    except TimeoutError:
+        for connection in list(connections):
+            connection.abort()
+        await all_closed.wait()
+
+
+def end_sending(transport: asyncio.Transport) -> None:
+    """Close the sending side of a connection. TLS has no such side."""
+    if transport.can_write_eof():
+        try:
+            transport.write_eof()
+        except OSError:  # the client has reset the connection, which is not noticed while reading is paused
+            transport.abort()
+
+
+def keep_alive(connection: socket.socket | None) -> None:
+    """Make TCP end a connection whose other machine has restarted or is gone. Ignores None.
+
+    The connections of a listening socket inherit the setting.
+    """
+    if connection is not None:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        connection.setsockopt(socket.IPPROTO_TCP, _TCP_KEEPIDLE, limits.TCP_KEEPALIVE_SECONDS)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, limits.TCP_KEEPALIVE_SECONDS)
+
+
+def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: bool = False) -> socket.socket:
+    """Return a listening socket that does not block. Raises ListenError.
+
+    As in Go, the hosts "", 0.0.0.0 and :: all mean IPv4 and IPv6, or only IPv4 on a machine without IPv6.
+    """
+    if port.isdecimal() and int(port) > 0xFFFF:  # getaddrinfo would take the remainder
+        raise ListenError(f"listen tcp: address {port}: invalid port")
+    try:
+        found = socket.getaddrinfo(host or None, port or 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    except (socket.gaierror, UnicodeError):
+        raise ListenError(f"listen tcp: lookup {host}: no such host") from None
+    family, _, _, _, address = next((one for one in found if one[0] == socket.AF_INET), found[0])
+    label = join_host_port(str(address[0]), int(address[1])) if host else f":{port}"
+    if address[0] in (ANY_IPV4, "::"):
+        has_both = socket.has_dualstack_ipv6() and not only_ipv4
+        family, wildcard = (socket.AF_INET6, "::") if has_both else (socket.AF_INET, ANY_IPV4)
+        address = wildcard, int(address[1])
+    try:
+        listening = socket.socket(family, socket.SOCK_STREAM)
+    except OSError as error:
+        raise ListenError(error.errno, f"listen tcp {label}: socket: {_reason(error)}") from None
+    try:
+        listening.setblocking(False)
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if reuse_port:
+            listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        if family == socket.AF_INET6:
+            listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0 if address[0] == "::" else 1)
+        keep_alive(listening)
+        listening.bind(address)
+        listening.listen(limits.LISTEN_BACKLOG)
+    except OSError as error:
+        listening.close()
+        raise _listen_error("tcp", label, error) from None
+    return listening
+
+
+def _listen_unix(path: str) -> socket.socket:
+    """Listen on a Unix socket. A file left by an earlier process is removed, as in etcd."""
+    listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        listening.setblocking(False)
+        try:
+            os.unlink(path)
+        except FileNotFoundError:
+            pass
+        listening.bind(path)
+        listening.listen(limits.LISTEN_BACKLOG)
+    except OSError as error:
+        listening.close()
+        raise _listen_error("unix", path, error) from None
+    return listening
+
+
+def _listen_error(network: str, label: str, error: OSError) -> ListenError:
+    failed = ListenError(f"listen {network} {label}: bind: {_reason(error)}")
+    failed.errno = error.errno
+    return failed
+
+
+def _reason(error: OSError) -> str:
+    # A path too long for a socket is an OSError without a number in Python; the kernel would say EINVAL.
+    text = os.strerror(error.errno or errno.EINVAL)
+    return text[:1].lower() + text[1:]

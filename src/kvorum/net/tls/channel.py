@@ -1,0 +1,244 @@
+"""One TLS session without a socket: encrypted bytes on one side, plain bytes on the other.
+
+OpenSSL works on two buffers in memory, not on the connection. This has three advantages over asyncio's TLS: a
+client whose handshake is refused receives the alert, a silent connection needs no OpenSSL state, and both
+event loops behave the same. Wire format: RFC 8446, RFC 5246.
+"""
+
+import ssl
+from contextlib import suppress
+from typing import Final, final
+
+from kvorum.base import limits
+
+RECORD_BYTES: Final = 16 * 1024
+"""The largest plain content of a record (RFC 8446 section 5.1). One read returns at most this much."""
+_HEADER_BYTES: Final = 5
+"""A record's type and version, then the length of the rest in two bytes."""
+_ALERT: Final = 21
+"""The type of the record that ends a session of TLS 1.2."""
+_HANDSHAKE: Final = 22
+"""The type of a handshake's records. TLS 1.3 hides it, so after the handshake it is a renegotiation."""
+_CHANGE_CIPHER_SPEC: Final = 20
+"""The type of the record after which a handshake of TLS 1.2 has only one more message, Finished."""
+_FINISHED_BYTES: Final = 512
+"""The largest record for that message; with the longest padding it has 341 bytes. OpenSSL would keep further
+messages of the record, and handle them later as renegotiations."""
+_BROKEN_RECORD: Final = b"\x17\x03\x03\x00\x40" + bytes(0x40)
+"""A record of data that cannot be decrypted."""
+
+_RECORDS_PER_CALL: Final = 64
+"""Records that are decrypted at once. A read has 16 full ones, or 11,000 with one byte, which take 20 ms."""
+_COUNTED_RECORDS: Final = 1000
+MAX_CACHED_SESSIONS: Final = 256
+"""Ended sessions of TLS 1.2 that a listener keeps, of up to 155 KiB each. OpenSSL would keep 20,480."""
+
+
+class _TooManyRecordsError(ssl.SSLError):
+    """The peer sends too many records without data."""
+
+    reason = "TOO_MANY_NON_ADVANCING_RECORDS"
+
+
+class _RenegotiationError(ssl.SSLError):
+    """The peer begins another handshake. OpenSSL would refuse each of 4,096 in one record, and continue."""
+
+    reason = "NO_RENEGOTIATION"
+
+
+class _TooLargeHandshakeError(ssl.SSLError):
+    """The peer sends too much before the end of its handshake, for example too many certificates."""
+
+    reason = "EXCESSIVE_MESSAGE_SIZE"
+
+
+@final
+class Channel:
+    """A session. Call `handshake` until it is complete, then `add`, `decrypt` and `encrypt`.
+
+    After each call, also one that raised an error, `take_output` may return bytes for the peer. After an
+    error they are the alert.
+
+    OpenSSL gets one record at a time, because it handles all that it has in one call. It would accept a
+    thousand certificates, or 10,000 changes of the keys in one read of the connection. Each takes longer than
+    all other clients should wait. So a session ends if the client's handshake is too large, or if too many
+    records contain no data. A server may send more: Go's servers name all authorities that they trust.
+    """
+
+    __slots__ = (
+        "_at", "_handshake_bytes", "_has_changed_cipher", "_incoming", "_is_established", "_missing",
+        "_outgoing", "_received", "_useful", "_useless", "context", "ended", "has_more", "session",
+    )  # fmt: skip
+
+    def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
+        self.context: Final = context
+        """It has the cache of sessions. The session itself may get another one (``verification.py``)."""
+        self._incoming: Final = ssl.MemoryBIO()
+        self._outgoing: Final = ssl.MemoryBIO()
+        self.session: Final = context.wrap_bio(
+            self._incoming, self._outgoing, server_side=server_side, server_hostname=server_name
+        )
+        self._received = b""
+        """Received bytes. OpenSSL has those before ``_at``."""
+        self._at = 0
+        self._missing = 0
+        """The number of bytes that complete the record at ``_at``; 0 before its header."""
+        self._handshake_bytes = 0
+        self._has_changed_cipher = False
+        self._is_established = False
+        self._useful = self._useless = 0
+        """The latest records with data, and those without."""
+        self.ended = False
+        """Whether the peer has announced that it sends no more (close_notify)."""
+        self.has_more = False
+        """Whether `decrypt` has left records for the next call."""
+
+    def handshake(self, data: bytes) -> bool:
+        """Continue the handshake. Returns True when it is complete. Raises ssl.SSLError if it fails.
+
+        A client begins with a call without data.
+        """
+        self.add(data)
+        while True:
+            is_start = not self._missing
+            piece = self._next_piece()
+            if piece and is_start:
+                self._check_handshake_record(piece[0], len(piece) + self._missing)
+            self._incoming.write(piece)
+            self._handshake_bytes += len(piece)
+            if self._handshake_bytes > limits.TLS_HANDSHAKE_BYTES and self.session.server_side:
+                raise _TooLargeHandshakeError
+            try:
+                self.session.do_handshake()
+            except ssl.SSLWantReadError:
+                if not piece:
+                    return False
+            else:
+                self._is_established = True
+                self._check_rest_of_record()
+                return True
+
+    def _check_handshake_record(self, kind: int, size: int) -> None:
+        """Raise ssl.SSLError if a record has space for more than the end of a handshake of TLS 1.2."""
+        if self._has_changed_cipher and size > _FINISHED_BYTES:
+            cipher = self.session.cipher()  # the session has no version yet
+            if cipher is not None and cipher[1] != "TLSv1.3":
+                raise _RenegotiationError
+        self._has_changed_cipher |= kind == _CHANGE_CIPHER_SPEC
+
+    def _check_rest_of_record(self) -> None:
+        """Raise ssl.SSLError if the record that has ended a handshake of TLS 1.2 also begins another one."""
+        if self.session.version() != "TLSv1.3":
+            written = self._outgoing.pending
+            with suppress(ssl.SSLWantReadError):
+                self.session.read(1)  # OpenSSL has no further record, and answers each hello with an alert
+            # A session has no version while OpenSSL waits for the rest of a hello.
+            if self._outgoing.pending != written or self.session.version() is None:
+                raise _RenegotiationError
+
+    def decrypt(self) -> bytes:
+        """Return the plain bytes of the next complete records, possibly none. Raises ssl.SSLError.
+
+        If a record is broken, the complete records before it are lost as well. The peer is disconnected
+        anyway.
+        """
+        pieces: list[bytes] = []
+        while len(pieces) < _RECORDS_PER_CALL:
+            is_start = not self._missing
+            if not (encrypted := self._next_piece()):
+                break
+            if encrypted[0] == _HANDSHAKE and is_start:
+                self._missing = 0  # OpenSSL has no part of this record
+                raise _RenegotiationError
+            if encrypted[0] == _ALERT and is_start and self._is_cache_full():
+                self.ended = True  # OpenSSL must not read it: see ``leave_cache``
+                break
+            self._incoming.write(encrypted)
+            try:
+                piece = self.session.read(RECORD_BYTES)
+            except ssl.SSLWantReadError:
+                if not self._missing:
+                    self._count_useless()
+                continue
+            except ssl.SSLZeroReturnError:
+                piece = b""
+            if not piece:
+                self.ended = True
+                break
+            pieces.append(piece)
+        self.has_more = len(pieces) == _RECORDS_PER_CALL
+        if not self.has_more:
+            self.add(b"")  # frees the bytes that OpenSSL has
+        self._useful += len(pieces)
+        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+
+    def add(self, data: bytes) -> None:
+        """Add received bytes for `decrypt`."""
+        rest = self._received[self._at :]
+        self._received = rest + data if rest else data
+        self._at = 0
+
+    def _next_piece(self) -> bytes:
+        """Return the next bytes, at most to the end of a record; nothing if there is not even a header."""
+        received, at, missing = self._received, self._at, self._missing
+        if not missing:
+            if len(received) - at < _HEADER_BYTES:
+                return b""
+            missing = _HEADER_BYTES + (received[at + 3] << 8) + received[at + 4]
+        piece = received[at : at + missing]
+        self._at = at + len(piece)
+        self._missing = missing - len(piece)
+        return piece
+
+    def _count_useless(self) -> None:
+        """Count a record without data. Raises ssl.SSLError if there are too many."""
+        if self._useful >= _COUNTED_RECORDS:
+            self._useful = self._useless = 0
+        self._useless += 1
+        if self._useless > limits.MAX_TLS_RECORDS_WITHOUT_DATA:
+            raise _TooManyRecordsError
+
+    def encrypt(self, data: bytes | bytearray | memoryview) -> bytes:
+        """Encrypt bytes, and return all output for the peer. Raises ssl.SSLError.
+
+        OpenSSL gets one record at a time, because its buffer never shrinks.
+        """
+        view, records = memoryview(data), []
+        for at in range(0, len(view), RECORD_BYTES):
+            plain = view[at : at + RECORD_BYTES]
+            sent = self.session.write(plain)
+            assert sent == len(plain), "a buffer in memory has no size limit"
+            records.append(self._outgoing.read())
+        return b"".join(records)
+
+    def send_close_notify(self) -> None:
+        """Tell the peer that no more data follows, unless that would prevent ``leave_cache``."""
+        if self._is_cache_full():
+            return
+        try:
+            self.session.unwrap()
+        except ssl.SSLError:
+            pass  # the session is broken, or the peer has not answered; as in Go, its answer is not awaited
+
+    def leave_cache(self) -> None:
+        """Remove the session from a server's cache if that is full. Call it after the connection has ended.
+
+        Python has no method for that, but OpenSSL removes a session that fails. A session cannot fail after
+        OpenSSL has sent or read a close_notify.
+        """
+        if self._is_cache_full():
+            self._incoming.write(bytes(self._missing) + _BROKEN_RECORD)
+            with suppress(ssl.SSLError):
+                while self.session.read(RECORD_BYTES):  # the zeros may complete a valid record
+                    pass
+
+    def _is_cache_full(self) -> bool:
+        session = self.session
+        # A read during the handshake could parse certificates.
+        if not self._is_established or session.version() == "TLSv1.3":
+            return False
+        return self.context.session_stats()["number"] > MAX_CACHED_SESSIONS
+
+    def take_output(self) -> bytes:
+        """Return the bytes to send now, possibly none."""
+        return self._outgoing.read() if self._outgoing.pending else b""

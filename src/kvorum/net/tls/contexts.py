@@ -1,0 +1,132 @@
+"""OpenSSL contexts from certificate files, with errors in the words of etcd and Go.
+
+A context trusts every certificate in the authority file, root or not, as Go's certificate pools do.
+
+Clients cannot resume TLS 1.3 sessions. A resumed session would admit a client without verifying its
+certificate again, and etcd's clients keep their connections open anyway. In TLS 1.2, Python cannot switch
+resumption off. But a session is valid only for the context that made it, and a new certificate or authority
+file creates a new context. The client's certificates and the revocation list are checked again.
+Clients with certificates get no tickets, because a ticket lacks the intermediate certificates.
+
+Source: etcd ``client/pkg/transport/listener.go``, ``client/pkg/tlsutil``; Go ``crypto/tls.X509KeyPair``.
+"""
+
+import ssl
+from typing import TYPE_CHECKING, Final, final
+
+from kvorum.net.tls.certificate import go_strings
+from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates
+from kvorum.net.tls.info import TlsError, TlsInfo
+from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
+
+if TYPE_CHECKING:
+    from kvorum.net.tls.chains import Authorities
+
+ALPN: Final = ("h2", "http/1.1")
+"""In order of preference, as in etcd. A load balancer offers both, and needs ``h2`` for gRPC."""
+
+
+@final
+class ServerContext(ssl.SSLContext):
+    """A listener's context. ``names_users``: the common name of a client certificate may stand for a user."""
+
+    names_users = False
+    only_p256: ssl.SSLContext
+    """The same with one group, for clients that might choose a slow one. Python 3.11 cannot set a list."""
+
+
+def server_context(info: TlsInfo) -> ServerContext:
+    """Return the context of a listener. Raises TlsError."""
+    context = _server_context(info)
+    context.only_p256 = _server_context(info)
+    context.only_p256.set_ecdh_curve("prime256v1")
+    return context
+
+
+def _server_context(info: TlsInfo) -> ServerContext:
+    if not info.key_file or not info.cert_file:
+        raise TlsError(
+            f"KeyFile and CertFile must both be present[key: {info.key_file}, cert: {info.cert_file}]"
+        )
+    context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
+    context.names_users = info.client_cert_auth
+    _prepare(context, info)
+    load_pair(context, info.cert_file, info.key_file)
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
+    context.num_tickets = 0
+    context.set_alpn_protocols(list(ALPN))
+    if info.asks_for_certificates:
+        from kvorum.net.tls.verification import verify_clients  # loads cryptography
+
+        context.options |= ssl.OP_NO_TICKET
+        verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH))
+    return context
+
+
+def client_context(info: TlsInfo, protocol: str = "http/1.1") -> ssl.SSLContext:
+    """Return the context for outgoing connections, with HTTP/1.1 or ``h2``. Raises TlsError."""
+    from kvorum.net.tls.verification import ClientContext  # loads cryptography
+
+    context = (ssl.SSLContext if info.self_signed else ClientContext)(ssl.PROTOCOL_TLS_CLIENT)
+    _prepare(context, info)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # a ClientContext verifies by itself
+    context.options |= ssl.OP_NO_RENEGOTIATION  # as in Go; the event loop would read the certificates
+    if not info.empty:
+        load_pair(context, *info.client_files)
+    if isinstance(context, ClientContext):
+        context.authorities = _authorities(context, info, ssl.Purpose.SERVER_AUTH)
+    elif info.trusted_ca_file:
+        _authorities(context, info, ssl.Purpose.SERVER_AUTH)
+    context.set_alpn_protocols([protocol])
+    return context
+
+
+def check_pairs(info: TlsInfo) -> None:
+    """Check that each certificate file has a key file. Raises TlsError."""
+    if not info.key_file or not info.cert_file:
+        raise TlsError(
+            f"KeyFile and CertFile must both be present[key: {info.key_file}, cert: {info.cert_file}]"
+        )
+    if bool(info.client_cert_file) != bool(info.client_key_file):
+        raise TlsError(
+            "ClientKeyFile and ClientCertFile must both be present or both absent:"
+            f" key: {info.client_key_file}, cert: {info.client_cert_file}]"
+        )
+    if info.allowed_cns and info.allowed_hostnames:
+        raise TlsError(
+            "AllowedCNs and AllowedHostnames are mutually exclusive"
+            f" (cns={go_strings(info.allowed_cns)}, hostnames={go_strings(info.allowed_hostnames)})"
+        )
+
+
+def _prepare(context: ssl.SSLContext, info: TlsInfo) -> None:
+    check_cipher_suites(info.cipher_suites)
+    check_versions(info.min_version, info.max_version, info.cipher_suites)
+    set_versions(context, info.min_version, info.max_version)
+    if info.cipher_suites:
+        set_cipher_suites(context, info.cipher_suites)
+
+
+def _authorities(context: ssl.SSLContext, info: TlsInfo, purpose: ssl.Purpose) -> "Authorities":
+    """Return the authorities in the file, or the machine's own if no file is given.
+
+    OpenSSL gets them too: a server's alerts depend on them, and it completes the own chain with them. A
+    client's context gets no roots, because OpenSSL might send the wrong one of two with one name.
+    """
+    from kvorum.net.tls.chain_link import ChainLink  # loads cryptography
+    from kvorum.net.tls.chains import Authorities
+
+    if not info.trusted_ca_file:
+        if purpose == ssl.Purpose.CLIENT_AUTH:
+            context.load_default_certs(purpose)
+        return Authorities(machine_authorities(purpose))
+    certificates = read_certificates(info.trusted_ca_file)
+    with_roots = purpose == ssl.Purpose.CLIENT_AUTH
+    given = [link.der for link in map(ChainLink, certificates) if with_roots or link.subject != link.issuer]
+    try:
+        if given:
+            context.load_verify_locations(cadata=b"".join(given))
+    except ssl.SSLError:
+        raise TlsError(f"{info.trusted_ca_file}: x509: malformed certificate") from None
+    return Authorities(certificates)

@@ -1,0 +1,443 @@
+"""The server side of TLS handshakes: their order, their bounds, and the checks of certificates.
+
+A new connection passes three stages before the protocol above TLS sees it:
+
+1. *Hello*: the bytes are buffered until the ClientHello is complete (``client_hello.py``). No TLS state
+   exists yet.
+2. *Handshake*: a few handshakes begin or continue in each turn of the event loop, in the order in which their
+   bytes arrived. So a flood of handshakes does not hold up requests. If the listener asks for certificates,
+   these steps run in threads (``handshake_threads.py``).
+3. *Check*: the names, addresses and revocation of the verified certificate are checked.
+
+One time limit covers all three stages, and the number of connections in them is bounded. If there are too
+many, the oldest connection is dropped. A normal handshake takes milliseconds, so the oldest connection is
+probably stalled. Every refusal is one line of the log, with etcd's message and fields.
+
+Source of behaviour: etcd ``client/pkg/transport/listener_tls.go`` and ``server/embed/config_logging.go``. The
+time limit is that of the fix for GHSA-6vch-q96h-7gc3.
+"""
+
+import asyncio
+import ssl
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from typing import Final, cast, final
+
+from kvorum.base import limits
+from kvorum.base.urls import UNIX_CLIENT, format_remote_address, split_host_port
+from kvorum.net.receive_queue import ReceiveQueue
+from kvorum.net.tls.certificate import Certificate
+from kvorum.net.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
+from kvorum.net.tls.channel import Channel
+from kvorum.net.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
+from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
+from kvorum.net.tls.go_error_texts import explain
+from kvorum.net.tls.handshake_threads import handshake_in_thread
+from kvorum.net.tls.identity import EXTRA_INFO
+from kvorum.net.tls.info import TlsInfo
+from kvorum.net.tls.revocation import RevocationList
+from kvorum.net.tls.transport import TlsTransport
+from kvorum.runtime.system.changing_files import FileSource
+from kvorum.telemetry.logging import Logger
+
+_BYTES_PER_STEP: Final = 4096
+"""A client that has sent so much more counts as another one: reading its certificates takes long."""
+_THREADS: Final = 4
+"""Steps that run in threads at the same time. With one, a slow handshake would delay all others."""
+_TIMEOUTS_PER_TURN: Final = 32
+"""Refusing so many connections takes a few milliseconds, with their lines in the log."""
+
+
+@final
+class ServerTls:
+    """The certificate and rules of a listener. `load` creates one from files.
+
+    The revocation list is reloaded on its own, so that it also changes while a renewal is half done.
+    """
+
+    def __init__(self, info: TlsInfo, context: FileSource[ssl.SSLContext], *, check_addresses: bool) -> None:
+        self.info: Final = info
+        self.context: Final = context
+        self.revoked: Final = FileSource((info.crl_file,), self._load_revoked, lambda error: None)
+        self.check_addresses: Final = check_addresses
+        """Whether a client's certificate must be valid for the client's address (on the peer port)."""
+
+    def _load_revoked(self) -> RevocationList:
+        return RevocationList.load(self.info.crl_file) if self.info.crl_file else RevocationList(frozenset())
+
+    @staticmethod
+    def load(info: TlsInfo, log: Logger, *, check_addresses: bool = False) -> "ServerTls":
+        """Load the files, and reload them when they change. Raises TlsError if they cannot be used."""
+        check_pairs(info)
+
+        def failed(error: Exception) -> None:
+            log.warn("failed to create peer certificate", cert_file=info.cert_file, key_file=info.key_file,
+                     error=error)  # fmt: skip
+
+        files = (info.cert_file, info.key_file, info.trusted_ca_file)
+        check = check_addresses and not info.skip_client_san_verify
+        return ServerTls(info, FileSource(files, lambda: server_context(info), failed), check_addresses=check)
+
+    @staticmethod
+    def of(context: ssl.SSLContext) -> "ServerTls":
+        """Return a ServerTls for a fixed context, without files."""
+        source = FileSource((), lambda: context, lambda error: None)
+        return ServerTls(TlsInfo(), source, check_addresses=False)
+
+
+@final
+class HandshakeQueue:
+    """The connections of one listener whose handshake is not complete.
+
+    Invariant: ``pending`` contains them by age. A connection leaves it exactly once, by
+    `PendingHandshake._leave`.
+    """
+
+    def __init__(
+        self,
+        tls: ServerTls,
+        log: Logger,
+        make_protocol: Callable[[], asyncio.Protocol],
+        *,
+        for_peers: bool = False,
+        bound: int = limits.MAX_TLS_HANDSHAKES,
+        seconds: float = limits.TLS_HANDSHAKE_SECONDS,
+    ) -> None:
+        """Create an empty queue.
+
+        Args:
+            tls: the certificate and the rules.
+            log: for refused connections.
+            make_protocol: returns the protocol for a connection whose handshake is complete.
+            for_peers: whether other members connect here. The log line of a refusal says so.
+            bound: the largest number of pending connections.
+            seconds: how long a connection may be pending.
+        """
+        self.tls: Final = tls
+        self.log: Final = log
+        self.make_protocol: Final = make_protocol
+        self.pending: Final[dict[PendingHandshake, None]] = {}
+        self.endpoint: Final = "peer" if for_peers else "client"
+        self.refused = 0
+        """The number of refused connections."""
+        self.long_reads: Final = ReceiveQueue()
+        """The listener's established connections with records that they have not decrypted yet."""
+        self._bound: Final = bound
+        self._seconds: Final = seconds
+        self._ready: Final[deque[PendingHandshake]] = deque()
+        self._busy_threads = 0
+        self._turn_is_due = False
+        self._sweeper: asyncio.TimerHandle | None = None
+        self._tasks: Final[set[asyncio.Task[None]]] = set()
+
+    def close(self) -> None:
+        """Drop all pending connections."""
+        for handshake in list(self.pending):
+            handshake.drop()
+        for task in self._tasks:
+            task.cancel()
+        if self._sweeper is not None:
+            self._sweeper.cancel()
+            self._sweeper = None
+
+    def add(self, handshake: "PendingHandshake") -> None:
+        """Add a new connection. If there are too many, refuse the oldest one."""
+        self.pending[handshake] = None
+        if len(self.pending) > self._bound:
+            next(iter(self.pending)).refuse("too many handshakes")
+        if self._sweeper is None:
+            loop = asyncio.get_running_loop()
+            self._sweeper = loop.call_later(self._seconds, self._sweep, loop)
+
+    def can_proceed(self, handshake: "PendingHandshake") -> None:
+        """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived."""
+        self._ready.append(handshake)
+        self._turn_soon()
+
+    def step_in_thread(
+        self, channel: Channel, data: bytes, done: Callable[[Callable[[], bool]], None]
+    ) -> None:
+        """Continue a handshake in a thread. ``done`` gets a function that returns or raises the result."""
+
+        def ended(step: "asyncio.Future[bool]") -> None:
+            self._busy_threads -= 1
+            if self._ready:
+                self._turn_soon()
+            done(step.result)
+
+        self._busy_threads += 1
+        handshake_in_thread(channel, data).add_done_callback(ended)
+
+    def spawn(self, task: "asyncio.Task[None]") -> None:
+        """Keep a reference to a task until it is done."""
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def _turn_soon(self) -> None:
+        if not self._turn_is_due:
+            self._turn_is_due = True
+            asyncio.get_running_loop().call_soon(self._turn)
+
+    def _turn(self) -> None:
+        """Proceed with a few handshakes. If the certificate files are due for a check, do that first."""
+        if self.tls.context.is_due or self.tls.revoked.is_due:
+            self.spawn(asyncio.get_running_loop().create_task(self._reload_files()))
+            return
+        self._turn_is_due = False
+        steps = 0
+        while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN and self._busy_threads < _THREADS:
+            handshake = self._ready.popleft()
+            if handshake in self.pending:
+                steps += 1 + handshake.received_bytes // _BYTES_PER_STEP
+                handshake.proceed()
+        if self._ready and self._busy_threads < _THREADS:
+            self._turn_soon()
+
+    async def _reload_files(self) -> None:
+        await asyncio.gather(self.tls.context.fresh(), self.tls.revoked.fresh())
+        self._turn()
+
+    def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Refuse the connections whose time is over, and schedule the next sweep."""
+        self._sweeper = None
+        now = loop.time()
+        for oldest in list(islice(self.pending, _TIMEOUTS_PER_TURN)):
+            if oldest.since + self._seconds <= now:
+                oldest.refuse(f"read tcp {oldest.endpoints()}: i/o timeout")
+        if self.pending:
+            self._sweeper = loop.call_at(next(iter(self.pending)).since + self._seconds, self._sweep, loop)
+
+
+@final
+class PendingHandshake(asyncio.Protocol):
+    """A connection whose handshake is not complete."""
+
+    __slots__ = (
+        "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
+        "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
+        "received_bytes", "setting_up", "since",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        queue: HandshakeQueue,
+        transport_ready: "Callable[[PendingHandshake], None]",
+        *,
+        plain: bool = False,
+    ) -> None:
+        """Create the protocol of a new connection.
+
+        Args:
+            queue: the queue of the listener.
+            transport_ready: called when the transport exists.
+            plain: whether connections without TLS are accepted as well.
+        """
+        self._allow_plain: Final = plain
+        self._queue: Final = queue
+        self._transport_ready: Final = transport_ready
+        self.setting_up: asyncio.Task[None] | None = None
+        """The listener's task that creates the transport."""
+        self.since = 0.0
+        self.received_bytes = 0
+        self._transport: asyncio.Transport | None = None
+        self._address = ""
+        self._buffer = b""
+        self._hello = b""
+        self._hello_complete = False
+        self._channel: Channel | None = None
+        self._certificates: tuple[Certificate, ...] = ()
+        self._address_check: asyncio.Task[None] | None = None
+
+    # --- what the transport calls -----------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Wait for the ClientHello."""
+        self._transport = cast("asyncio.Transport", transport)
+        self._address = format_remote_address(transport.get_extra_info("peername"))
+        self.since = asyncio.get_running_loop().time()
+        self._transport_ready(self)
+        self._queue.add(self)
+
+    def data_received(self, data: bytes) -> None:
+        """Buffer the ClientHello, or continue the handshake."""
+        if self not in self._queue.pending:
+            return
+        self.received_bytes += len(data)
+        self._buffer += data
+        if self._channel is not None:
+            self._wait_for_turn()
+            return
+        try:
+            self._hello_complete = is_whole(self._buffer)
+        except NotTlsError as error:
+            if self._allow_plain:
+                self._accept_plain()
+            else:
+                self.refuse(str(error), error.answer)
+            return
+        if len(self._buffer) > limits.TLS_HANDSHAKE_BYTES:
+            self.refuse(f"tls: {len(self._buffer)} bytes before the handshake")
+        elif self._hello_complete:
+            self._wait_for_turn()
+
+    def eof_received(self) -> bool:
+        """Refuse the connection, because the client closed it."""
+        self.refuse("EOF")
+        return False
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Refuse the connection, because it is lost."""
+        if exc is not None:
+            self.refuse(f"read tcp {self.endpoints()}: {explain(exc, server_side=True)}")
+        else:
+            self.refuse("EOF")
+        self._transport = None
+        if self._channel is not None:
+            self._channel.leave_cache()
+
+    # --- what the queue calls -------------------------------------------------------------------------
+
+    def proceed(self) -> None:
+        """Begin or continue the TLS handshake."""
+        if self._channel is None:
+            context = self._queue.tls.context.latest
+            if isinstance(context, ServerContext) and not is_elliptic(self._buffer):
+                context = context.only_p256
+            self._channel = Channel(context, server_side=True)
+            self._hello = self._buffer
+        data, self._buffer = self._buffer, b""
+        if self._transport is None or self._transport.is_closing():
+            return
+        if self._channel.context.verify_mode == ssl.CERT_NONE:
+            self._finish_step(partial(self._channel.handshake, data))
+        else:
+            self._queue.step_in_thread(self._channel, data, self._finish_step)
+
+    def refuse(self, reason: str, answer: bytes = b"") -> None:
+        """Refuse and log the connection. ``answer`` is sent to the client first."""
+        if not self._leave():
+            return
+        self._queue.refused += 1
+        fields: dict[str, object] = {
+            "remote-addr": self._address,
+            "server-name": parse(self._hello or self._buffer).server_name,
+        }
+        if self._certificates:
+            fields["ip-addresses"] = list(self._certificates[0].addresses)
+            fields["dns-names"] = list(self._certificates[0].dns_names)
+        message = f"rejected connection on {self._queue.endpoint} endpoint"
+        self._queue.log.warn(message, fields | {"error": reason})
+        if self._transport is not None:
+            if answer:
+                self._transport.write(answer)
+            self._transport.close()
+
+    def endpoints(self) -> str:
+        """Return our address and the client's, as in Go's errors."""
+        own = None if self._transport is None else self._transport.get_extra_info("sockname")
+        return f"{format_remote_address(own)}->{self._address}"
+
+    def drop(self) -> None:
+        """Cut the connection without logging it."""
+        if self._leave() and self._transport is not None:
+            self._transport.abort()
+
+    # --- within -------------------------------------------------------------------------------------------
+
+    def _wait_for_turn(self) -> None:
+        """Read nothing more before the queue has handled what arrived."""
+        if self._transport is not None:
+            self._transport.pause_reading()
+            self._queue.can_proceed(self)
+
+    def _leave(self) -> bool:
+        """Leave the queue. Returns False if the connection was not pending any more."""
+        if self not in self._queue.pending:
+            return False
+        del self._queue.pending[self]
+        if self._address_check is not None:
+            self._address_check.cancel()
+        return True
+
+    def _finish_step(self, result: Callable[[], bool]) -> None:
+        """Send the output of a step, and read on. ``result`` returns whether the handshake is complete."""
+        channel, transport = self._channel, self._transport
+        assert channel is not None
+        if transport is None or transport.is_closing():
+            channel.leave_cache()
+            return
+        transport.resume_reading()
+        try:
+            is_done = result()
+        except ssl.SSLError as error:
+            self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
+            return
+        except OSError as error:
+            self.refuse(str(error))
+            return
+        output = channel.take_output()
+        if output:
+            transport.write(output)
+        if is_done and not transport.is_closing():  # the write may have failed
+            self._check_certificate(channel, transport)
+
+    def _check_certificate(self, channel: Channel, transport: asyncio.Transport) -> None:
+        """Check the client's certificate. A check that needs DNS runs as a task."""
+        tls = self._queue.tls
+        try:
+            has_asked = channel.context.verify_mode != ssl.CERT_NONE
+            certificates = shown_certificates(channel.session) if has_asked else ()
+        except ValueError:
+            self.refuse("x509: malformed certificate")
+            return
+        self._certificates = certificates
+        refusal = name_refusal(tls.info, certificates[0]) if certificates else ""
+        if refusal:
+            self.refuse(refusal)
+        elif certificates and tls.check_addresses and self._address != UNIX_CLIENT:
+            transport.pause_reading()
+            host, _ = split_host_port(self._address)
+            task = asyncio.get_running_loop().create_task(self._check_address(certificates[0], host))
+            self._address_check = task
+            self._queue.spawn(task)
+        else:
+            self._accept()
+
+    async def _check_address(self, certificate: Certificate, host: str) -> None:
+        refusal = await address_refusal(certificate, host)
+        self._address_check = None
+        if self._transport is None:
+            return
+        if refusal:
+            self.refuse(refusal)
+        elif self in self._queue.pending:
+            self._transport.resume_reading()
+            self._accept()
+
+    def _accept_plain(self) -> None:
+        """Accept a connection without TLS, with the bytes received so far."""
+        transport = self._transport
+        if transport is not None and self._leave():
+            protocol = self._queue.make_protocol()
+            transport.set_protocol(protocol)
+            protocol.connection_made(transport)
+            protocol.data_received(self._buffer)
+
+    def _accept(self) -> None:
+        """Accept the connection, unless its certificate is revoked."""
+        channel, transport = self._channel, self._transport
+        assert channel is not None
+        assert transport is not None
+        if self._certificates:
+            refusal = self._queue.tls.revoked.latest.refusal(self._certificates)
+            if refusal:
+                self.refuse(refusal)
+                return
+        self._leave()
+        ssl_context = channel.context
+        known: dict[str, object] = {EXTRA_INFO: None}
+        if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
+            known[EXTRA_INFO] = self._certificates[0].common_name
+        TlsTransport(transport, channel, known, self._queue.long_reads).begin(self._queue.make_protocol())

@@ -1,0 +1,39 @@
+"""Callbacks of requests, called from within the member's own work.
+
+An exception in the member's own work stops the member (``ReadyLoop.run_or_stop_member``), because its state
+may be wrong. An exception in a request's callback is logged, and only that request fails.
+"""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeVar, TypeVarTuple
+
+from kvorum.errors import INTERNAL, known_error
+from kvorum.telemetry.logging import Logger
+
+ERR_CALLBACK_FAILED: Final = known_error(INTERNAL, "internal error")
+"""The response to a request whose callback failed."""
+
+Arguments = TypeVarTuple("Arguments")
+T = TypeVar("T")
+
+
+def call_back(log: Logger, callback: Callable[[*Arguments], object], *arguments: *Arguments) -> bool:
+    """Call a request's callback. Return False if it raised an exception, which is logged."""
+    try:
+        callback(*arguments)
+    except Exception as error:
+        log_callback_failure(log, error)
+        return False
+    return True
+
+
+def log_callback_failure(log: Logger, error: Exception) -> None:
+    """Log the exception of a request's callback, with its traceback."""
+    log.error("a request failed in a callback; the member continues", error=error)
+
+
+def settle(future: asyncio.Future[T], result: T) -> None:
+    """Set a future's result, unless the waiting call has been cancelled."""
+    if not future.done():
+        future.set_result(result)

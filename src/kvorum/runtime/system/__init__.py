@@ -1,0 +1,1 @@
+"""Files, threads, standard streams and the end of a process."""

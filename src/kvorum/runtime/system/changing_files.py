@@ -1,0 +1,95 @@
+"""Values that are made again when their files change, such as TLS contexts.
+
+File systems may be slow, so the files are checked in a thread, and at most once a second. A new connection
+waits for a check that is due, but not for long: a file system that hangs must not block connections. Between
+two checks, a handshake costs no system call.
+
+etcd reads its files at every handshake, and refuses all connections while a renewal is half done. Here the
+last valid set of files stays in use, and the log reports the error in etcd's words.
+"""
+
+import asyncio
+import os
+from collections.abc import Callable, Sequence
+from typing import Final, Generic, TypeVar, final
+
+from kvorum.base import limits
+from kvorum.runtime.system.own_thread import in_own_thread
+
+T = TypeVar("T")
+
+
+@final
+class FileSource(Generic[T]):
+    """A value that is made from files, and made again when one of them changes.
+
+    Args:
+        files: their paths; empty ones are ignored.
+        load: makes the value. It runs in a thread, except the first time.
+        failed: called once, on the event loop, for each new error of ``load``.
+
+    The first ``load`` may raise any exception, which the constructor passes on.
+    """
+
+    def __init__(
+        self, files: Sequence[str], load: Callable[[], T], failed: Callable[[Exception], None]
+    ) -> None:
+        self._files: Final = tuple(filter(None, files))
+        self._load: Final = load
+        self._failed: Final = failed
+        self._seen = _stamps(self._files)
+        self._looked_at = float("-inf")
+        self._looking: asyncio.Future[None] | None = None
+        self._last_problem = ""
+        self.latest: T = load()
+        """The newest valid value."""
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the files have to be checked before `latest` is used."""
+        now = asyncio.get_running_loop().time()
+        return bool(self._files) and now - self._looked_at >= limits.TLS_FILES_CHECK_SECONDS
+
+    async def fresh(self) -> T:
+        """Return the newest value. It is at most a second old if the file system answers in time."""
+        if self.is_due:
+            if self._looking is None:
+                self._looking = asyncio.get_running_loop().create_task(self._look())
+            done, _ = await asyncio.wait((self._looking,), timeout=limits.TLS_FILES_WAIT_SECONDS)
+            if not done:
+                self._looked_at = asyncio.get_running_loop().time()  # spare other connections the wait
+        return self.latest
+
+    async def _look(self) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            changed = await in_own_thread(self._changed, "kvorum-tls")
+            if changed is not None:
+                self._seen, self.latest = changed
+            self._last_problem = ""
+        except Exception as error:
+            if str(error) != self._last_problem:
+                self._last_problem = str(error)
+                self._failed(error)
+        finally:
+            self._looked_at = loop.time()
+            self._looking = None
+
+    def _changed(self) -> tuple[object, T] | None:
+        stamps = _stamps(self._files)
+        return None if stamps == self._seen else (stamps, self._load())
+
+
+def _stamps(files: Sequence[str]) -> object:
+    """Return values that change when a file is written or replaced, or gets other permissions."""
+    found: list[tuple[int, ...] | None] = []
+    for path in files:
+        try:
+            status = os.stat(path)
+        except OSError:
+            found.append(None)
+        else:
+            found.append(
+                (status.st_mtime_ns, status.st_ctime_ns, status.st_ino, status.st_size, status.st_dev)
+            )
+    return found

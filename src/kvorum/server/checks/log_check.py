@@ -1,0 +1,42 @@
+"""Checks that a database and a log belong together. A member that starts and ``kvorumutl verify`` use it."""
+
+from collections.abc import Sequence
+from itertools import takewhile
+
+from kvorum.cluster.membership import Cluster
+from kvorum.raft.codec import decode_conf_change
+from kvorum.raft.types import ENTRY_CONF_CHANGE, Entry, SnapshotMetadata
+from kvorum.storage.mvcc.store import Store
+
+
+def find_mismatch(store: Store, member_id: int, start: SnapshotMetadata, entries: Sequence[Entry]) -> str:
+    """Return why a database does not belong to a member's log, or "" if it does.
+
+    Args:
+        store: the database.
+        member_id: the member whose log it is.
+        start: the newest snapshot of the log.
+        entries: the entries after that snapshot.
+    """
+    applied, last = store.consistent_index, entries[-1].index if entries else start.index
+    if not start.index <= applied <= last:
+        return f"its log index is {applied}, but the log covers {start.index} to {last}"
+    term = next((entry.term for entry in entries if entry.index == applied), store.term)
+    if applied > start.index and term != store.term:
+        return f"its log index is {applied} in term {store.term}, but the log has that entry in term {term}"
+    if _was_member(member_id, start, entries, applied):
+        cluster = Cluster(0, member_id, store)
+        if cluster.local is None and not cluster.is_removed(member_id):
+            return "it is from another cluster than the log"
+    return ""
+
+
+def _was_member(member_id: int, start: SnapshotMetadata, entries: Sequence[Entry], applied: int) -> bool:
+    """Return whether the log proves that a member was added up to the index ``applied``.
+
+    Only the additions of term 1, which found a cluster, are never refused.
+    """
+    return member_id in (*start.conf_state.voters, *start.conf_state.learners) or any(
+        entry.type == ENTRY_CONF_CHANGE and decode_conf_change(entry.data).node_id == member_id
+        for entry in takewhile(lambda entry: entry.term == 1 and entry.index <= applied, entries)
+    )

@@ -1,0 +1,199 @@
+"""Replay of a log: applies its entries to an empty store, without Raft, clients and clock.
+
+The result of applying an entry depends only on the entries before it. So all members that apply the same log
+reach the same state, and no entry can prevent a member from starting. Tests of these two properties use
+``Replica``, which is the state machine of ``Node`` without its other parts. ``kvorumutl backup`` uses it too.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import sha256
+from typing import Final, final
+
+from kvorum.cluster.membership import Cluster
+from kvorum.cluster.reconfigure import Reconfigure
+from kvorum.cluster.v2 import V2Members
+from kvorum.errors import ERR_TIMEOUT, EtcdError
+from kvorum.raft import confchange
+from kvorum.raft.codec import decode_conf_state
+from kvorum.raft.core import ProposalDropped
+from kvorum.raft.rawnode import Status
+from kvorum.raft.types import ENTRY_NORMAL, ConfChange, ConfChangeV2, ConfState, Entry
+from kvorum.server import requests
+from kvorum.server.key_observers import KeyObservers
+from kvorum.server.options import NodeOptions
+from kvorum.server.passwords import hash_in_steps
+from kvorum.state.apply.applier import Applier, Result
+from kvorum.state.apply.auth import AuthApplier
+from kvorum.state.apply.v2 import V2Applier
+from kvorum.state.auth.store import AuthStore
+from kvorum.state.auth.tokens import SimpleTokens
+from kvorum.state.lease.lessor import Lessor
+from kvorum.storage.mvcc.backend import KEY_TABLE, META_TABLE
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.v2.store import V2Store
+from kvorum.storage.v2.tables import NODE_TABLE, StoredTree
+from kvorum.telemetry.logging import Logger
+
+
+def _no_time() -> float:
+    return 0.0
+
+
+@final
+class _Configuration:
+    """Raft's configuration only, for ``Reconfigure``. Committed entries change it; it proposes nothing."""
+
+    is_leader = False
+    conf_change_under_way = False
+
+    def __init__(self, state: ConfState) -> None:
+        self._current = confchange.restore(state)
+
+    def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
+        self._current = confchange.apply(self._current, change.as_v2())
+        return self._current.conf_state()
+
+    def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> None:
+        raise ProposalDropped("a replica makes no proposals")
+
+    def transfer_leadership(self, transferee: int) -> None:
+        pass
+
+    def status(self) -> Status:
+        raise ProposalDropped("a replica has no Raft status")
+
+
+@final
+class _InertHost:
+    """The connections, the clock and the member that ``Reconfigure`` needs; all methods do nothing."""
+
+    def __init__(self, store: Store) -> None:
+        self._store: Final = store
+
+    def active_since(self, member_id: int) -> float | None:
+        return None
+
+    def add_peer(self, member_id: int, urls: Sequence[str]) -> None:
+        pass
+
+    def remove_peer(self, member_id: int) -> None:
+        pass
+
+    def update_peer(self, member_id: int, urls: Sequence[str]) -> None:
+        pass
+
+    def remove_all(self) -> None:
+        pass
+
+    def schedule_round(self) -> None:
+        pass
+
+    def drop_log(self, index: int) -> None:
+        """Do nothing: no other member gets the log."""
+
+    def set_conf_state(self, encoded: bytes) -> None:
+        self._store.conf_state = encoded
+
+    def timeout_error(self, started: float) -> EtcdError:
+        return ERR_TIMEOUT()
+
+    def stop_after_removal(self) -> None:
+        pass
+
+    def time(self) -> float:
+        return 0.0
+
+    def call_later(self, delay: float, callback: Callable[[], None]) -> None:
+        pass
+
+
+@final
+class Replica:
+    """A store to which log entries are applied.
+
+    Args:
+        store: an empty store, or the result of an earlier part of the log.
+        cluster_id, member_id: the IDs of the member that wrote the log.
+        max_learners: ``--max-learners`` of that member.
+    """
+
+    def __init__(
+        self, store: Store, log: Logger, *, cluster_id: int = 1, member_id: int = 1, max_learners: int = 1
+    ) -> None:
+        self.store: Final = store
+        self.cluster: Final = Cluster(cluster_id, member_id, store, max_learners=max_learners)
+        self.v2: Final = V2Store(store, lambda: 0)
+        self.cluster.mirror = V2Members(self.v2)
+        self.lessor: Final = Lessor(
+            store.table(b"lease"), minimum_ttl=NodeOptions().minimum_lease_ttl_seconds
+        )
+        self.lessor.reattach(*store.take_leases())
+        self.users: Final = AuthStore(store, lambda: self.cluster.version)
+        auth = AuthApplier(
+            self.users,
+            SimpleTokens(_no_time, 1.0),
+            self.lessor,
+            revision=lambda: store.revision,
+            index=lambda: store.consistent_index,
+            hash_password=hash_in_steps,
+            log=log,
+        )
+        self._applier: Final = Applier(
+            store,
+            self.cluster,
+            self.lessor,
+            auth,
+            lambda _revision, _changes: None,
+            KeyObservers(log),
+            _no_time,
+            log,
+            V2Applier(self.v2, self.cluster),
+        )
+        inert = _InertHost(store)
+        self._reconfigure: Final = Reconfigure(
+            _Configuration(decode_conf_state(store.conf_state)),
+            self.cluster,
+            inert,
+            inert,
+            inert,
+            log,
+            next_id=lambda: 0,
+            unix_time=_no_time,
+            timeout_seconds=0.0,
+            strict=False,
+        )
+
+    def apply(self, entries: Iterable[Entry]) -> Result | None:
+        """Apply entries in log order. Returns the result of the last one that contains a request."""
+        result = None
+        store = self.store
+        for entry in entries:
+            store.consistent_index, store.term = entry.index, entry.term
+            if entry.type != ENTRY_NORMAL:
+                self._reconfigure.apply(entry)
+            elif entry.data:
+                _, number, body, identity = requests.decode(entry.data)
+                result = self._applier.apply(number, body, None, identity)
+            if store.compacting:
+                store.compact_now()
+        return result
+
+    def digest(self) -> dict[str, str]:
+        """Return checksums of the store's tables."""
+        return digest(self.store)
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of every part; reads the whole store."""
+        for part in (self.store, self.cluster, self.v2, self.lessor, self.users):
+            part.check_invariants()
+
+
+def digest(store: Store) -> dict[str, str]:
+    """Return a checksum of the keys at the current revision, and one for each other table."""
+    digests = {"key": f"{store.revision}:{store.hash_kv().hash:x}"}
+    for name in sorted(store.backend.table_names()):
+        if name not in (KEY_TABLE, META_TABLE):
+            stored = store.table(name).iterate()
+            records = StoredTree(stored).fingerprints() if name == NODE_TABLE else list(stored)
+            digests[name.decode()] = sha256(repr(records).encode()).hexdigest()[:16]
+    return digests

@@ -1,0 +1,1 @@
+"""Leases outside the log: renewals, and the proposals of expiries and checkpoints."""

@@ -1,0 +1,1 @@
+"""Work on the whole store beside requests: compaction, defragmentation, and hashes."""

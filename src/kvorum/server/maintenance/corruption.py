@@ -1,0 +1,320 @@
+"""Compares the keys of all members, and raises the alarm CORRUPT for a member whose keys are different.
+
+There are three checks:
+
+- ``check_before_start``: a member with data compares itself with the others before it serves clients. It does
+  not start if it differs. (Feature gate ``InitialCorruptCheck``.)
+- ``check_now``: the leader compares all members at its current revision. (``--corrupt-check-time``.)
+- ``check_compactions``: the leader compares the hashes that all members stored at the last compactions. This
+  costs little. (Feature gate ``CompactHashCheck``.)
+
+While the alarm is active, no member applies operations on keys (``state/apply/alarms.py``). So the alarm must
+have no other cause than damaged data. Two hashes are comparable only if both members have compacted at the
+same revision. ``storage/mvcc/hash.py`` lists the other exceptions, and `_WRONG_HASHES` the releases of etcd
+that report a wrong hash. Source: etcd ``server/etcdserver/corrupt.go``.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, final
+
+from kvorum.base.duration import Duration
+from kvorum.cluster.forward import PeerHttpClient
+from kvorum.cluster.membership import MemberInfo
+from kvorum.errors import EtcdError
+from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
+from kvorum.runtime.timers import pause
+from kvorum.server import requests
+from kvorum.server.maintenance.peer_hashes import (
+    COMPACTED,
+    FUTURE_REVISION,
+    OTHER_CLUSTER,
+    NoHash,
+    PeerHash,
+    PeerHashes,
+    PeerRequests,
+)
+from kvorum.server.node import Node
+from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
+from kvorum.storage.mvcc.hash import HashKvResult
+from kvorum.telemetry.logging import Logger, hex_id
+
+_NO_HASH: Final = {
+    FUTURE_REVISION: "cannot fetch hash from slow remote peer",
+    COMPACTED: "cannot fetch hash from remote peer; local member is behind",
+    OTHER_CLUSTER: "cluster ID mismatch",
+}
+_WRONG_HASHES: Final = (Version(3, 5, 5), Version(3, 5, 10))
+"""From the first release to before the second, etcd stores a wrong hash if a restart interrupts a compaction
+(etcd issue 15919)."""
+WHOLE_CLUSTER: Final = 0
+"""The member ID of the alarm if there is no majority with equal data."""
+
+
+class CorruptionError(Exception):
+    """This member's keys differ from those of the other members. The text is etcd's."""
+
+
+def find_corrupt(hashes: Mapping[int, int], members: int) -> list[int]:
+    """Return the members whose hash differs from that of a majority.
+
+    Args:
+        hashes: the known hashes by member ID.
+        members: the size of the cluster.
+
+    Returns:
+        The IDs; WHOLE_CLUSTER if the hashes differ and no majority is equal.
+    """
+    by_hash: dict[int, list[int]] = {}
+    for member_id, value in hashes.items():
+        by_hash.setdefault(value, []).append(member_id)
+    if len(by_hash) < 2:
+        return []
+    largest = max(by_hash.values(), key=len)
+    if len(largest) <= members // 2:
+        return [WHOLE_CLUSTER]
+    return [member_id for member_id in hashes if member_id not in largest]
+
+
+async def without_wrong_hashes(
+    own_hash: int, peers: Sequence[PeerHash], client: PeerHttpClient, log: Logger
+) -> list[PeerHash]:
+    """Leave out members whose hash differs and whose release may report a wrong one, or is unknown."""
+    different = [peer.member for peer in peers if peer.hash != own_hash]
+    versions = await ask_versions(different, client, log)
+    first, fixed = _WRONG_HASHES
+    left_out = []
+    for member_id, said in versions.items():
+        try:
+            is_reliable = said is not None and not first <= parse_version(said.server) < fixed
+        except ValueError:
+            is_reliable = False
+        if not is_reliable:
+            left_out.append(member_id)
+            log.warn(
+                "ignored a different compaction hash: this release of etcd may report a wrong one",
+                {"peer-id": hex_id(member_id), "version": said and said.server},
+            )
+    return [peer for peer in peers if peer.member.id not in left_out]
+
+
+@final
+class CorruptionChecks:
+    """The checks of one member."""
+
+    def __init__(self, node: Node, client: PeerRequests, log: Logger, *, timeout_seconds: float) -> None:
+        self._node: Final = node
+        self._client: Final = client
+        self._log: Final = log
+        self._timeout: Final = Duration.from_seconds(timeout_seconds)
+        self._peers: Final = PeerHashes(client, node.cluster.id, log, timeout_seconds=timeout_seconds)
+        self._local: Final = {"local-member-id": hex_id(node.member_id)}
+        self._checked_revision = 0
+        """The last compaction whose hash was equal on all members."""
+
+    async def run_periodically(self, interval: Duration) -> None:
+        """Call ``check_now`` at each interval while this member leads, until cancelled."""
+        self._log.info("enabled corruption checking", self._local, interval=interval)
+        await self._run(interval, self.check_now)
+
+    async def run_after_compactions(self, interval: Duration) -> None:
+        """Call ``check_compactions`` at each interval while this member leads, until cancelled."""
+        await self._run(interval, self.check_compactions)
+
+    async def _run(self, interval: Duration, check: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            await pause(self._node.timers, interval.seconds)
+            if self._node.is_leader:
+                try:
+                    await check()
+                except EtcdError as error:
+                    self._log.warn("failed to check hash KV", error=error)
+
+    async def _hash(self) -> HashKvResult:
+        return await self._node.background_jobs.hashes.hash_kv(0)
+
+    def _raise_alarm(self, member_id: int) -> None:
+        """Raise the alarm for a member, without waiting for its entry to be applied. Raises EtcdError."""
+        alarm = AlarmRequest(
+            action=AlarmRequest.AlarmAction.ACTIVATE, memberID=member_id, alarm=AlarmType.CORRUPT
+        )
+        self._node.propose(requests.ALARM, alarm.SerializeToString(), lambda _result: None)
+
+    # --- before the start -----------------------------------------------------------------------------------
+
+    async def check_before_start(self) -> None:
+        """Compare this member with those that answer.
+
+        Raises:
+            CorruptionError: a member that has compacted at the same revision has other keys.
+            EtcdError: this member has no hash.
+        """
+        log, local = self._log, self._local
+        log.info("starting initial corruption check", local, timeout=self._timeout)
+        own = await self._hash()
+        differs = False
+        for peer in await self._peers.ask(self._node.cluster.others(), own.hash_revision):
+            fields = {
+                **local,
+                "local-member-revision": own.hash_revision,
+                "local-member-compact-revision": own.compact_revision,
+                "local-member-hash": own.hash,
+                "remote-peer-id": hex_id(peer.member.id),
+                "remote-peer-endpoints": list(peer.member.peer_urls),
+            }
+            if isinstance(peer, NoHash):
+                if peer.reason in _NO_HASH:
+                    log.warn(_NO_HASH[peer.reason], fields, error=peer.reason)
+                continue
+            fields |= {
+                "remote-peer-revision": peer.revision,
+                "remote-peer-compact-revision": peer.compact_revision,
+                "remote-peer-hash": peer.hash,
+            }
+            if _differ(own, peer):
+                differs = True
+                log.warn("found different hash values from remote peer", fields)
+            elif peer.compact_revision != own.compact_revision:
+                log.warn("found different compact revision values from remote peer", fields)
+        if differs:
+            raise CorruptionError(f"{hex_id(self._node.member_id)} found data inconsistency with peers")
+        log.info("initial corruption checking passed; no corruption", local)
+
+    # --- periodically -------------------------------------------------------------------------------------
+
+    async def check_now(self) -> None:
+        """Compare all members at this member's revision, and raise the alarm for those that differ.
+
+        If there is no majority with equal keys, a follower gets the alarm, as in etcd.
+
+        Raises:
+            EtcdError: there is no leader, or the member stops.
+        """
+        node, log = self._node, self._log
+        own = await self._hash()
+        others = node.cluster.others()
+        answers = [
+            peer for peer in await self._peers.ask(others, own.hash_revision) if isinstance(peer, PeerHash)
+        ]
+        await node.linearizable_read()
+        # This member has now applied everything that the others had applied when they answered.
+        corrupt = [peer.member.id for peer in answers if self._is_ahead(peer)]
+        if (node.revision, node.store.compact_revision) == (own.hash_revision, own.compact_revision):
+            again = await self._hash()
+            if again[1:] == own[1:] and again.hash != own.hash:
+                fields = {"revision": own.hash_revision, "hash-1": own.hash, "hash-2": again.hash}
+                log.warn("found hash mismatch", fields)
+                corrupt.append(node.member_id)
+        different = [peer for peer in answers if _differ(own, peer)]
+        for peer in different:
+            log.warn(
+                "same compact revision then hashes must match",
+                {
+                    "leader-compact-revision": own.compact_revision,
+                    "leader-hash": own.hash,
+                    "follower-compact-revision": peer.compact_revision,
+                    "follower-hash": peer.hash,
+                    "follower-peer-id": hex_id(peer.member.id),
+                },
+            )
+        if different:
+            comparable = [peer for peer in answers if peer.compact_revision == own.compact_revision]
+            hashes = {node.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
+            found = find_corrupt(hashes, len(others) + 1)
+            corrupt += [different[0].member.id] if found == [WHOLE_CLUSTER] else found
+        for member_id in dict.fromkeys(corrupt):
+            self._raise_alarm(member_id)
+        log.info("finished peer corruption check", {"number-of-peers-checked": len(answers)})
+
+    def _is_ahead(self, peer: PeerHash) -> bool:
+        """Return whether a follower had revisions or compactions that this leader does not have even now."""
+        revision, compact_revision = self._node.revision, self._node.store.compact_revision
+        follower = {"follower-peer-id": hex_id(peer.member.id)}
+        if peer.revision > revision:
+            self._log.warn(
+                "revision from follower must be less than or equal to leader's",
+                {"leader-revision": revision, "follower-revision": peer.revision, **follower},
+            )
+            return True
+        if peer.compact_revision > compact_revision:
+            revisions = {
+                "leader-compact-revision": compact_revision,
+                "follower-compact-revision": peer.compact_revision,
+            }
+            self._log.warn(
+                "compact revision from follower must be less than or equal to leader's",
+                {**revisions, **follower},
+            )
+            return True
+        return False
+
+    # --- after compactions --------------------------------------------------------------------------------
+
+    async def check_compactions(self) -> None:
+        """Compare the hashes of the last compactions, the newest first, until all members have the same one.
+
+        A member has no hash of a compaction that it has not finished, or that happened before its start. Then
+        the compaction before it is compared as well.
+
+        Raises:
+            EtcdError: an alarm cannot be proposed.
+        """
+        log = self._log
+        log.info("starting compact hash check", self._local, timeout=self._timeout)
+        hashes = self._node.store.compaction_hashes
+        unchecked = sorted((at for at in hashes if at > self._checked_revision), reverse=True)
+        compared = 0
+        for revision in unchecked:
+            own = hashes.get(revision)
+            members = self._node.cluster.others()
+            if own is None or not own.is_comparable or not members:
+                continue
+            compared += 1
+            if await self._check_compaction(own, revision, members):
+                break
+        log.info("finished compaction hash check", {"number-of-hashes-checked": compared})
+
+    async def _check_compaction(
+        self, own: HashKvResult, revision: int, members: Sequence[MemberInfo]
+    ) -> bool:
+        """Compare the hash of one compaction. Returns whether older ones need no comparison."""
+        node, log = self._node, self._log
+        leader = {
+            "leader-id": hex_id(node.member_id),
+            "leader-revision": revision,
+            "leader-compact-revision": own.compact_revision,
+            "leader-hash": own.hash,
+        }
+        comparable: list[PeerHash] = []
+        for peer in await self._peers.ask(members, revision):
+            if isinstance(peer, PeerHash) and peer.compact_revision == own.compact_revision:
+                comparable.append(peer)
+                continue
+            reason = (
+                f"the peer's CompactRevision {peer.compact_revision} doesn't match leader's CompactRevision"
+                f" {own.compact_revision}"
+                if isinstance(peer, PeerHash)
+                else "no response"
+            )
+            fields = {"leader-id": leader["leader-id"], "peer-id": hex_id(peer.member.id), "reason": reason}
+            log.warn("Skipped peer's hash", {"number-of-peers": len(members), **fields})
+        comparable = await without_wrong_hashes(own.hash, comparable, self._client, log)
+        hashes = {node.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
+        corrupt = find_corrupt(hashes, len(members) + 1)
+        for member_id in corrupt:
+            self._raise_alarm(member_id)
+            ids = {"peer-ids": hex_id(member_id), "peer-hash": hashes.get(member_id)}
+            log.error("Detected compaction hash mismatch", {**leader, **ids})
+        counts = {"number-of-peers-checked": len(comparable), "revision": revision}
+        if corrupt:
+            return True
+        if len(comparable) < len(members):
+            log.warn("skipped revision in compaction hash check; was not able to check all peers", counts)
+            return False
+        log.info("successfully checked hash on whole cluster", counts)
+        self._checked_revision = max(self._checked_revision, revision)
+        return True
+
+
+def _differ(own: HashKvResult, peer: PeerHash) -> bool:
+    """Return whether two members that should have the same hash have different ones."""
+    return own.is_comparable and peer.compact_revision == own.compact_revision and peer.hash != own.hash

@@ -1,0 +1,231 @@
+"""Runs Defragment: replaces the database by a copy without free pages (``storage/mvcc/defragment.py``).
+
+Clients are served meanwhile, unlike in etcd. The copy needs as much disk space as the data. Source: etcd
+``storage/backend/backend.go`` (defrag).
+"""
+
+import asyncio
+import os
+import shutil
+import tempfile
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, final
+
+from kvorum.base import limits
+from kvorum.base.golang import human_bytes
+from kvorum.errors import ERR_STOPPED, UNKNOWN, EtcdError
+from kvorum.runtime import failpoint
+from kvorum.runtime.timers import Timers, pause
+from kvorum.server.maintenance.job_share import JobShare
+from kvorum.storage.mvcc.backend import Backend, BackendError
+from kvorum.storage.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
+from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot import process
+from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
+from kvorum.storage.snapshot.room import room_for_copy
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.metrics import Histogram, histogram
+
+_MAX_ROUNDS: Final = 20
+"""How often to write the changes to the copy before the last ones are written at once."""
+_TURN_SECONDS: Final = 0.001
+"""How long the loop runs at least between two shares of the thread."""
+
+
+def database_sizes(backend: Backend) -> dict[str, object]:
+    """Return the sizes of a database as fields of a log line."""
+    size, in_use = backend.size, backend.size_in_use
+    return {
+        "current-db-size-bytes": size,
+        "current-db-size": human_bytes(size),
+        "current-db-size-in-use-bytes": in_use,
+        "current-db-size-in-use": human_bytes(in_use),
+    }
+
+
+async def _write(
+    copy: DatabaseCopy, changes: list[Change], thread: ThreadPoolExecutor, share: JobShare
+) -> None:
+    """Write changes to the copy in its thread.
+
+    Beside a busy loop, the thread waits for the interpreter's lock at each record, and clients write faster
+    than it copies. So for many changes, the loop stands still for the thread's share of the time.
+    """
+    ended = threading.Event()
+
+    def write() -> None:
+        try:
+            copy.write(changes)
+        finally:
+            ended.set()
+
+    writing = asyncio.get_running_loop().run_in_executor(thread, write)
+    while len(changes) >= AT_ONCE and not writing.done() and not ended.wait(share.seconds()):
+        share.end_slice()
+        await asyncio.wait([writing], timeout=_TURN_SECONDS)
+    share.end_slice()
+    await writing
+
+
+@final
+class Defragmenter:
+    """Defragments one member's database. Calls that arrive during a run share its result.
+
+    Args:
+        run_or_stop_member: runs a part of the member's work, and stops the member if that fails.
+        is_stopped: returns whether the store is about to be closed.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        timers: Timers,
+        run_or_stop_member: Callable[[Callable[[], None]], None],
+        is_stopped: Callable[[], bool],
+        log: Logger,
+    ) -> None:
+        self._store: Final = store
+        self._timers: Final = timers
+        self._run_or_stop_member: Final = run_or_stop_member
+        self._is_stopped: Final = is_stopped
+        self._log: Final = log
+        self._running: asyncio.Task[EtcdError | None] | None = None
+        self.on_change: Callable[[bool], None] | None = None
+        """Called with True before the work begins, and with False when it has ended."""
+        self.seconds: Final[Histogram] = histogram("etcd_disk_backend_defrag_duration_seconds")
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the database is being defragmented."""
+        return self._running is not None
+
+    async def run(self) -> None:
+        """Return when the database is defragmented.
+
+        Raises:
+            EtcdError: ERR_STOPPED, or UNKNOWN if the disk is full or fails. The old database is still used.
+        """
+        if self._running is None:
+            self._running = asyncio.get_running_loop().create_task(self._report())
+            self._running.add_done_callback(self._ended)
+        error = await asyncio.shield(self._running)
+        if error is not None:
+            raise error
+
+    async def stop(self) -> None:
+        """Cancel a running defragmentation, and wait until its thread and its files are gone."""
+        if self._running is not None:
+            self._running.cancel()
+            await asyncio.wait([self._running])
+
+    def _ended(self, _task: asyncio.Task[EtcdError | None]) -> None:
+        self._running = None
+        if self.on_change is not None:
+            self.on_change(False)
+
+    async def _report(self) -> EtcdError | None:
+        """Defragment and log it. Returns the error for the clients, or None."""
+        if self.on_change is not None:
+            self.on_change(True)
+            await pause(self._timers, limits.HASH_POLL_SECONDS)  # clients learn of it before the work begins
+        backend, started = self._store.backend, self._timers.time()
+        before = backend.size
+        self._log.info("defragmenting", {"path": backend.path, **database_sizes(backend)})
+        try:
+            await self._defragment()
+        except EtcdError as error:
+            return error
+        except ReplacedError:  # the new contents came from another member, in a new file
+            return None
+        except (BackendError, OSError) as error:
+            self._log.warn("failed to defragment", error=error)
+            return EtcdError(UNKNOWN, str(error))
+        took = self._timers.time() - started
+        self.seconds.observe(took)
+        sizes = {"current-db-size-bytes-diff": backend.size - before, **database_sizes(backend)}
+        self._log.info(
+            "finished defragmenting directory", {"path": backend.path, **sizes}, took=f"{took:.3f}s"
+        )
+        return None
+
+    async def _defragment(self) -> None:
+        store = self._store
+        while store.compacting or store.must_wait() or store.backend.restarted_readers:
+            self._check_running()
+            await pause(self._timers, limits.HASH_POLL_SECONDS)
+        self._check_running()
+        with room_for_copy(os.path.dirname(store.backend.path), store.backend.size_in_use):
+            await self._replace_by_copy()
+
+    async def _replace_by_copy(self) -> None:
+        store = self._store
+        directory = tempfile.mkdtemp(prefix=TEMPORARY_PREFIX, dir=os.path.dirname(store.backend.path))
+        thread = ThreadPoolExecutor(1, "kvorum-defragment")
+        self._run_or_stop_member(store.commit)
+        work = Defragmentation(store)
+        try:
+            await self._copy(work, os.path.join(directory, "db"), thread)
+        finally:
+            work.close()
+            await asyncio.get_running_loop().run_in_executor(thread, shutil.rmtree, directory, True)
+            thread.shutdown(wait=False)
+
+    async def _copy(self, work: Defragmentation, path: str, thread: ThreadPoolExecutor) -> None:
+        backend, loop = self._store.backend, asyncio.get_running_loop()
+        if failpoint.enabled:
+            failpoint.hit_or_fail("defragOpenFileError")
+            failpoint.hit("defragBeforeCopy")
+            failpoint.hit_or_fail("defragdbFail")
+        numbers = (backend.map_bytes, *FileIdentity.of(backend.path))
+        done = await process.run(
+            "kvorum.storage.snapshot.compact_copy", [backend.path, *map(str, numbers), path]
+        )
+        work.check_not_replaced()
+        if done.code:
+            raise OSError(done.error)
+        copy = await loop.run_in_executor(thread, DatabaseCopy, path, backend, work.last_revision)
+        taken: list[Change] = []
+        try:
+            for number in range(_MAX_ROUNDS):
+                if number:
+                    await loop.run_in_executor(thread, copy.resume)
+                    await loop.run_in_executor(thread, copy.write, taken)
+                await self._write_changes(work, copy, thread)
+                await loop.run_in_executor(thread, copy.commit)
+                await loop.run_in_executor(thread, copy.suspend)
+                await self._until_unpaused()
+                taken = work.take()
+                if not work.waiting:
+                    break
+            self._run_or_stop_member(self._store.commit)
+            work.complete(copy, taken)
+            self._run_or_stop_member(lambda: work.replace(copy))
+        finally:
+            await loop.run_in_executor(thread, copy.backend.abandon)
+
+    async def _write_changes(
+        self, work: Defragmentation, copy: DatabaseCopy, thread: ThreadPoolExecutor
+    ) -> None:
+        """Write changes to the copy, until one trip to the thread has had all of them."""
+        share = JobShare(self._timers.time)
+        while True:
+            await self._until_unpaused()
+            changes = [change for _ in share.steps() for change in work.take()]
+            is_last = not work.waiting
+            await _write(copy, changes, thread, share)
+            if is_last:
+                return
+
+    async def _until_unpaused(self) -> None:
+        """Wait until no log entry is partly applied. Raises ERR_STOPPED."""
+        self._check_running()
+        while self._store.must_wait():
+            await pause(self._timers, limits.HASH_POLL_SECONDS)
+            self._check_running()
+
+    def _check_running(self) -> None:
+        if self._is_stopped():
+            raise ERR_STOPPED

@@ -1,0 +1,262 @@
+"""Linearizable reads: each waits until a quorum has confirmed that this member's state is up to date.
+
+Reads that arrive together form one batch. One ReadIndex request to Raft returns the index that the batch must
+wait for (thesis §6.4). Once that index is applied, the reads run in the order they arrived. If Raft does not
+confirm a batch, it is requested again, and finally it fails with a timeout. Source: etcd
+``server/etcdserver/v3_server.go`` (linearizableReadLoop).
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, final
+
+from kvorum import errors
+from kvorum.base.limits import MAX_QUEUED_REQUEST_BYTES
+from kvorum.cluster.request_ids import RequestIdGenerator
+from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED, call_back, log_callback_failure
+from kvorum.telemetry.logging import Logger
+
+READ_INDEX_RETRY_SECONDS: Final = 0.5
+"""ReadIndex is requested again after this time without an answer (etcd ``readIndexRetryTime``)."""
+
+_CALL_BYTES: Final = 2048
+"""Memory of a waiting call, beside its request."""
+
+READS_PER_ROUND: Final = 1024
+"""Reads that one round of the Ready loop answers, 10 µs each. Without a leader, 100,000 of them may wait."""
+
+_SECONDS_PER_ROUND: Final = 0.015
+"""Time after which further reads wait for the next round. A read of a large value takes 2 ms."""
+
+_READS_AT_ONCE: Final = 8
+"""Reads between two checks of the time."""
+
+Read = Callable[[errors.EtcdError | None], None]
+
+
+def _run(work: Callable[[], None]) -> None:
+    work()
+
+
+@final
+class HealthCheck:
+    """A read that does not wait for entries that take long to apply."""
+
+    __slots__ = ("_done",)
+
+    def __init__(self, done: Read) -> None:
+        self._done: Final = done
+
+    def __call__(self, error: errors.EtcdError | None) -> None:
+        """Report the result."""
+        self._done(error)
+
+
+@final
+class _Batch:
+    __slots__ = ("asked_at", "contexts", "deadline", "index", "reads", "size")
+
+    def __init__(self, reads: list[Read], size: int, now: float, deadline: float) -> None:
+        self.reads = reads
+        self.size: Final = size
+        self.contexts: Final[list[bytes]] = []
+        """One for each request. The batch's deadline limits their number."""
+        self.asked_at = now
+        self.deadline = deadline
+        self.index = -1
+
+
+@final
+class LinearizableReads:
+    """Reads that wait for confirmation: the queue, and at most one batch that Raft was asked to confirm.
+
+    Invariant: at most one batch is requested and not confirmed, as in etcd. Later reads wait for the next
+    batch. The index of the requested batch may be too low for them, because another write may have been
+    acknowledged since that request.
+    """
+
+    __slots__ = (
+        "_asked",
+        "_clock",
+        "_confirmed",
+        "_failed",
+        "_ids",
+        "_log",
+        "_schedule_round",
+        "_searched",
+        "_timeout_seconds",
+        "_waiting",
+        "_waiting_bytes",
+        "bytes",
+        "failed_total",
+        "run_batch",
+        "slow_total",
+    )
+
+    def __init__(
+        self,
+        ids: RequestIdGenerator,
+        schedule_round: Callable[[], None],
+        log: Logger,
+        clock: Callable[[], float],
+        timeout_seconds: float,
+    ) -> None:
+        self._log: Final = log
+        self._clock: Final = clock
+        self._ids: Final = ids
+        self._schedule_round: Final = schedule_round
+        self._timeout_seconds: Final = timeout_seconds
+        self._waiting: list[Read] = []
+        self._waiting_bytes = 0
+        self.bytes = 0
+        """The memory of all reads here."""
+        self._asked: _Batch | None = None
+        self._confirmed: Final[deque[_Batch]] = deque()
+        self._searched = 0
+        """The number of batches at the start of ``_confirmed`` whose health checks have run."""
+        self._failed: Final[deque[tuple[Read, errors.EtcdError]]] = deque()
+        self.failed_total = 0
+        self.slow_total = 0
+        self.run_batch: Callable[[Callable[[], None]], None] = _run
+        """Runs the reads of a round. It may measure them."""
+
+    def wait(self, read: Read, request_bytes: int = 0) -> None:
+        """Call ``read(None)`` once the store is up to date with this moment, or ``read(error)``.
+
+        If ``read(None)`` raises, it is called again with an error, so that the request gets an answer. If too
+        many reads wait already, ``read(error)`` is called at once.
+        """
+        size = request_bytes + _CALL_BYTES
+        if self.bytes + size > MAX_QUEUED_REQUEST_BYTES:
+            self._fail([read], errors.ERR_REQUEST_TOO_MANY_REQUESTS())
+            return
+        self.bytes += size
+        self._waiting_bytes += size
+        self._waiting.append(read)
+        if len(self._waiting) == 1:
+            self._schedule_round()
+
+    def next_request(self, now: float) -> bytes | None:
+        """Return the context of the ReadIndex request that is due, or None; ``now`` is the loop's time.
+
+        A repeated request has a new context. Leaders of etcd up to 3.6 match heartbeat responses to requests
+        by the context. An old response would confirm the repeat, and all newer reads that wait before it
+        (etcd issue 20418).
+        """
+        asked = self._asked
+        if asked is not None:
+            if now - asked.asked_at < READ_INDEX_RETRY_SECONDS:
+                return None
+            asked.asked_at = now
+            self.slow_total += 1
+        elif self._waiting:
+            asked = self._asked = _Batch(self._waiting, self._waiting_bytes, now, now + self._timeout_seconds)
+            self._waiting, self._waiting_bytes = [], 0
+        else:
+            return None
+        asked.contexts.append(self._ids.next().to_bytes(8, "big"))
+        return asked.contexts[-1]
+
+    def confirmed(self, context: bytes, index: int) -> None:
+        """Record Raft's answer: the batch of ``context`` may run once ``index`` is applied.
+
+        Answers to earlier batches are ignored.
+        """
+        asked = self._asked
+        if asked is None or context not in asked.contexts:
+            return
+        asked.index = index
+        self._asked = None
+        self._confirmed.append(asked)
+        if self._waiting:
+            self._schedule_round()
+
+    def run(self, applied_index: int) -> None:
+        """Run the reads whose index has been applied, and answer failed ones, some in each round."""
+        self._answer_failed()
+        if self._confirmed and self._confirmed[0].index <= applied_index:
+            self.run_batch(partial(self._run_confirmed, applied_index))
+
+    def _run_confirmed(self, applied_index: int) -> None:
+        confirmed, left = self._confirmed, READS_PER_ROUND
+        end = self._clock() + _SECONDS_PER_ROUND
+        while confirmed and confirmed[0].index <= applied_index:
+            if left <= 0 or self._clock() > end:
+                self._schedule_round()
+                return
+            batch = confirmed[0]
+            reads = batch.reads[:_READS_AT_ONCE]
+            del batch.reads[:_READS_AT_ONCE]
+            left -= len(reads)
+            if not batch.reads:
+                confirmed.popleft()
+                self._searched = max(0, self._searched - 1)
+                self.bytes -= batch.size
+            self._succeed(reads)
+
+    def run_health_checks(self, committed: int) -> None:
+        """Run the confirmed health checks, because the entries before them take long to apply.
+
+        A member that does not have these entries yet is not healthy. ``committed`` is the last that it has.
+        """
+        confirmed = self._confirmed
+        while self._searched < len(confirmed) and (batch := confirmed[self._searched]).index <= committed:
+            checks = [read for read in batch.reads if isinstance(read, HealthCheck)]
+            batch.reads = [read for read in batch.reads if not isinstance(read, HealthCheck)]
+            if batch.reads:
+                self._searched += 1
+            else:
+                del confirmed[self._searched]
+                self.bytes -= batch.size
+            self._succeed(checks)
+
+    def _succeed(self, reads: Sequence[Read]) -> None:
+        for read in reads:
+            try:
+                read(None)
+            except Exception as error:
+                log_callback_failure(self._log, error)
+                call_back(self._log, read, ERR_CALLBACK_FAILED())
+
+    def leader_changed(self) -> None:
+        """Fail the requested batch with an error that clients retry: the leader it was sent to is gone."""
+        asked, self._asked = self._asked, None
+        if asked is not None:
+            self._fail_batch(asked, errors.ERR_LEADER_CHANGED())
+
+    def expire(self, now: float) -> None:
+        """Answer "request timed out" to a batch past its deadline; called on every tick."""
+        asked = self._asked
+        if asked is not None and asked.deadline <= now:
+            self._asked = None
+            self._fail_batch(asked, errors.ERR_TIMEOUT())
+
+    def fail_all(self, error: errors.EtcdError) -> None:
+        """Answer ``error`` to every waiting read, because the member stops."""
+        batches = [*self._confirmed, *([self._asked] if self._asked is not None else [])]
+        self._confirmed.clear()
+        self._asked = None
+        waiting, self._waiting = self._waiting, []
+        waiting += [read for read, _ in self._failed]
+        self._failed.clear()
+        self.bytes = self._waiting_bytes = self._searched = 0
+        for reads in (*(batch.reads for batch in batches), waiting):
+            self._fail(reads, error)
+
+    def _fail_batch(self, batch: _Batch, error: errors.EtcdError) -> None:
+        self.bytes -= batch.size
+        self._failed.extend((read, error) for read in batch.reads)
+        self._answer_failed()
+
+    def _answer_failed(self) -> None:
+        for _ in range(min(len(self._failed), READS_PER_ROUND)):
+            read, error = self._failed.popleft()
+            self._fail([read], error)
+        if self._failed:
+            self._schedule_round()
+
+    def _fail(self, reads: list[Read], error: errors.EtcdError) -> None:
+        self.failed_total += len(reads)
+        for read in reads:
+            call_back(self._log, read, error)

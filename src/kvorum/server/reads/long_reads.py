@@ -1,0 +1,346 @@
+"""Reads of many keys, run in short steps so that they don't block the loop.
+
+Clients take turns with the first steps of their reads. Most reads need only that one. A longer read needs a
+slot. Slots are few because each one holds the data read so far. A read that waits for a slot holds no data:
+it starts again from the beginning. A client can only use one slot of a kind, so that it can't block others.
+
+There are two kinds of slots. A read begins in a short one, and leaves it after SHORT_READ_STEPS steps for a
+long one. So a read of some thousand keys never waits until reads of a million keys have ended. Both kinds get
+half of the steps.
+"""
+
+import asyncio
+import sys
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final, Generic, Protocol, TypeVar, final
+
+from kvorum.base import limits
+from kvorum.base.steps import Steps
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, EtcdError
+from kvorum.runtime.timers import Timers
+from kvorum.server.step_pauses import StepPauses
+from kvorum.storage.mvcc.scan import StoreReplacedError
+
+T = TypeVar("T")
+
+_CLIENT_SHARES: Final = 4
+"""A client may use one of this many shares of the room for long requests, because its reads can wait long."""
+
+
+class LongRead(Protocol):
+    """A read that runs in steps of about a millisecond."""
+
+    @property
+    def client(self) -> object:
+        """The client that made the read."""
+
+    @property
+    def request_bytes(self) -> int:
+        """The size of the request, which is kept until the read is answered."""
+
+    def step(self) -> bool:
+        """Run one step. Returns True when the read is answered or cancelled."""
+
+    def restart(self) -> None:
+        """Discard the data read so far; the next step starts from the beginning."""
+
+    def refuse(self, error: EtcdError) -> None:
+        """Answer the read with an error."""
+
+
+_Queues = dict[object, OrderedDict[LongRead, None]]
+"""Waiting reads by client, in the order of the clients' turns. No queue is empty."""
+
+
+def _remove(queues: _Queues, read: LongRead) -> bool:
+    """Remove a read. Returns whether it was there."""
+    queue = queues.get(read.client)
+    if queue is None or read not in queue:
+        return False
+    del queue[read]
+    if not queue:
+        del queues[read.client]
+    return True
+
+
+@final
+class _Awaited(Generic[T]):
+    """A long read whose result a coroutine awaits."""
+
+    request_bytes: Final = 0  # the coroutine may count it, see ``keep``
+
+    def __init__(self, client: object, begin: Callable[[], Steps[T]]) -> None:
+        self.client: Final = client
+        self.value: Final[asyncio.Future[T]] = asyncio.get_running_loop().create_future()
+        self._begin: Final = begin
+        self._steps: Steps[T] | None = None
+
+    def step(self) -> bool:
+        """Run one step. Returns True when the result is set or the read is cancelled."""
+        if not self.value.done():
+            try:
+                if self._steps is None:
+                    self._steps = self._begin()
+                next(self._steps)
+            except StopIteration as end:
+                self.value.set_result(end.value)
+            except StoreReplacedError:
+                self.restart()
+            except EtcdError as error:
+                error.__context__ = None  # its traceback refers to this read
+                self.value.set_exception(error.with_traceback(None))
+            except Exception as error:
+                self.value.set_exception(error)
+        if self.value.done():
+            self.restart()
+        return self.value.done()
+
+    def restart(self) -> None:
+        """Discard the data read so far; the next step starts from the beginning."""
+        steps, self._steps = self._steps, None
+        if steps is not None:
+            steps.close()
+
+    def refuse(self, error: EtcdError) -> None:
+        """Fail the read with an error."""
+        self.restart()
+        if not self.value.done():
+            self.value.set_exception(error)
+
+
+@final
+class _Slots:
+    """Slots of one kind, which take turns, and the reads that wait for them.
+
+    Args:
+        count: the number of slots.
+        max_steps: a read leaves its slot after this many steps.
+        leave: called with such a read.
+    """
+
+    def __init__(self, count: int, max_steps: int, leave: Callable[[LongRead], None]) -> None:
+        self._count: Final = count
+        self._max_steps: Final = max_steps
+        self._leave: Final = leave
+        self._running: Final[dict[object, tuple[LongRead, int]]] = {}
+        """By client: the read in the client's slot, and the number of its steps."""
+        self.waiting: Final[_Queues] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._running)
+
+    def add(self, read: LongRead) -> None:
+        """Give a read a slot, or let it wait for one."""
+        client = read.client
+        if client not in self._running and len(self._running) < self._count:
+            self._running[client] = read, 0
+        else:
+            read.restart()
+            self.waiting.setdefault(client, OrderedDict())[read] = None
+
+    def run(self, step: Callable[[LongRead], bool]) -> None:
+        """Run one step of the read whose turn it is. There must be one."""
+        client = next(iter(self._running))
+        read, steps = self._running.pop(client)
+        if step(read):
+            self._fill()
+        elif steps + 1 < self._max_steps:
+            self._running[client] = read, steps + 1  # behind the others
+        else:
+            self._fill()
+            self._leave(read)
+
+    def _fill(self) -> None:
+        """Give a free slot to the client that has waited longest and has no slot."""
+        client = next((client for client in self.waiting if client not in self._running), None)
+        if client is None:
+            return
+        queue = self.waiting.pop(client)
+        self._running[client] = queue.popitem(last=False)[0], 0
+        if queue:
+            self.waiting[client] = queue
+
+    def clear(self) -> list[LongRead]:
+        """Remove and return all reads."""
+        reads = [read for read, _ in self._running.values()]
+        reads += (read for queue in self.waiting.values() for read in queue)
+        self._running.clear()
+        self.waiting.clear()
+        return reads
+
+
+@final
+class LongReads:
+    """Runs the steps of all long reads.
+
+    Invariant: until ``stop``, a turn is scheduled (``_scheduled``) while any read is queued.
+    """
+
+    def __init__(self, timers: Timers) -> None:
+        self._timers: Final = timers
+        self._first_steps = 0
+        self._long_requests = 0
+        """The size of the long requests of all reads."""
+        self._of_client: Final[dict[object, int]] = {}
+        """The same for each client that has such reads."""
+        self._spent = 0.0
+        """Time used by steps in this loop turn."""
+        self._new: Final[_Queues] = {}
+        """The reads that wait for their first step."""
+        self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never)
+        self._short: Final = _Slots(4 * limits.MAX_LONG_READS, limits.SHORT_READ_STEPS, self._long.add)
+        self._next: tuple[_Slots, _Slots] = self._short, self._long
+        """The slots that get the next step, and those that get it if these are empty."""
+        self._pauses: Final = StepPauses(timers)
+        self._scheduled = False
+        self._stopped = False
+
+    def start(self, read: LongRead) -> None:
+        """Start a read. Its first step runs at once, unless this loop turn has already run many steps.
+
+        A read with a long request is refused if all reads, or those of its client, have too many of them.
+        """
+        if self._stopped:
+            read.refuse(ERR_STOPPED())
+            return
+        try:
+            self._count_read(read)
+        except EtcdError as error:
+            read.refuse(error)
+            return
+        self._schedule()
+        if self._may_begin():
+            self._begin(read)
+        else:
+            self._new.setdefault(read.client, OrderedDict())[read] = None
+
+    def cancel(self, read: LongRead) -> None:
+        """Drop a read that waits for its turn. One that has a slot ends at its next step."""
+        if any(_remove(queues, read) for queues in (self._new, self._short.waiting, self._long.waiting)):
+            self._forget_read(read)
+
+    def _count_read(self, read: LongRead) -> None:
+        """Count a read's request. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
+        if read.request_bytes > limits.SHORT_REQUEST_BYTES:
+            held = self._of_client.get(read.client, 0)
+            if held and held + read.request_bytes > limits.MAX_QUEUED_REQUEST_BYTES // _CLIENT_SHARES:
+                raise ERR_REQUEST_TOO_MANY_REQUESTS
+            self._count(read.request_bytes)
+            self._of_client[read.client] = held + read.request_bytes
+
+    def _forget_read(self, read: LongRead) -> None:
+        if read.request_bytes > limits.SHORT_REQUEST_BYTES:
+            self._forget(read.request_bytes)
+            held = self._of_client.pop(read.client) - read.request_bytes
+            if held:
+                self._of_client[read.client] = held
+
+    def _count(self, request_bytes: int) -> None:
+        """Count a request that is kept. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
+        if request_bytes > limits.SHORT_REQUEST_BYTES:
+            if self._long_requests + request_bytes > limits.MAX_QUEUED_REQUEST_BYTES:
+                raise ERR_REQUEST_TOO_MANY_REQUESTS
+            self._long_requests += request_bytes
+
+    def _forget(self, request_bytes: int) -> None:
+        if request_bytes > limits.SHORT_REQUEST_BYTES:
+            self._long_requests -= request_bytes
+
+    @contextmanager
+    def keep(self, request_bytes: int) -> Iterator[None]:
+        """Count a request that a coroutine keeps while the ``with`` block runs.
+
+        Raises:
+            EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS.
+        """
+        self._count(request_bytes)
+        try:
+            yield
+        finally:
+            self._forget(request_bytes)
+
+    async def finish(self, client: object, begin: Callable[[], Steps[T]]) -> T:
+        """Run the steps that ``begin`` returns, and return their result. ``begin`` may be called again.
+
+        Raises:
+            EtcdError: ERR_STOPPED; and any error that the steps raise.
+        """
+        read = _Awaited(client, begin)
+        self.start(read)
+        try:
+            return await read.value
+        except asyncio.CancelledError:
+            self.cancel(read)
+            raise
+        finally:
+            del read  # a cycle: an error's traceback refers to this frame
+
+    def stop(self) -> None:
+        """Fail all reads with "server stopped", because the store is about to be closed."""
+        self._stopped = True
+        new = [read for queue in self._new.values() for read in queue]
+        for read in (*new, *self._short.clear(), *self._long.clear()):
+            read.refuse(ERR_STOPPED())
+        self._new.clear()
+
+    def _schedule(self) -> None:
+        if not self._scheduled:
+            self._scheduled = True
+            self._timers.call_later(0, self._turn)
+
+    def _turn(self) -> None:
+        """Run the steps of one loop turn."""
+        self._scheduled = False
+        self._first_steps = 0
+        self._spent = 0.0
+        while self._new and self._may_begin():
+            self._begin(self._take_new())
+        if (self._short or self._long) and self._pauses.is_over():
+            self._run_slots()
+            self._pauses.begin()
+        if self._new or self._short or self._long:
+            self._schedule()
+
+    def _take_new(self) -> LongRead:
+        """Remove and return the next read that has not begun."""
+        client = next(iter(self._new))
+        queue = self._new.pop(client)
+        read = queue.popitem(last=False)[0]
+        if queue:
+            self._new[client] = queue  # behind the other clients
+        return read
+
+    def _run_slots(self) -> None:
+        """Run the next steps of the long reads."""
+        for _ in range(limits.READ_STEPS_PER_TURN):
+            first, second = self._next
+            if not (first or second):
+                break
+            self._next = second, first
+            (first or second).run(self._step)
+            if self._spent >= limits.READ_SECONDS_PER_TURN:
+                break
+
+    def _may_begin(self) -> bool:
+        return (
+            self._first_steps < limits.READS_STARTED_PER_TURN and self._spent < limits.READ_SECONDS_PER_TURN
+        )
+
+    def _step(self, read: LongRead) -> bool:
+        began = self._timers.time()
+        done = read.step()
+        if done:
+            self._forget_read(read)
+        self._spent += self._timers.time() - began
+        return done
+
+    def _begin(self, read: LongRead) -> None:
+        self._first_steps += 1
+        if not self._step(read):
+            self._short.add(read)
+
+
+def _never(_read: LongRead) -> None:
+    raise AssertionError("a read in a long slot keeps it until its end")

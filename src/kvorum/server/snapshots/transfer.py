@@ -1,0 +1,546 @@
+"""Snapshots between members: exporting the database to a file, and importing a received one.
+
+Sending: the database is committed, and another process copies it into an unnamed bbolt file
+(``storage/snapshot/export_bbolt.py``), so that a crash leaves nothing behind. The copy may be slightly newer
+than requested. The message therefore carries the index, term and configuration that the process found. It
+also carries the v2 tree, or only the members in it, for a receiver without the v2 API.
+
+Receiving: the data is written to a file. Another process checks it and converts it to a database
+(``storage/snapshot/import_bbolt.py``). A thread then builds the index, the leases and the v2 tree. Only then
+does Raft get the message, so installing the database takes only a moment (``storage/mvcc/install.py``).
+``storage/snapshot/pending_install.py`` describes what a crash leaves behind.
+
+Source: etcd ``server/etcdserver/snapshot_merge.go``, ``api/snap/db.go``, ``server.go`` (applySnapshot).
+"""
+
+import asyncio
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from io import FileIO
+from typing import IO, Final, TypeVar, final
+
+from kvorum.base import limits
+from kvorum.base.golang import human_bytes
+from kvorum.raft.types import Message, Snapshot, SnapshotMetadata
+from kvorum.runtime import failpoint
+from kvorum.runtime.system.file_sync import sync_path
+from kvorum.server.checks.table_check import check_tables
+from kvorum.server.snapshots.local import LoadedState
+from kvorum.storage.mvcc.backend import BackendError, lock_path
+from kvorum.storage.mvcc.install import PreparedStore, prepare
+from kvorum.storage.mvcc.lmdb_files import FileIdentity
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot import process
+from kvorum.storage.snapshot.child import DATABASE_REPLACED
+from kvorum.storage.snapshot.export_bbolt import ExportResult
+from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, received_path
+from kvorum.storage.snapshot.room import room_for_copy
+from kvorum.storage.snapshot.snap_file import encode_snap_file
+from kvorum.storage.v2.store import LoadedTree
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.metrics import Metrics, histogram
+
+T = TypeVar("T")
+
+_POLL_SECONDS: Final = 0.01
+_POLLS: Final = 6000
+"""How often to check whether the store can be committed; together one minute."""
+_MORE_BYTES_PER_RECORD: Final = 12
+"""How much larger a record is in bbolt than in LMDB. For the smallest records, that is a third."""
+_READER_ATTEMPTS: Final = 4
+"""Two defragmentations and a leader's snapshot may replace the database while a program starts to read it."""
+
+
+class TransferError(ValueError):
+    """A snapshot cannot be sent or received; the message has one line."""
+
+
+async def commit_applied(store: Store) -> None:
+    """Commit everything applied so far, so that another process can read it.
+
+    Raises:
+        TransferError: a log entry is partly applied, and that takes too long.
+        BackendError: the database failed.
+    """
+    for _ in range(_POLLS):
+        if not store.must_wait():
+            if store.dirty:
+                store.commit()
+            return
+        await asyncio.sleep(_POLL_SECONDS)
+    raise TransferError("a log entry with very many keys is being applied")
+
+
+async def _run_reader(
+    store: Store, module: str, arguments: Sequence[str], files: Sequence[int] = ()
+) -> process.ProcessResult:
+    """Run a program that reads everything applied so far. Run it again if the database is replaced first.
+
+    After its ``arguments``, the program gets the database's path, map size and identity, and then ``files``.
+    """
+    backend, reader = store.backend, object()
+    try:
+        for _ in range(_READER_ATTEMPTS):
+            await commit_applied(store)
+            numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
+            done = await process.run(module, [*arguments, backend.path, *map(str, numbers)], files)
+            if done.code != DATABASE_REPLACED:
+                break
+            backend.restarted_readers.add(reader)
+    finally:
+        backend.restarted_readers.discard(reader)
+    return done
+
+
+@final
+class ExportedSnapshot:
+    """A snapshot to send: Raft's part, and a file with the database. Always call ``close``."""
+
+    def __init__(self, snapshot: Snapshot, size: int, file: IO[bytes], closed: Callable[[], None]) -> None:
+        self.snapshot: Final = snapshot
+        self.size: Final = size
+        self._file: Final = file
+        self._closed: Final = [closed]
+        self._open = True
+
+    def when_closed(self, callback: Callable[[], None]) -> None:
+        """Call ``callback`` when the snapshot is closed."""
+        self._closed.append(callback)
+
+    async def pieces(self) -> AsyncIterator[bytes]:
+        """Yield the database in pieces."""
+        handle = self._file.fileno()
+        ahead = 0
+        for at in range(0, self.size, limits.SNAPSHOT_PIECE_BYTES):
+            if at >= ahead:
+                ahead = at + limits.SNAPSHOT_READ_AHEAD_BYTES
+                if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
+                    os.posix_fadvise(handle, ahead, limits.SNAPSHOT_READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
+            yield os.pread(handle, min(limits.SNAPSHOT_PIECE_BYTES, self.size - at), at)
+
+    def close(self) -> None:
+        """Close the file; later calls do nothing."""
+        if self._open:
+            self._open = False
+            for callback in self._closed:
+                callback()
+            # Freeing the blocks of a large file takes a while.
+            asyncio.get_running_loop().run_in_executor(None, self._file.close)
+
+
+@final
+class _Receivers:
+    """The snapshots for the members, or those for clients. Each group is exported one at a time."""
+
+    def __init__(self) -> None:
+        self.turn: Final = asyncio.Lock()
+        self.outgoing = 0
+
+
+@final
+class SnapshotSource:
+    """Exports snapshots of the store.
+
+    Members and clients have separate limits, so that downloads never keep a member from catching up.
+
+    Args:
+        directory: where the files are created; needs space for another copy of the database.
+    """
+
+    def __init__(self, store: Store, directory: str) -> None:
+        self._store: Final = store
+        self._directory: Final = directory
+        self._members: Final = _Receivers()
+        self._clients: Final = _Receivers()
+        self._seconds: Final = histogram("etcd_disk_backend_snapshot_duration_seconds")
+        self._held_until = 0.0
+
+    def bind(self, metrics: Metrics) -> None:
+        """Connect the metric to its source."""
+        metrics.bind("etcd_disk_backend_snapshot_duration_seconds", self._seconds)
+
+    def in_flight(self) -> bool:
+        """Return whether a member is receiving a snapshot, or received one recently and may still lag."""
+        return self._members.outgoing > 0 or asyncio.get_running_loop().time() < self._held_until
+
+    @property
+    def is_full(self) -> bool:
+        """Whether ``open`` would refuse another snapshot."""
+        return self._clients.outgoing >= limits.MAX_OUTGOING_SNAPSHOTS
+
+    async def open_for_member(self, *, v2_keys: bool = True) -> ExportedSnapshot:
+        """Export a snapshot with the v2 tree, for a member that will also need the log after it.
+
+        Without ``v2_keys``, the tree has only the cluster's members.
+
+        Raises: as ``open``.
+        """
+        snapshot = await self._open(self._members, "json" if v2_keys else "members")
+        snapshot.when_closed(self._member_served)
+        return snapshot
+
+    def _member_served(self) -> None:
+        self._held_until = asyncio.get_running_loop().time() + limits.SNAPSHOT_RELEASE_DELAY_SECONDS
+
+    async def open(self) -> ExportedSnapshot:
+        """Export a snapshot of everything applied so far, or of a slightly later state.
+
+        It is for a client, which gets only the database. So it has no v2 tree.
+
+        Raises:
+            OSError: the disk or the export process failed, or there is no space for a copy.
+            TransferError: too many snapshots are being sent.
+            BackendError: the database failed.
+        """
+        return await self._open(self._clients, "none")
+
+    async def _open(self, receivers: _Receivers, v2_form: str) -> ExportedSnapshot:
+        if receivers.outgoing >= limits.MAX_OUTGOING_SNAPSHOTS:
+            raise TransferError("too many snapshots are being sent")
+        receivers.outgoing += 1
+        started = asyncio.get_running_loop().time()
+        try:
+            async with receivers.turn:
+                with room_for_copy(self._directory, self._export_bytes()):
+                    file, exported, v2 = await self._export_to_file(v2_form)
+        except BaseException:
+            receivers.outgoing -= 1
+            raise
+        position = exported.position
+        metadata = SnapshotMetadata(position.conf_state, position.index, position.term)
+        return ExportedSnapshot(
+            Snapshot(v2, metadata), exported.size, file, lambda: self._sent(receivers, started)
+        )
+
+    def _export_bytes(self) -> int:
+        """Estimate the size of an export."""
+        backend = self._store.backend
+        return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
+
+    async def _export_to_file(self, v2_form: str) -> tuple[IO[bytes], ExportResult, bytes]:
+        # The file has no name. Where that is not supported, it is deleted right after its creation.
+        file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
+        try:
+            return file, *await self._export(v2_form, file)
+        except (Exception, asyncio.CancelledError):
+            # The system takes up to a second to free a gigabyte.
+            asyncio.get_running_loop().run_in_executor(None, file.close)
+            raise
+
+    def _sent(self, receivers: _Receivers, started: float) -> None:
+        receivers.outgoing -= 1
+        self._seconds.observe(asyncio.get_running_loop().time() - started)
+
+    async def v2_tree(self) -> tuple[int, bytes]:
+        """Return a log index, and the records of the v2 tree at that index. Raises: as ``open``."""
+        async with self._members.turn:
+            exported, v2 = await self._export("records")
+        return exported.position.index, v2
+
+    async def _export(self, v2_form: str, file: IO[bytes] | None = None) -> tuple[ExportResult, bytes]:
+        """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.V2_FORMS``)."""
+        files = [] if file is None else [file.fileno()]
+        done = await _run_reader(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)
+        if done.code:
+            raise OSError(f"cannot export the database: {done.error}")
+        exported, v2 = ExportResult.from_line(done.first_line), done.rest
+        if len(v2) != exported.v2_bytes:
+            raise OSError("cannot export the database: the output of the process is incomplete")
+        return exported, v2
+
+
+@final
+class SnapshotSink:
+    """Receives databases from other members, and installs them in place of the store's database.
+
+    Args:
+        directory: the snap directory.
+        open_aside: opens another database with the store's options; called in a thread.
+        minimum_ttl: shorter TTLs of leases are raised to this, in seconds.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        directory: str,
+        open_aside: Callable[[str], Store],
+        log: Logger,
+        *,
+        minimum_ttl: int,
+    ) -> None:
+        self._store: Final = store
+        self._directory: Final = directory
+        self._open_aside: Final = open_aside
+        self._minimum_ttl: Final = minimum_ttl
+        self._log: Final = log
+        self._thread: Final = ThreadPoolExecutor(1, "kvorum-transfer")
+        self._turn: Final = asyncio.Lock()
+        self._receiving: Final[set[int]] = set()
+        self._prepared: Final[dict[int, _ReceivedStore]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._closed = False
+        self._save_seconds: Final = histogram("etcd_snap_db_save_total_duration_seconds")
+        self._sync_seconds: Final = histogram("etcd_snap_db_fsync_duration_seconds")
+
+    def bind(self, metrics: Metrics) -> None:
+        """Connect the metrics to their sources. Saving a database includes checking and preparing it."""
+        metrics.bind("etcd_snap_db_save_total_duration_seconds", self._save_seconds)
+        metrics.bind("etcd_snap_db_fsync_duration_seconds", self._sync_seconds)
+
+    async def receive(self, message: Message, pieces: AsyncIterator[bytes], *, keep_v2: bool = False) -> bool:
+        """Store, check and prepare the database that comes with a MsgSnap, so that it can be installed.
+
+        With ``keep_v2`` it gets the v2 tree of the store, unless that of the message is newer: the sender has
+        no complete one.
+
+        Returns False if a database of the same index is ready already; then the new data is read and
+        discarded.
+
+        Raises:
+            TransferError: the database is invalid, or one of the same index is being received, or too many
+                wait to be installed.
+            OSError: the disk failed, or the data was incomplete. After an error, no files remain.
+        """
+        index = message.snapshot.metadata.index
+        self._drop_stale()
+        if index in self._receiving:
+            raise TransferError(f"a snapshot at index {index} is being received already")
+        if index in self._prepared:
+            async for _ in pieces:
+                pass
+            return False
+        if len(self._prepared) + len(self._receiving) >= limits.MAX_PREPARED_SNAPSHOTS:
+            raise TransferError("too many received snapshots wait to be installed")
+        self._receiving.add(index)
+        started = asyncio.get_running_loop().time()
+        try:
+            self._prepared[index] = await self._receive(message.snapshot, pieces, keep_v2)
+        finally:
+            self._receiving.discard(index)
+        self._save_seconds.observe(asyncio.get_running_loop().time() - started)
+        if self._timer is not None:
+            self._timer.cancel()
+        self._schedule_cleanup()
+        return True
+
+    def has(self, index: int) -> bool:
+        """Return whether a database is ready to be installed for the snapshot at ``index``."""
+        return index in self._prepared
+
+    def discard(self, index: int) -> None:
+        """Delete the database received for the snapshot at ``index``, because it will not be installed."""
+        prepared = self._prepared.pop(index, None)
+        if prepared is not None:
+            asyncio.get_running_loop().run_in_executor(self._thread, self._remove, prepared)
+
+    def install(self, index: int) -> LoadedState:
+        """Replace the store's contents by the database received for the snapshot at ``index``.
+
+        Returns the leases and the v2 tree of that database. The caller exchanges them for the old ones in
+        this turn of the event loop. They are removed afterwards.
+
+        Raises:
+            BackendError: the disk failed, or there is no such database.
+        """
+        received = self._prepared.pop(index, None)
+        if received is None:
+            # Databases are prepared before Raft gets the message, so this is a duplicate or unknown snapshot.
+            raise BackendError(f"no database was received for the snapshot at index {index}")
+        self._store.install(received.database)
+        loop = asyncio.get_running_loop()
+        loop.run_in_executor(self._thread, received.database.dispose)
+        loop.call_soon(self._clear, received.loaded)
+        self._drop_stale()
+        return received.loaded
+
+    def _clear(self, loaded: LoadedState) -> None:
+        if not self._closed:
+            asyncio.get_running_loop().run_in_executor(self._thread, loaded.clear_gradually)
+
+    def _schedule_cleanup(self) -> None:
+        """Schedule a check for databases that Raft did not need; it may ignore a snapshot."""
+        if self._prepared and not self._closed:
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_later(limits.PREPARED_SNAPSHOT_CHECK_SECONDS, self._clean_up)
+
+    def _clean_up(self) -> None:
+        self._drop_stale()
+        self._schedule_cleanup()
+
+    def _drop_stale(self) -> None:
+        """Discard the databases that are not newer than the store."""
+        for index in [index for index in self._prepared if index <= self._store.consistent_index]:
+            self.discard(index)
+
+    def _remove(self, received: "_ReceivedStore") -> None:
+        received.database.dispose()
+        received.loaded.clear_gradually()
+        _remove(received.database.path, lock_path(received.database.path))
+
+    def close(self) -> None:
+        """Release all resources. The next start deletes databases that were not installed."""
+        self._closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        for prepared in self._prepared.values():
+            prepared.database.store.backend.abandon()
+        self._prepared.clear()
+        self._thread.shutdown(wait=False, cancel_futures=True)
+
+    # --- one snapshot ---------------------------------------------------------------------------------------
+
+    async def _receive(
+        self, snapshot: Snapshot, pieces: AsyncIterator[bytes], keep_v2: bool
+    ) -> "_ReceivedStore":
+        directory = await self._in_thread(tempfile.mkdtemp, "", TEMPORARY_PREFIX, self._directory)
+        source, message, target = (os.path.join(directory, name) for name in ("db", "message", "lmdb"))
+        path = received_path(self._directory, snapshot.metadata.index)
+        try:
+            size = await self._write(source, pieces)
+            self._log.info("saved database snapshot to disk", path=source, bytes=size)
+            await self._in_thread(_write_snap_file, message, snapshot)
+            async with self._turn:
+                await self._convert(source, target, message, keep_v2)
+                await self._in_thread(_rename, target, path)
+                return await self._in_thread(self._open, path)
+        except BaseException as error:
+            await self._in_thread(_remove, path, lock_path(path))
+            if isinstance(error, BackendError):
+                raise TransferError(str(error)) from error
+            raise
+        finally:
+            await self._in_thread(_remove_directory, directory, source, message, target)
+
+    def _open(self, path: str) -> "_ReceivedStore":
+        """Open a received database and load everything that the member keeps in memory; runs in a thread.
+
+        Raises:
+            BackendError: the database contradicts itself or has an unreadable record.
+        """
+        loaded: list[LoadedState] = []
+
+        def open_checked(name: str) -> Store:
+            store = self._open_aside(name)
+            loaded.append(_load_state(store, self._minimum_ttl))
+            return store
+
+        database = prepare(open_checked, path)
+        return _ReceivedStore(database, loaded[0])
+
+    async def _write(self, path: str, pieces: AsyncIterator[bytes]) -> int:
+        """Write the pieces to a file, and return the total number of bytes."""
+        total = 0
+        with await self._in_thread(FileIO, path, "w") as file:
+            waiting: list[bytes] = []
+            size = 0
+            async for piece in pieces:
+                waiting.append(piece)
+                size += len(piece)
+                if size >= limits.SNAPSHOT_WRITE_BYTES:
+                    await self._in_thread(_write_all, file, b"".join(waiting))
+                    total += size
+                    waiting, size = [], 0
+            await self._in_thread(_write_all, file, b"".join(waiting))
+        return total + size
+
+    async def _convert(self, source: str, target: str, message: str, keep_v2: bool) -> None:
+        module, arguments = "kvorum.storage.snapshot.import_bbolt", [source, target, message]
+        done = await (
+            _run_reader(self._store, module, arguments) if keep_v2 else process.run(module, arguments)
+        )
+        if done.code:
+            raise TransferError(f"{await self._in_thread(_why_not_converted, source)}: {done.error}")
+        records, seconds = done.first_line.split()
+        left_out = done.rest.decode().splitlines()
+        self._sync_seconds.observe(float(seconds))
+        self._log.info("imported a database snapshot", records=int(records))
+        if left_out:
+            self._log.warn("ignored unknown buckets of a database snapshot", buckets=left_out)
+
+    async def _in_thread(self, work: Callable[..., T], *arguments: object) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work, *arguments)
+
+
+@final
+@dataclass(frozen=True, slots=True)
+class _ReceivedStore:
+    """A database that can be installed, and what was loaded from it."""
+
+    database: PreparedStore
+    loaded: LoadedState
+
+
+def _load_state(store: Store, minimum_ttl: int) -> LoadedState:
+    """Return the leases and the v2 tree of a store after reading all its tables; runs in a thread.
+
+    Once a snapshot is installed, the log begins after it. An unreadable record would then stop this member at
+    every start, so everything is read before Raft gets the snapshot.
+
+    Raises:
+        BackendError: a table has an unreadable record. The store is closed then.
+    """
+    try:
+        leases = check_tables(store, minimum_ttl)
+        tree = _load_tree(store)
+    except BackendError:
+        store.backend.abandon()
+        raise
+    leases.reattach(*store.take_leases())
+    return LoadedState(leases, tree)
+
+
+def _load_tree(store: Store) -> LoadedTree:
+    """Return the v2 tree of a store. Raises BackendError."""
+    try:
+        tree = LoadedTree(store)
+    except (AssertionError, ValueError) as error:
+        raise BackendError(f"the database {store.backend.path} has an invalid v2 tree: {error}") from error
+    if store.backend.pending:  # the snapshot had no tree, so an empty one was made
+        store.backend.commit()
+    return tree
+
+
+def _write_all(file: FileIO, data: bytes) -> None:
+    view = memoryview(data)
+    while view:
+        view = view[file.write(view) :]
+
+
+def _write_snap_file(path: str, snapshot: Snapshot) -> None:
+    with open(path, "wb") as file:
+        file.write(encode_snap_file(snapshot))
+
+
+def _rename(source: str, target: str) -> None:
+    if failpoint.enabled:
+        failpoint.hit("received_before_rename")
+    os.rename(source, target)
+    if failpoint.enabled:
+        failpoint.hit("received_after_rename")
+    sync_path(os.path.dirname(target))
+
+
+def _remove(*paths: str) -> None:
+    for path in paths:
+        try:
+            os.unlink(path)
+        except FileNotFoundError:
+            pass
+
+
+def _why_not_converted(source: str) -> str:
+    """Return why a received file could not be converted. LMDB reports a full disk as an I/O error."""
+    free = shutil.disk_usage(source).free
+    if free < os.path.getsize(source):
+        return f"the disk has only {human_bytes(free)} left to convert the received snapshot"
+    return "the received snapshot is invalid"
+
+
+def _remove_directory(directory: str, *paths: str) -> None:
+    _remove(*paths)
+    os.rmdir(directory)

@@ -1,0 +1,293 @@
+"""Gets the v2 tree from another member, after a snapshot that had none.
+
+A member of etcd 3.6 or later has no v2 tree and sends none in its snapshots. A member of Kvorum that installs
+such a snapshot keeps its own tree, and the database records the log index after which that tree lacks writes
+(``V2Store.lacks_after``). Until the tree is complete again, also after a restart, this member refuses
+requests for v2 keys (``V2Server``), and ``TreeRecovery`` works:
+
+1. It asks all other members whether their trees are complete. Those that answer hold back v2 writes for a
+   moment.
+2. It gets the tree of a member that has a complete one, as records of the database, with its log index. A
+   thread loads the tree.
+3. It proposes a log entry without effect, which comes after that index. When this member applies the entry,
+   it replaces its own tree. If entries after the index may have changed the tree, it starts again instead.
+   Tree, record and consistent index are committed together, so a crash leaves the old tree or the new one.
+
+If no other member has a complete tree, the one that lacks the fewest writes is the newest there is. Its
+member declares it complete, and the others copy it. A member that does not answer may have a newer tree, so
+the others wait for it, until it returns or is removed from the cluster. Members of etcd up to 3.5 have a
+tree, but cannot send it. So the others wait until such a member is upgraded or removed, or until it leads and
+sends a snapshot, which contains its tree.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol, final
+
+from kvorum.base import limits
+from kvorum.base.steps import Steps
+from kvorum.cluster.forward import PeerResponse
+from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.errors import EtcdError
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
+from kvorum.runtime.timers import Timers, pause
+from kvorum.server import requests
+from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
+from kvorum.server.v2.store import V2Server
+from kvorum.state.apply.applier import LocalWork, Result
+from kvorum.storage.v2.dump import unpack_records
+from kvorum.storage.v2.store import V2Store
+from kvorum.telemetry.logging import Logger, hex_id
+
+STATE_PATH: Final = "/members/kvorum/v2"
+TREE_PATH: Final = "/members/kvorum/v2/tree"
+_ALL_WRITES: Final = b"complete"
+"""The answer of a member whose tree is complete. Others answer with a log index."""
+_CLUSTER: Final = "X-Etcd-Cluster-ID"
+_INDEX: Final = "X-Raft-Index"
+
+_COMPLETE: Final = 1 << 64
+"""A tree without missing writes, as the log index up to which it has all of them."""
+_UNKNOWN: Final = _COMPLETE + 1
+"""The same for a member that does not answer, or cannot: its tree may be the newest."""
+_NO_TREE: Final = -1
+
+
+class LocalNode(Protocol):
+    """The node of this member (``server/node.py``)."""
+
+    @property
+    def timers(self) -> Timers:
+        """The clock and timers."""
+
+    def propose(
+        self, number: int, body: bytes, done: Callable[[Result], None], parsed: object = None
+    ) -> None:
+        """Propose a request."""
+
+
+@final
+class TreeHandlers:
+    """Answers other members that need the v2 tree.
+
+    ``export`` returns a log index and the tree's records at that index. It may raise OSError or ValueError.
+    """
+
+    def __init__(
+        self, v2: V2Server, cluster_id: int, export: Callable[[], Awaitable[tuple[int, bytes]]], log: Logger
+    ) -> None:
+        self._v2: Final = v2
+        self._cluster_id: Final = hex_id(cluster_id)
+        self._export: Final = export
+        self._log: Final = log
+        self._exporting = False
+
+    def install(self, http: HttpServer) -> None:
+        """Register the routes at the peer port."""
+        http.route("GET", STATE_PATH, self.state)
+        http.route("GET", TREE_PATH, self.tree)
+
+    def state(self, request: HttpRequest) -> HttpResponse:
+        """Answer with the log index after which the tree lacks writes, or ``complete``."""
+        if request.header(_CLUSTER) != self._cluster_id:
+            return error_response(412, OTHER_CLUSTER)
+        self._v2.hold_writes()
+        lacks = self._v2.store.lacks_after
+        return HttpResponse(200, _ALL_WRITES if lacks is None else b"%d" % lacks)
+
+    async def tree(self, request: HttpRequest) -> HttpResponse:
+        """Answer with the tree."""
+        if request.header(_CLUSTER) != self._cluster_id:
+            return error_response(412, OTHER_CLUSTER)
+        if self._exporting:
+            return error_response(503, "another member copies the v2 tree")
+        self._exporting = True
+        try:
+            index, tree = await self._export()
+        except (OSError, ValueError) as error:
+            self._log.warn("cannot export the v2 tree for another member", error=error)
+            return error_response(503, str(error))
+        finally:
+            self._exporting = False
+        return HttpResponse(200, tree, ((_INDEX, str(index)), ("Content-Type", "application/octet-stream")))
+
+
+@final
+class TreeRecovery:
+    """Completes the v2 tree of this member.
+
+    Args:
+        applies_v2: returns whether a member has a v2 tree, or None if it has not connected yet.
+        wall_clock: returns nanoseconds since 1970.
+    """
+
+    def __init__(
+        self,
+        node: LocalNode,
+        v2: V2Server,
+        cluster: Cluster,
+        client: PeerRequests,
+        log: Logger,
+        *,
+        applies_v2: Callable[[int], bool | None],
+        wall_clock: Callable[[], int],
+    ) -> None:
+        self._node: Final = node
+        self._v2: Final = v2
+        self._cluster: Final = cluster
+        self._client: Final = client
+        self._log: Final = log
+        self._applies_v2: Final = applies_v2
+        self._wall_clock: Final = wall_clock
+        self._headers: Final = ((_CLUSTER, hex_id(cluster.id)),)
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Complete the tree in the background, if it lacks writes. Later calls do nothing meanwhile."""
+        if not self._v2.is_complete and (self._task is None or self._task.done()):
+            self._task = asyncio.get_running_loop().create_task(self._run())
+
+    def stop(self) -> None:
+        """Stop the background task."""
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        has_warned = False
+        while not await self._try():
+            if not has_warned:
+                has_warned = True
+                self._log.warn(
+                    "requests for v2 keys are refused: this member has missed v2 writes, and no other member"
+                    " has sent a complete v2 tree yet"
+                )
+            await pause(self._node.timers, limits.V2_TREE_RETRY_SECONDS)
+
+    async def _try(self) -> bool:
+        """Ask the other members once. Returns whether the tree is complete now."""
+        store = self._v2.store
+        own = store.lacks_after
+        if own is None:
+            return True
+        others = self._cluster.others()
+        trees = await asyncio.gather(*map(self._complete_up_to, others))
+        for member, complete_to in zip(others, trees, strict=True):
+            if complete_to == _COMPLETE and await self._copy_tree(member):
+                self._log.info("got the v2 tree of another member", remote_peer_id=hex_id(member.id))
+                return True
+        newest = max(zip(trees, [member.id for member in others], strict=True), default=(_NO_TREE, 0))
+        if newest > (own, self._cluster.local_id) or not await self._declare_complete(own, others):
+            return False
+        self._log.warn(
+            "kept the v2 tree of this member: no other member can send a newer one. If this member has missed"
+            " v2 writes, they are lost"
+        )
+        return True
+
+    # --- the other members --------------------------------------------------------------------------------
+
+    async def _complete_up_to(self, member: MemberInfo) -> int:
+        """Return the log index up to which a member's tree has all writes, or one of the constants above."""
+        response = await self._get(
+            member, STATE_PATH, limits.PEER_VERSION_SECONDS, limits.PEER_RESPONSE_BYTES
+        )
+        if response is None or response.status == 404:  # only members of Kvorum answer
+            return _NO_TREE if self._applies_v2(member.id) is False else _UNKNOWN
+        if response.status == 200 and response.body == _ALL_WRITES:
+            return _COMPLETE
+        is_index = response.status == 200 and len(response.body) <= 20 and response.body.isdigit()
+        return int(response.body) if is_index else _UNKNOWN
+
+    async def _copy_tree(self, member: MemberInfo) -> bool:
+        """Get a member's tree and put it in place. Returns whether the own tree is complete then."""
+        response = await self._get_tree(member)
+        if response is None or response.status != 200:
+            return False
+        try:
+            index = int(response.header(_INDEX))
+            if index < self._v2.store.changed_at:
+                return False
+            tree = await asyncio.to_thread(self._load, response.body)
+        except Exception as error:
+            self._log.warn("invalid v2 tree", remote_peer_id=hex_id(member.id), error=repr(error))
+            return False
+        return tree.lacks_after is None and await self._replace(tree, index)
+
+    async def _get_tree(self, member: MemberInfo) -> PeerResponse | None:
+        """Get a member's tree. Returns None if the transfer fails, or if the member stops answering.
+
+        The member sends nothing while it exports a large tree. So only a second request shows that it hangs.
+        If only its export hangs, the transfer fails after V2_TREE_SECONDS.
+        """
+        transfer = asyncio.create_task(
+            self._get(member, TREE_PATH, limits.V2_TREE_SECONDS, limits.V2_TREE_BYTES)
+        )
+        try:
+            while True:
+                await asyncio.wait([transfer], timeout=limits.V2_TREE_RETRY_SECONDS)
+                if transfer.done() or await self._complete_up_to(member) != _COMPLETE:
+                    return transfer.result() if transfer.done() else None
+        finally:
+            transfer.cancel()
+
+    def _load(self, data: bytes) -> V2Store:
+        """Load a tree; runs in a thread."""
+        return V2Store(unpack_records(data), self._wall_clock)
+
+    async def _get(
+        self, member: MemberInfo, path: str, timeout_seconds: float, max_bytes: int
+    ) -> PeerResponse | None:
+        for url in member.peer_urls:
+            try:
+                return await self._client.request(
+                    "GET",
+                    url,
+                    path,
+                    headers=self._headers,
+                    timeout_seconds=timeout_seconds,
+                    max_bytes=max_bytes,
+                )
+            except (OSError, ValueError) as error:
+                self._log.debug(
+                    "no answer about the v2 tree", remote_peer_id=hex_id(member.id), error=str(error)
+                )
+        return None
+
+    # --- this member --------------------------------------------------------------------------------------
+
+    async def _replace(self, tree: V2Store, index: int) -> bool:
+        """Replace the own tree by one from a log index, unless later entries may have changed it."""
+        store = self._v2.store
+
+        def replace() -> Steps[None]:
+            if store.lacks_after is not None and store.is_newest(tree, index):
+                yield from store.replace_in_steps(tree)
+
+        return await self._between_entries(replace)
+
+    async def _declare_complete(self, lacks_after: int, others: Sequence[MemberInfo]) -> bool:
+        """Declare the own tree complete, unless it lacks more now or some members were not asked."""
+        store, asked = self._v2.store, {self._cluster.local_id, *(member.id for member in others)}
+
+        def declare() -> Steps[None]:
+            if store.lacks_after == lacks_after and asked.issuperset(self._cluster.members):
+                store.declare_complete()
+            yield
+
+        return await self._between_entries(declare)
+
+    async def _between_entries(self, begin: Callable[[], Steps[None]]) -> bool:
+        """Run steps that change the tree between two log entries. Returns whether it is complete then."""
+        applied: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def done(_: Result) -> None:
+            if not applied.done():
+                applied.set_result(None)
+
+        try:
+            self._node.propose(requests.RANGE, b"", done, LocalWork(begin))
+        except EtcdError:
+            return False
+        await applied
+        return self._v2.is_complete

@@ -1,0 +1,371 @@
+"""The v2 store for the API: proposals, reads, watches, and the expiry of keys.
+
+Writes go through Raft like every other request (InternalRaftRequest field 2). They are answered with the
+event that applying them created. A read with ``quorum`` uses ReadIndex instead of its own log entry, which is
+as linearizable as etcd's QGET, but cheaper. The leader proposes the expiry of keys: the entry contains the
+time, so that all members remove the same keys (etcd ``server.go``: ``sync``).
+
+Members of etcd 3.6 panic at v2 requests, and those of 3.7 ignore them. While such a member is in the cluster,
+nothing is written to the v2 store. A snapshot from such a member contains no v2 tree. The member that
+installs it refuses all requests for v2 keys until it has got the tree from another member
+(``server/v2/recovery.py``).
+"""
+
+import asyncio
+import gc
+from collections import deque
+from collections.abc import Callable
+from typing import Final, Protocol, TypeAlias, final
+
+from kvorum.base import limits
+from kvorum.base.steps import Steps
+from kvorum.base.tables import BackendTables
+from kvorum.cluster.membership import Cluster
+from kvorum.cluster.v2 import V2Members, is_rebuilt
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
+from kvorum.server import requests
+from kvorum.server.reads.long_reads import LongReads
+from kvorum.server.timed_out import LogPositions, TimedOutProposals, is_timeout
+from kvorum.state.apply.applier import Result
+from kvorum.state.apply.v2 import V2Applier, is_taken_for_attributes
+from kvorum.storage.v2.errors import INVALID_FIELD, RAFT_INTERNAL, V2Error
+from kvorum.storage.v2.event import V2Event
+from kvorum.storage.v2.hub import V2Watcher
+from kvorum.storage.v2.listing import is_long, list_in_steps
+from kvorum.storage.v2.node import json_bytes_of
+from kvorum.storage.v2.request import V2Request
+from kvorum.storage.v2.store import LoadedTree, V2Store
+from kvorum.telemetry.logging import hex_id
+
+Outcome: TypeAlias = V2Event | V2Error | EtcdError
+"""The result of a request: an event, the store's error, or the cluster's (etcd answers that with 300)."""
+
+Done: TypeAlias = Callable[[Outcome], None]
+
+LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tree of another member"
+"""The cause of the error while this member's tree is not complete."""
+REGISTRY: Final = "/_etcd/registry"
+"""The directory of the discovery service's tokens."""
+FULL: Final = "the v2 store is full: a snapshot could not carry more; delete v2 keys"
+"""The cause of the error for a write beyond V2_TREE_JSON_BYTES."""
+_LIKE_ATTRIBUTES: Final = "etcd takes this key for a member's attributes; write it with prevExist"
+_UNIQUE_NAME: Final = "/" + "0" * 20
+"""As long as what a POST appends to its path."""
+
+
+class BackgroundWork(Protocol):
+    """Work that runs in steps (``server/maintenance/background_jobs.py``)."""
+
+    @property
+    def reads(self) -> LongReads:
+        """Runs reads in steps."""
+
+
+class HostNode(LogPositions, Protocol):
+    """The node that the v2 store belongs to."""
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this member leads."""
+
+    @property
+    def background_jobs(self) -> BackgroundWork:
+        """Work that runs in steps."""
+
+    async def linearizable_read(self) -> None:
+        """Wait until this member has applied everything that is committed now."""
+
+    def propose(
+        self, number: int, body: bytes, done: Callable[[Result], None], parsed: object = None
+    ) -> None:
+        """Propose a request."""
+
+
+@final
+class V2Server:
+    """The v2 store of one member, with its proposals, reads and expiry.
+
+    The tree below ``/0`` follows ``cluster``. ``wall_clock`` returns nanoseconds since 1970.
+    """
+
+    def __init__(
+        self,
+        member: HostNode,
+        tables: BackendTables,
+        cluster: Cluster,
+        wall_clock: Callable[[], int],
+        log_index: Callable[[], int],
+    ) -> None:
+        """``log_index`` is as for the ``V2Store``."""
+        self.store: Final = V2Store(tables, wall_clock, log_index=log_index)
+        self.applier: Final = V2Applier(self.store, cluster)
+        self._members: Final = V2Members(self.store)
+        cluster.mirror = self._members
+        self.peer_without_v2: Callable[[], int | None] = lambda: None
+        """Returns the ID of a member that cannot apply v2 requests, or may be unable to; None without one."""
+        self.lost_writes: Callable[[], None] = lambda: None
+        """Called when a snapshot has left this member with a tree that lacks writes."""
+        self._cluster: Final = cluster
+        self._member: Final = member
+        self._wall_clock: Final = wall_clock
+        self._next_sync_at = 0.0
+        self._frozen_at = 0
+        self._freeze_if_grown()
+        self._proposed_bytes = 0
+        """How much the writes that this member waits for may add to the tree's JSON."""
+        self._timed_out: Final = TimedOutProposals(member)
+        self._syncing = False
+        self._expire_until = 0
+        """The time of the last search for expired keys."""
+        self._ticked_at = self._held_until = 0.0
+        self._restore_members()
+
+    @property
+    def index(self) -> int:
+        """The store's index (header ``X-Etcd-Index``)."""
+        return self.store.index
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the tree has all writes up to the applied index. If not, requests for keys are refused."""
+        return self.store.lacks_after is None
+
+    def check_complete(self) -> None:
+        """Raise V2Error, RAFT_INTERNAL, unless the tree is complete."""
+        if not self.is_complete:
+            raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
+
+    def hold_writes(self) -> None:
+        """Refuse writes for a while: another member copies the tree, and must not miss any meanwhile.
+
+        Does nothing while writes are refused anyway.
+        """
+        if self.peer_without_v2() is None:
+            self._held_until = self._ticked_at + limits.V2_HOLD_SECONDS
+
+    def propose(self, request: V2Request, done: Done) -> None:
+        """Propose a PUT, POST or DELETE. ``done`` is called once, at once if the proposal fails.
+
+        The request must not change afterwards. ``done`` may get these cluster errors: ERR_TIMEOUT,
+        ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, and
+        UNAVAILABLE if a member cannot apply v2 requests. A write that may not fit into the tree gets
+        RAFT_INTERNAL.
+        """
+        growth = _growth_of(request)
+
+        def applied(result: Result) -> None:
+            nonlocal growth
+            self._proposed_bytes -= growth
+            if is_timeout(result.error):
+                self._timed_out.add(growth)
+            growth = 0  # this is called again if ``done`` raises
+            if result.error is not None:
+                done(result.error)
+                return
+            if not self.is_complete:  # a snapshot came after the proposal, so the outcome may be wrong
+                done(V2Error(RAFT_INTERNAL, LACKS_WRITES))
+                return
+            outcome = result.value
+            assert isinstance(outcome, V2Event | V2Error), (
+                "only SYNC and what members publish have no outcome"
+            )
+            done(outcome)
+
+        refusal = self._refusal(request, growth)
+        if refusal is not None:
+            done(refusal)
+            return
+        self._proposed_bytes += growth
+        try:
+            self._member.propose(requests.V2, request.encode(), applied, request)
+        except EtcdError as error:
+            self._proposed_bytes -= growth
+            done(error)
+
+    def _refusal(self, request: V2Request, growth: int) -> V2Error | EtcdError | None:
+        """Return why a request that adds ``growth`` bytes to the tree must not enter the log, or None."""
+        if not self.is_complete:
+            return V2Error(RAFT_INTERNAL, LACKS_WRITES)
+        if self._ticked_at < self._held_until:
+            return EtcdError(UNAVAILABLE, "another member copies the v2 tree; try again")
+        lacking = self.peer_without_v2()
+        if lacking is not None:
+            reason = f"member {hex_id(lacking)} may run etcd 3.6 or later, without the v2 API"
+            return EtcdError(UNAVAILABLE, reason)
+        if is_taken_for_attributes(request):  # in any cluster: a member of etcd may join and get the log
+            return V2Error(INVALID_FIELD, _LIKE_ATTRIBUTES)
+        room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
+        if request.path.startswith("/2"):
+            room += limits.V2_USERS_RESERVE_BYTES
+        elif request.path.startswith(f"/1{REGISTRY}/"):  # clients without a login must leave room for others
+            room -= limits.V2_TREE_JSON_BYTES // 2
+        proposed = self._proposed_bytes + self._timed_out.total
+        if growth and proposed > room:
+            return V2Error(RAFT_INTERNAL, FULL)
+        if growth and proposed * len(self._cluster.members) > room:  # all may propose as much
+            return ERR_REQUEST_TOO_MANY_REQUESTS()
+        return None
+
+    async def do(self, request: V2Request) -> V2Event:
+        """Propose a request and wait for its event.
+
+        Raises:
+            V2Error: the store refused the request.
+            EtcdError: the cluster failed to apply it.
+        """
+        waiting: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+
+        def done(outcome: Outcome) -> None:
+            if not waiting.done():
+                waiting.set_result(outcome)
+
+        self.propose(request, done)
+        outcome = await waiting
+        if isinstance(outcome, V2Event):
+            return outcome
+        raise outcome
+
+    def get(self, path: str, recursive: bool = False, ordered: bool = False) -> V2Event:
+        """Read the current state of this member.
+
+        Raises:
+            V2Error: KEY_NOT_FOUND, NOT_DIR; RAFT_INTERNAL: the tree is not complete.
+        """
+        self.check_complete()
+        return self.store.get(path, recursive, ordered)
+
+    def is_long(self, path: str, recursive: bool) -> bool:
+        """Return whether a read returns so many nodes that ``list`` should be used."""
+        return is_long(self.store, path, recursive)
+
+    async def list(self, client: object, request: V2Request, trim: str) -> tuple[deque[bytes], int]:
+        """Read a directory with very many nodes in steps. Returns the pieces of its JSON, and the index.
+
+        Raises:
+            V2Error: as ``get``.
+            EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED.
+        """
+        if request.quorum:
+            await self._member.linearizable_read()
+
+        def begin() -> Steps[tuple[deque[bytes], int]]:
+            self.check_complete()
+            return list_in_steps(self.store, request.path, request.recursive, request.sorted, trim)
+
+        return await self._member.background_jobs.reads.finish(client, begin)
+
+    def peek(self, path: str) -> str | None:
+        """Return a key's current value on this member, or None. Doesn't count as a read."""
+        return self.store.peek(path)
+
+    def quorum_get(self, path: str, recursive: bool, ordered: bool, done: Done) -> None:
+        """Read linearizably and call ``done`` once.
+
+        ``done`` may get these cluster errors: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED.
+        """
+
+        def read(error: EtcdError | None) -> None:
+            if error is not None:
+                done(error)
+                return
+            try:
+                outcome: Outcome = self.get(path, recursive, ordered)
+            except V2Error as refusal:
+                outcome = refusal
+            done(outcome)
+
+        self._member.reads.wait(read, len(path))
+
+    def watch(self, path: str, recursive: bool = False, stream: bool = False, since: int = 0) -> V2Watcher:
+        """Watch events from index ``since`` on (0: from now on). Set the watcher's ``wake`` to be notified.
+
+        Raises:
+            V2Error: EVENT_INDEX_CLEARED; RAFT_INTERNAL: the tree is not complete.
+        """
+        self.check_complete()
+        return self.store.watch(path, recursive, stream, since)
+
+    def stats_json(self) -> bytes:
+        """Return the JSON of ``/v2/stats/store``, without the line end."""
+        return self.store.stats_json()
+
+    def reload(self, tables: BackendTables, loaded: LoadedTree) -> None:
+        """Take the tree of a snapshot that has replaced the backend's database (``V2Store.reload``).
+
+        A member of etcd 3.5 may have got its own tree from one of 3.6 or later. Such a tree has only the
+        cluster's members, and no keys.
+        """
+        added_at = self._members.added_at() if self.is_complete else {}
+        self.store.reload(tables, loaded)
+        self._frozen_at = 0
+        if self.is_complete and is_rebuilt(added_at, self._members.added_at()):
+            self.store.declare_incomplete()
+        self._restore_members()
+        if not self.is_complete:
+            self.lost_writes()
+
+    def _restore_members(self) -> None:
+        """Write the members below ``/0`` again, if the tree lacks writes: etcd up to 3.5 reads them there.
+
+        The first versions of Kvorum did neither this nor record that the tree lacks writes.
+        """
+        if self.is_complete and not self._members.has_all(self._cluster):
+            self.store.declare_incomplete()
+        if not self.is_complete:
+            self._members.restore(self._cluster)
+
+    def tick(self, now: float) -> None:
+        """Propose to remove expired keys, if this member leads. Called on every tick with the loop's time.
+
+        etcd proposes this as long as any key has a TTL. Here the leader proposes it only when a key has
+        expired, and only one such entry at a time. If the entry is lost, the next tick proposes another.
+        """
+        self._freeze_if_grown()
+        self._ticked_at = now
+        if not self._syncing and now >= self._next_sync_at:
+            self._next_sync_at = now + limits.V2_SYNC_SECONDS
+            self._expire_until = self._wall_clock()
+            self._expire()
+
+    def _expire(self) -> None:
+        """Propose to remove the keys that have expired first.
+
+        An entry with the present time could remove very many keys, and other writes would wait for that.
+        """
+        if self._ticked_at < self._held_until or not self._member.is_leader:
+            return
+        cutoff = self.store.expiry_cutoff(self._expire_until)
+        if not cutoff or not self.is_complete or self.peer_without_v2() is not None:
+            return
+        request = V2Request("SYNC")
+        request.time = cutoff
+        self._syncing = True
+        try:
+            self._member.propose(requests.V2, request.encode(), self._synced, request)
+        except EtcdError:
+            self._syncing = False
+
+    def _freeze_if_grown(self) -> None:
+        """Exclude the nodes from garbage collection, as ``mvcc`` does with its keys.
+
+        They form no cycles, and scanning 200,000 nodes blocks the event loop for 65 ms.
+        """
+        made = self.store.nodes_made
+        if made - self._frozen_at >= limits.MIN_KEYS_TO_FREEZE:
+            gc.collect(1)
+            gc.freeze()
+            self._frozen_at = made
+
+    def _synced(self, result: Result) -> None:
+        self._syncing = False
+        if result.error is None:
+            self._expire()  # the others that had expired
+
+
+def _growth_of(request: V2Request) -> int:
+    """Return how many bytes a request adds to the tree's JSON, at most. It may create all its directories."""
+    is_refresh = request.method == "PUT" and request.refresh and request.prev_exist is not False
+    if request.method == "DELETE" or is_refresh:
+        return 0
+    directories = request.path.count("/") * json_bytes_of("", request.path * 2)
+    return directories + json_bytes_of(request.path + _UNIQUE_NAME, request.val)

@@ -1,0 +1,543 @@
+"""Dispatches committed requests to their operations: one request in, one result out, for any request.
+
+An entry that is committed stays in the log, and is applied again at every start. An exception would therefore
+stop every member permanently. So an operation has two outcomes: a change of state, or an error that is the
+same on every member and has changed nothing.
+
+- An operation first reads and checks. It raises ``EtcdError`` only before it writes, or for a response that
+  is too large.
+- All writes to keys are one transaction, which is rolled back if any of them fails.
+- Any other exception is a bug, or caused by a request that no member writes. It is logged, and the result is
+  ``ERR_NOT_APPLIED``. All members have the same bytes and the same state, so they get the same result.
+
+``apply`` itself only raises for causes outside the entry (``_FATAL``): a failing disk, a lack of memory, an
+error in the watch hub (``NotifyError``) or in a range that only this member runs (``RangeFailedError``), and
+failpoints. After a restart, the entry can be applied.
+"""
+
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
+from typing import Any, Final, Protocol, TypeVar, final
+
+from kvorum import errors
+from kvorum.base.steps import Steps
+from kvorum.proto.go_messages import parse_from_go
+from kvorum.proto.go_strings import readable_text, with_bytes
+from kvorum.proto.membership_pb2 import (
+    ClusterMemberAttrSetRequest,
+    ClusterVersionSetRequest,
+    DowngradeInfoSetRequest,
+)
+from kvorum.proto.rpc_pb2 import (
+    AlarmMember,
+    AlarmRequest,
+    AlarmResponse,
+    AlarmType,
+    CompactionRequest,
+    DeleteRangeRequest,
+    LeaseCheckpointRequest,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseRevokeRequest,
+    PutRequest,
+)
+from kvorum.runtime import failpoint
+from kvorum.runtime.out_of_memory import raise_if_out_of_memory
+from kvorum.state.apply import kv, txn
+from kvorum.state.apply.alarms import NOSPACE, Alarms
+from kvorum.state.apply.auth import AuthApplier
+from kvorum.state.apply.v2 import V2Applier, V2Outcome
+from kvorum.state.lease.lessor import Lessor
+from kvorum.storage.mvcc.backend import BackendError, ReadError
+from kvorum.storage.mvcc.keyvalue import is_delete, key_of, parse
+from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS
+from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.storage.mvcc.write import WriteTxn
+from kvorum.telemetry.logging import Logger
+
+T = TypeVar("T")
+
+# Field numbers of etcdserverpb.InternalRaftRequest.
+_V2: Final = 2
+_RANGE: Final = 3
+_PUT: Final = 4
+_DELETE_RANGE: Final = 5
+_TXN: Final = 6
+_COMPACTION: Final = 7
+_LEASE_GRANT: Final = 8
+_LEASE_REVOKE: Final = 9
+_ALARM: Final = 10
+_LEASE_CHECKPOINT: Final = 11
+_CLUSTER_VERSION_SET: Final = 1300
+_CLUSTER_MEMBER_ATTR_SET: Final = 1301
+_DOWNGRADE_INFO_SET: Final = 1302
+
+
+STEPS_AT_ONCE: Final = 4
+"""Steps of a request that run without a pause: about 2,000 keys, or 16 MB of large values."""
+
+
+_JOINED_BYTES: Final = 64 * 1024
+"""Responses up to this size are joined into one piece."""
+_DROPPED_AT_ONCE: Final = 32 * STEP_KEYS
+"""The number of changes of a transaction that are freed in one step."""
+
+
+class MembershipWriter(Protocol):
+    """The changes that entries make to the membership (``cluster/membership.py``)."""
+
+    def set_version(self, version: str) -> None:
+        """Set the cluster version."""
+
+    def set_downgrade(self, enabled: bool, target: str) -> None:
+        """Set whether the cluster may be downgraded, and to which version."""
+
+    def set_attributes(self, member_id: int, name: str, client_urls: list[str]) -> None:
+        """Set a member's name and client URLs."""
+
+
+class Observers(Protocol):
+    """Callbacks for changes of keys (``server/key_observers.py``)."""
+
+    size: int
+    """The number of callbacks."""
+
+    def notify(self, changes: Sequence[bytes]) -> Steps[None]:
+        """Call the callbacks for the changes of a revision."""
+
+
+@final
+class Result:
+    """The result of a request: an error, or the header's revision and the response without its header.
+
+    ``value`` is the result of a v2 request: an Event, a V2Error, or None. A long response continues in
+    ``rest``.
+    """
+
+    __slots__ = ("body", "error", "rest", "revision", "value")
+
+    def __init__(
+        self,
+        revision: int,
+        body: bytes,
+        error: errors.EtcdError | None = None,
+        value: object = None,
+        rest: Sequence[bytes] = (),
+    ) -> None:
+        self.revision = revision
+        self.body = body
+        self.rest = rest
+        self.error = error
+        self.value = value
+
+
+class NotifyError(Exception):
+    """The watch hub failed after a revision was written, so watchers would miss events from now on."""
+
+
+_FATAL: Final = (
+    BackendError,
+    ReadError,
+    OSError,
+    MemoryError,
+    NotifyError,
+    txn.RangeFailedError,
+    failpoint.FailpointPanicError,
+)
+"""Errors that stop the member."""
+ERR_NOT_APPLIED: Final = errors.known_error(
+    errors.UNKNOWN, "etcdserver: the request cannot be applied and has changed nothing"
+)
+"""The result of a request that no member of this version writes. In etcd, all members panic."""
+
+
+Answer = tuple[int, bytes]
+"""The header's revision, and the response without its header."""
+LongAnswer = Steps[tuple[int, list[bytes]]]
+"""Steps that return an ``Answer`` with the response in pieces."""
+
+
+def _in_pieces(answer: tuple[int, list[bytes]]) -> Result:
+    """Return the Result for a response in pieces. The pieces of a short response are joined."""
+    revision, pieces = answer
+    if sum(map(len, pieces)) <= _JOINED_BYTES:
+        return Result(revision, b"".join(pieces))
+    return Result(revision, pieces[0], rest=pieces[1:])
+
+
+def _without_response(_: None) -> Result:
+    return Result(0, b"")
+
+
+def _of_v2(outcome: V2Outcome) -> Result:
+    return Result(0, b"", value=outcome)
+
+
+@final
+class LocalWork:
+    """Steps that only this member runs between two log entries. They must not raise.
+
+    The member proposes an entry without effect, and passes an object of this class as the parsed request. The
+    other members see only the entry.
+    """
+
+    __slots__ = ("begin",)
+
+    def __init__(self, begin: Callable[[], Steps[None]]) -> None:
+        self.begin: Final = begin
+
+
+@final
+class LongRequest:
+    """A request that is applied in many steps. The loop may run between them, but no other entry."""
+
+    __slots__ = ("_advance", "steps")
+
+    def __init__(self, steps: Steps[Any], advance: Callable[[Steps[Any]], Result | None]) -> None:
+        self.steps: Final = steps
+        self._advance: Final = advance
+
+    def step(self) -> Result | None:
+        """Run one step. Returns the result after the last one, else None.
+
+        Raises:
+            BackendError: the disk failed.
+        """
+        return self._advance(self.steps)
+
+
+@final
+class Applier:
+    """Applies requests to the store, the leases, the users and the membership, in the given order.
+
+    Args:
+        notify: called with ``(revision, changes)`` after each revision is written.
+        observers: called after ``notify``, in steps if a revision has many changes or observers.
+        clock: tells the lessor when leases expire; no stored data depends on it.
+        v2: applies v2 requests, which are unknown without it.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        membership: MembershipWriter,
+        lessor: Lessor,
+        auth: AuthApplier,
+        notify: Callable[[int, Sequence[bytes]], None],
+        observers: Observers,
+        clock: Callable[[], float],
+        log: Logger,
+        v2: V2Applier | None = None,
+    ) -> None:
+        self.alarms: Final = Alarms(store.table(b"alarm"))
+        self._request_bytes = 0
+        self.is_awaited: Callable[[], bool] = lambda: True
+        """Returns whether a call waits for the response to the current request."""
+        self._store: Final = store
+        self._lessor: Final = lessor
+        self._notify: Final = notify
+        self._observers: Final = observers
+        self._clock: Final = clock
+        self._membership: Final = membership
+        self._v2: Final = v2
+        self._log: Final = log
+        self._auth: Final = auth
+        self._users: Final = auth.store
+        self._operations: Final[dict[int, Callable[[bytes, object], Answer | LongAnswer]]] = {
+            _RANGE: self._range,
+            _PUT: self._put,
+            _DELETE_RANGE: self._delete_range,
+            _TXN: self._txn,
+            _COMPACTION: self._compaction,
+            _LEASE_GRANT: self._lease_grant,
+            _LEASE_REVOKE: self._lease_revoke,
+            _LEASE_CHECKPOINT: self._lease_checkpoint,
+            _ALARM: self._alarm,
+            _CLUSTER_VERSION_SET: self._cluster_version_set,
+            _CLUSTER_MEMBER_ATTR_SET: self._cluster_member_attr_set,
+            _DOWNGRADE_INFO_SET: self._downgrade_info_set,
+            **auth.operations,
+        }
+
+    def apply(self, number: int, body: bytes, parsed: object = None, identity: bytes = b"") -> Result:
+        """Apply the request ``body`` from field ``number`` of an InternalRaftRequest.
+
+        ``parsed`` is the request of the member that proposed it: a PutRequest, a ParsedTxn or its bytes, or
+        None. ``identity`` is the user's encoded ``Identity``.
+
+        Raises:
+            BackendError: the disk failed.
+        """
+        result = self.begin(number, body, parsed, identity)
+        while isinstance(result, LongRequest):
+            result = result.step() or result
+        return result
+
+    def begin(
+        self, number: int, body: bytes, parsed: object = None, identity: bytes = b""
+    ) -> Result | LongRequest:
+        """Apply a request like ``apply``, but return a LongRequest with the remaining steps if it is long."""
+        self._request_bytes = len(body)
+        try:
+            if isinstance(parsed, LocalWork):
+                return self._start(number, parsed.begin(), _without_response)
+            if number == _V2 and self._v2 is not None:
+                outcome = self._v2.begin(body, parsed)
+                if isinstance(outcome, Generator):
+                    return self._start(number, outcome, _of_v2)
+                return _of_v2(outcome)
+            operation = self._operations.get(number)
+            if operation is None:
+                return self._refuse(number, "unknown request")
+            if self._users.enabled:
+                if number in (_TXN, _DELETE_RANGE):
+                    return self._start(number, self._if_permitted(number, body, parsed, identity), _in_pieces)
+                refusal = self._auth.refusal(number, body, parsed, identity)
+                if refusal is not None:
+                    return Result(0, b"", refusal)
+            answer = operation(body, parsed)
+        except _FATAL:
+            raise
+        except Exception as error:
+            return self._failed(number, error)
+        if isinstance(answer, tuple):
+            return Result(*answer)
+        return self._start(number, answer, _in_pieces)
+
+    def _if_permitted(self, number: int, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
+        """Check the permissions for a transaction or a deletion in steps, and then run it."""
+        if number == _TXN:
+            parsed = yield from txn.txn_of_entry(body, parsed)
+        refusal = yield from self._auth.refusal_in_steps(number, body, parsed, identity)
+        if refusal is not None:
+            raise refusal
+        return (yield from (self._txn if number == _TXN else self._delete_range)(body, parsed))
+
+    def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
+        """Run the first steps. Returns the result if there are no more."""
+        advance = partial(self._advance, number, result_of)
+        for _ in range(STEPS_AT_ONCE):
+            result = advance(steps)
+            if result is not None:
+                return result
+        return LongRequest(steps, advance)
+
+    def _advance(self, number: int, result_of: Callable[[T], Result], steps: Steps[T]) -> Result | None:
+        """Run one step. Returns the result after the last one, else None."""
+        try:
+            next(steps)
+        except StopIteration as end:
+            return result_of(end.value)
+        except _FATAL:
+            raise
+        except Exception as error:
+            return self._failed(number, error)
+        return None
+
+    def _failed(self, number: int, error: Exception) -> Result:
+        if isinstance(error, errors.EtcdError):
+            # Tracebacks would keep the callers' entries in memory until a garbage collection.
+            error.__context__ = None
+            return Result(0, b"", error.with_traceback(None))
+        raise_if_out_of_memory(error, self._request_bytes)
+        return self._refuse(number, error)
+
+    def _refuse(self, number: int, reason: object) -> Result:
+        self._log.error("ignored a log entry that cannot be applied", request_field=number, error=reason)
+        return Result(0, b"", ERR_NOT_APPLIED())
+
+    def _write(self, change: Callable[[WriteTxn], LongAnswer]) -> LongAnswer:
+        """Run ``change`` in a transaction, and undo it if it fails."""
+        transaction = self._store.write()
+        try:
+            answer = yield from change(transaction)
+        except (BackendError, ReadError):
+            self._store.abandon_write()
+            raise
+        except Exception:
+            yield from transaction.undo()
+            raise
+        if failpoint.enabled:
+            failpoint.hit("beforeWritebackBuf")
+        transaction.end()
+        if failpoint.enabled:
+            failpoint.hit("afterWritebackBuf")
+        yield from self._publish_in_steps(transaction)
+        return answer
+
+    def _publish(self, transaction: WriteTxn) -> None:
+        """Update the leases' keys and notify watchers, after a transaction of a few keys."""
+        changes = transaction.changes
+        if not changes:
+            return
+        if len(self._lessor):
+            for change in changes:
+                self._update_lease(change)
+        self._notify_watchers(transaction.main, changes)
+
+    def _publish_in_steps(self, transaction: WriteTxn) -> Steps[None]:
+        """Do the same as ``_publish``, in steps, and call the observers."""
+        changes = transaction.changes
+        if len(changes) <= STEP_KEYS and sum(map(len, changes)) <= 2 * STEP_BYTES:
+            self._publish(transaction)
+            if self._observers.size:
+                yield from self._observers.notify(changes)
+            return
+        if len(self._lessor):
+            size = 0
+            for change in changes:
+                self._update_lease(change)
+                size += len(change) + STEP_BYTES // STEP_KEYS
+                if size >= STEP_BYTES:
+                    size = 0
+                    yield
+        self._notify_watchers(transaction.main, changes)
+        if self._observers.size:
+            yield from self._observers.notify(changes)
+        while changes:  # freeing all of them at once would also take long
+            del changes[-_DROPPED_AT_ONCE:]
+            if changes:
+                yield
+
+    def _notify_watchers(self, revision: int, changes: Sequence[bytes]) -> None:
+        """Notify watchers. An error is fatal, because the revision is already written."""
+        try:
+            self._notify(revision, changes)
+        except Exception as error:
+            raise NotifyError(f"the watch hub failed at revision {revision}") from error
+
+    def _update_lease(self, change: bytes) -> None:
+        if is_delete(change):
+            self._lessor.detach(key_of(change))
+            return
+        fields = parse(change)
+        # Data from etcd can have keys with a lease that does not exist, and a put can keep such a lease.
+        if fields.lease in self._lessor:
+            self._lessor.attach(fields.key, fields.lease)
+        else:
+            self._lessor.detach(fields.key)
+
+    def _put(self, body: bytes, parsed: object) -> Answer | LongAnswer:
+        self.alarms.refuse_growth()
+        request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
+        if request.lease or request.ignore_value or request.ignore_lease:
+            # Outside a transaction, the lease is checked before the key, as in etcd.
+            kv.check_lease(request, self._lessor)
+            kv.check_put(self._store.read(), request, self._lessor)
+        with self._store.write() as transaction:
+            answer = kv.put(transaction, request)
+            if failpoint.enabled:
+                failpoint.hit("beforeWritebackBuf")
+        if failpoint.enabled:
+            failpoint.hit("afterWritebackBuf")
+        self._publish(transaction)
+        return self._observed(transaction.changes, answer) if self._observers.size else answer
+
+    def _observed(self, changes: Sequence[bytes], answer: Answer) -> LongAnswer:
+        """Call the observers of a put, and then return its answer."""
+        yield from self._observers.notify(changes)
+        return answer[0], [answer[1]]
+
+    def _delete_range(self, body: bytes, _parsed: object) -> LongAnswer:
+        self.alarms.refuse_corrupt()
+        request = parse_from_go(DeleteRangeRequest, body)
+        return self._write(lambda transaction: kv.delete_range(transaction, request))
+
+    def _txn(self, body: bytes, parsed: object) -> LongAnswer:
+        parsed_txn = yield from txn.txn_of_entry(body, parsed)
+        self.alarms.refuse_corrupt()
+        if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:
+            raise errors.ERR_NO_SPACE
+        operations = yield from txn.check(self._store.read(), parsed_txn, self._lessor)
+        size = self._store.backend.size
+        answer = yield from self._write(
+            lambda write: txn.execute_write(write, operations, self.is_awaited, size)
+        )
+        if not answer[1]:  # the writes stay, as when gRPC refuses to send a response
+            raise txn.ERR_RESPONSE_TOO_LARGE
+        return answer
+
+    def _lease_grant(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        self.alarms.refuse_growth()
+        request = parse_from_go(LeaseGrantRequest, body)
+        ttl = self._lessor.grant(request.ID, request.TTL, self._clock())
+        return self._store.revision, LeaseGrantResponse(ID=request.ID, TTL=ttl).SerializeToString()
+
+    def _lease_revoke(self, body: bytes, _parsed: object) -> LongAnswer:
+        """Revoke a lease. Its keys are deleted in one transaction, in their order."""
+        self.alarms.refuse_corrupt()
+        lease_id = parse_from_go(LeaseRevokeRequest, body).ID
+        if lease_id not in self._lessor:
+            raise errors.ERR_LEASE_NOT_FOUND
+        yield from self._write(lambda transaction: self._delete_attached(transaction, lease_id))
+        self._lessor.revoke(lease_id)
+        return self._store.revision, [b""]
+
+    def _delete_attached(self, transaction: WriteTxn, lease_id: int) -> LongAnswer:
+        """Delete the keys attached to a lease."""
+        size = 0
+        for key in self._lessor.attached(lease_id):
+            cost = len(key) + STEP_BYTES // STEP_KEYS
+            if size and size + cost > STEP_BYTES:
+                size = 0
+                yield
+            transaction.delete_range_count(key)
+            size += cost
+        return 0, [b""]
+
+    def _lease_checkpoint(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        for checkpoint in parse_from_go(LeaseCheckpointRequest, body).checkpoints:
+            self._lessor.checkpoint(checkpoint.ID, checkpoint.remaining_TTL, self._clock())
+        return self._store.revision, b""
+
+    def _range(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        """Read nothing: no client of this member waits for the keys. Kvorum logs only empty ranges."""
+        self.alarms.refuse_corrupt()
+        return self._store.revision, b""
+
+    def _compaction(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        self.alarms.refuse_corrupt()
+        try:
+            if failpoint.enabled:
+                failpoint.hit("compactBeforeCommitScheduledCompact")
+            self._store.compact(parse_from_go(CompactionRequest, body).revision)
+            if failpoint.enabled:
+                failpoint.hit("compactAfterCommitScheduledCompact")
+        except CompactedError:
+            raise errors.ERR_COMPACTED from None
+        except FutureRevisionError:
+            raise errors.ERR_FUTURE_REV from None
+        return self._store.revision, b""
+
+    def _alarm(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = parse_from_go(AlarmRequest, body)
+        alarms = self.alarms
+        answer: list[AlarmMember] = []
+        if request.action == AlarmRequest.AlarmAction.GET:
+            answer = alarms.of(request.alarm)
+        elif request.action == AlarmRequest.AlarmAction.ACTIVATE and request.alarm != AlarmType.NONE:
+            answer = [alarms.activate(request.memberID, request.alarm)]
+        elif request.action == AlarmRequest.AlarmAction.DEACTIVATE:
+            disarmed = alarms.deactivate(request.memberID, request.alarm)
+            answer = [] if disarmed is None else [disarmed]
+        return 0, AlarmResponse(alarms=answer).SerializeToString()
+
+    def _cluster_version_set(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = with_bytes(ClusterVersionSetRequest).FromString(body)
+        self._membership.set_version(readable_text(request.ver))
+        return 0, b""
+
+    def _downgrade_info_set(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = with_bytes(DowngradeInfoSetRequest).FromString(body)
+        self._membership.set_downgrade(request.enabled, readable_text(request.ver))
+        return 0, b""
+
+    def _cluster_member_attr_set(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = with_bytes(ClusterMemberAttrSetRequest).FromString(body)
+        attributes = request.member_attributes
+        self._membership.set_attributes(
+            request.member_ID,
+            readable_text(attributes.name),
+            list(map(readable_text, attributes.client_urls)),
+        )
+        return 0, b""

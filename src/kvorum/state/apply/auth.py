@@ -1,0 +1,492 @@
+"""Checks permissions again when an entry is applied, and changes users and roles.
+
+A permission may be revoked after a request was proposed and before its entry is applied. So the entry
+contains the user's name, and the revision of users and roles at the time of the proposal. From these two,
+every member makes the same decision. Source: etcd ``server/etcdserver/apply_auth.go`` as of 3.7.1 (its fixes
+are named in the code), ``apply.go``.
+"""
+
+import re
+from base64 import b64decode
+from collections.abc import Callable, Collection
+from typing import Any, Final, Protocol, TypeAlias, final
+
+from google.protobuf.message import Message
+
+from kvorum import errors
+from kvorum.base.keyset import KeySet
+from kvorum.base.steps import Steps, finish
+from kvorum.errors import EtcdError
+from kvorum.proto.auth_pb2 import Permission, UserAddOptions
+from kvorum.proto.go_messages import parse_from_go
+from kvorum.proto.go_strings import text, with_bytes
+from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
+from kvorum.proto.rpc_pb2 import (
+    AuthenticateResponse,
+    AuthRoleAddRequest,
+    AuthRoleDeleteRequest,
+    AuthRoleGetRequest,
+    AuthRoleGetResponse,
+    AuthRoleGrantPermissionRequest,
+    AuthRoleListResponse,
+    AuthRoleRevokePermissionRequest,
+    AuthStatusResponse,
+    AuthUserAddRequest,
+    AuthUserChangePasswordRequest,
+    AuthUserDeleteRequest,
+    AuthUserGetRequest,
+    AuthUserGetResponse,
+    AuthUserGrantRoleRequest,
+    AuthUserListResponse,
+    AuthUserRevokeRoleRequest,
+    DeleteRangeRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+    RangeRequest,
+)
+from kvorum.state.apply import txn
+from kvorum.state.apply.txn import Operation, ParsedTxn
+from kvorum.state.auth import identity
+from kvorum.state.auth.identity import Identity
+from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, AuthStore
+from kvorum.state.auth.tokens import TokenProvider
+from kvorum.telemetry.logging import Logger
+
+_Answer: TypeAlias = tuple[int, bytes]
+"""As ``applier.Answer``."""
+_LongAnswer: TypeAlias = Steps[tuple[int, list[bytes]]]
+"""As ``applier.LongAnswer``."""
+
+# Field numbers of etcdserverpb.InternalRaftRequest.
+_RANGE: Final = 3
+_PUT: Final = 4
+_DELETE_RANGE: Final = 5
+_TXN: Final = 6
+_LEASE_REVOKE: Final = 9
+AUTH_ENABLE: Final = 1000
+AUTH_DISABLE: Final = 1011
+AUTHENTICATE: Final = 1012
+AUTH_STATUS: Final = 1013
+AUTH_USER_ADD: Final = 1100
+AUTH_USER_DELETE: Final = 1101
+AUTH_USER_GET: Final = 1102
+AUTH_USER_CHANGE_PASSWORD: Final = 1103
+AUTH_USER_GRANT_ROLE: Final = 1104
+AUTH_USER_REVOKE_ROLE: Final = 1105
+AUTH_USER_LIST: Final = 1106
+AUTH_ROLE_LIST: Final = 1107
+AUTH_ROLE_ADD: Final = 1200
+AUTH_ROLE_DELETE: Final = 1201
+AUTH_ROLE_GET: Final = 1202
+AUTH_ROLE_GRANT_PERMISSION: Final = 1203
+AUTH_ROLE_REVOKE_PERMISSION: Final = 1204
+
+_STEP_CHECKS: Final = 256
+"""Operations whose permissions one step checks."""
+_BASE64: Final = re.compile(rb"[A-Za-z0-9+/]*+={0,2}")
+"""What Go accepts, if the length is a multiple of four. Python's own check differs between its releases."""
+_ALL_KEYS: Final = (Permission(permType=Permission.Type.READWRITE, range_end=b"\0"),)
+"""What the role root has, as etcd describes it since 3.6."""
+_NEED_ADMIN: Final = frozenset(
+    {
+        AUTH_ENABLE, AUTH_DISABLE, AUTH_USER_ADD, AUTH_USER_DELETE, AUTH_USER_CHANGE_PASSWORD,
+        AUTH_USER_GRANT_ROLE, AUTH_USER_REVOKE_ROLE, AUTH_USER_LIST, AUTH_ROLE_LIST, AUTH_ROLE_ADD,
+        AUTH_ROLE_DELETE, AUTH_ROLE_GRANT_PERMISSION, AUTH_ROLE_REVOKE_PERMISSION,
+    }
+)  # fmt: skip
+"""Requests that need the root role (etcd ``needAdminPermission``; AuthStatus no longer does since 3.7)."""
+
+
+class LeaseKeys(Protocol):
+    """The keys attached to leases (``lease.Lessor``)."""
+
+    def __contains__(self, lease_id: int, /) -> bool:
+        """Return whether the lease exists."""
+
+    def attached(self, lease_id: int, /) -> KeySet:
+        """Return the keys attached to a lease."""
+
+
+@final
+class WantsToken:
+    """Marks an Authenticate request that this member has proposed. Its client waits for the token."""
+
+
+WANTS_TOKEN: Final = WantsToken()
+
+
+@final
+class AuthApplier:
+    """Applies the requests of the Auth service, and checks the permissions for all other requests.
+
+    Args:
+        revision: returns the store's revision.
+        index: returns the index of the entry being applied.
+        hash_password: computes a bcrypt hash in steps, for entries of members before 3.5, which contain
+            passwords.
+    """
+
+    def __init__(
+        self,
+        store: AuthStore,
+        tokens: TokenProvider,
+        leases: LeaseKeys,
+        *,
+        revision: Callable[[], int],
+        index: Callable[[], int],
+        hash_password: Callable[[bytes], Steps[bytes]],
+        log: Logger,
+    ) -> None:
+        self.store: Final = store
+        self._tokens: Final = tokens
+        self._leases: Final = leases
+        self._revision: Final = revision
+        self._index: Final = index
+        self._hash_password: Final = hash_password
+        self._log: Final = log
+        self._refusals: Final[dict[int, Callable[[Identity, bytes, Any], EtcdError | None]]] = {
+            _RANGE: self._range,
+            _PUT: self._put,
+            _DELETE_RANGE: self._delete_range,
+            _TXN: self._txn,
+            _LEASE_REVOKE: self._lease_revoke,
+            AUTH_USER_GET: self._user_get_refused,
+            AUTH_ROLE_GET: self._role_get_refused,
+        }
+        self.operations: Final[dict[int, Callable[[bytes, object], _Answer | _LongAnswer]]] = {
+            AUTH_ENABLE: self._enable,
+            AUTH_DISABLE: self._disable,
+            AUTHENTICATE: self._authenticate,
+            AUTH_STATUS: self._status,
+            AUTH_USER_ADD: self._user_add,
+            AUTH_USER_DELETE: self._user_delete,
+            AUTH_USER_GET: self._user_get,
+            AUTH_USER_CHANGE_PASSWORD: self._user_change_password,
+            AUTH_USER_GRANT_ROLE: self._user_grant_role,
+            AUTH_USER_REVOKE_ROLE: self._user_revoke_role,
+            AUTH_USER_LIST: self._user_list,
+            AUTH_ROLE_LIST: self._role_list,
+            AUTH_ROLE_ADD: self._role_add,
+            AUTH_ROLE_DELETE: self._role_delete,
+            AUTH_ROLE_GET: self._role_get,
+            AUTH_ROLE_GRANT_PERMISSION: self._role_grant_permission,
+            AUTH_ROLE_REVOKE_PERMISSION: self._role_revoke_permission,
+        }
+        """The operations by field number."""
+
+    # --- permissions --------------------------------------------------------------------------------------
+
+    def refusal(self, number: int, body: bytes, parsed: object, encoded_identity: bytes) -> EtcdError | None:
+        """Return the error if the user lacks permission for a request, else None.
+
+        Only called while auth is enabled.
+        """
+        user = identity.decode(encoded_identity)
+        if number in _NEED_ADMIN:
+            return self.store.refuses_admin(user)
+        refuses = self._refusals.get(number)
+        return None if refuses is None else refuses(user, body, parsed)
+
+    def refusal_in_steps(
+        self, number: int, body: bytes, parsed: object, encoded_identity: bytes
+    ) -> Steps[EtcdError | None]:
+        """Return ``refusal`` for a transaction or a deletion. Reversed ranges are checked as in etcd."""
+        user = identity.decode(encoded_identity)
+
+        def check() -> Steps[EtcdError | None]:
+            if isinstance(parsed, ParsedTxn):
+                return (yield from _refuses_txn_in_steps(self.store, self._leases, user, parsed))
+            return self._refusals[number](user, body, parsed)
+
+        self.store.has_guessed = False
+        refused = yield from check()
+        if not self.store.has_guessed:
+            return refused
+        yield from self.store.build_trees(user.username)
+        return (yield from check())
+
+    def _range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
+        request = parse_from_go(RangeRequest, body)
+        return self.store.refuses_read(user, request.key, request.range_end)
+
+    def _put(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
+        request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
+        return refuses_put(self.store, self._leases, user, request)
+
+    def _delete_range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
+        request = parse_from_go(DeleteRangeRequest, body)
+        refused = self.store.refuses_write(user, request.key, request.range_end)
+        if refused is None and request.prev_kv:
+            return self.store.refuses_read(user, request.key, request.range_end)
+        return refused
+
+    def _txn(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
+        return refuses_txn(self.store, self._leases, user, finish(txn.txn_of_entry(body, parsed)))
+
+    def _lease_revoke(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
+        return refuses_lease(self.store, self._leases, user, parse_from_go(LeaseRevokeRequest, body).ID)
+
+    def _user_get_refused(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
+        """Return why a user may not read a user's record.
+
+        Root may read every record, and other users only their own.
+        """
+        refused = self.store.refuses_admin(user)
+        if refused is not None and text(_parse(AuthUserGetRequest, body).name) == user.username:
+            return None
+        return refused
+
+    def _role_get_refused(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
+        """Return why a user may not read a role.
+
+        Root may read every role, and other users only the roles granted to them.
+        """
+        refused = self.store.refuses_admin(user)
+        if refused is not None and self.store.has_role(
+            user.username, text(_parse(AuthRoleGetRequest, body).role)
+        ):
+            return None
+        return refused
+
+    # --- enabling and authentication ----------------------------------------------------------------------
+
+    def _enable(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        if self.store.enable():
+            self._log.info("enabled authentication")
+        else:
+            self._log.info("authentication is already enabled; ignored auth enable request")
+        return self._revision(), b""
+
+    def _disable(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        if self.store.disable():
+            self._tokens.invalidate_all()
+            self._log.info("disabled authentication")
+        return self._revision(), b""
+
+    def _status(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        store = self.store
+        response = AuthStatusResponse(enabled=store.enabled, authRevision=store.revision)
+        return self._revision(), response.SerializeToString()
+
+    def _authenticate(self, body: bytes, parsed: object) -> tuple[int, bytes]:
+        """Issue a token. The password was checked before the proposal, and is not part of the entry."""
+        request = _parse(InternalAuthenticateRequest, body)
+        if not self.store.enabled:
+            raise errors.ERR_AUTH_NOT_ENABLED
+        name = text(request.name)
+        user = self.store.user(name)
+        if user is None or user.options.no_password:
+            raise errors.ERR_AUTH_FAILED
+        token = self._tokens.assign(
+            name,
+            self.store.revision,
+            text(request.simple_token),
+            self._index(),
+            requested_here=parsed is WANTS_TOKEN,
+        )
+        self._log.debug("authenticated a user", user_name=name)
+        return self._revision(), AuthenticateResponse(token=token).SerializeToString()
+
+    # --- users --------------------------------------------------------------------------------------------
+
+    def _password(self, password: bytes, hashed: bytes) -> Steps[bytes]:
+        """Return the hash to store. Members before 3.5 send the password without a hash.
+
+        Raises:
+            EtcdError: ERR_NO_PASSWORD_USER: the hash is not valid base64.
+        """
+        if password and not hashed:
+            return (yield from self._hash_password(password))
+        encoded = hashed.replace(b"\r", b"").replace(b"\n", b"")
+        if len(encoded) % 4 or not _BASE64.fullmatch(encoded):
+            raise ERR_NO_PASSWORD_USER
+        return b64decode(encoded)
+
+    def _user_add(self, body: bytes, _parsed: object) -> _LongAnswer:
+        request = _parse(AuthUserAddRequest, body)
+        store = self.store
+        options = (
+            UserAddOptions(no_password=request.options.no_password) if request.HasField("options") else None
+        )
+        name = text(request.name)
+        if not name:
+            raise errors.ERR_USER_EMPTY
+        if store.user(name) is not None:
+            raise errors.ERR_USER_ALREADY_EXIST
+        has_password = options is None or not options.no_password
+        hashed = b""
+        if has_password:
+            hashed = yield from self._password(request.password, request.hashedPassword)
+        store.add_user(name, hashed, options)
+        self._log.info("added a user", user_name=name)
+        return self._revision(), [b""]
+
+    def _user_delete(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        name = text(_parse(AuthUserDeleteRequest, body).name)
+        if self.store.enabled and name == ROOT:
+            self._log.error("cannot delete 'root' user", user_name=name)
+        user = self.store.delete_user(name)
+        self._tokens.invalidate_user(name)
+        self._log.info("deleted a user", user_name=name, user_roles=list(map(text, user.roles)))
+        return self._revision(), b""
+
+    def _user_change_password(self, body: bytes, _parsed: object) -> _LongAnswer:
+        request = _parse(AuthUserChangePasswordRequest, body)
+        name = text(request.name)
+        user = self.store.known_user(name)
+        hashed = b""
+        if not user.options.no_password:
+            hashed = yield from self._password(request.password, request.hashedPassword)
+        self.store.change_password(name, hashed)
+        self._tokens.invalidate_user(name)
+        self._log.info("changed a password of a user", user_name=name, user_roles=list(map(text, user.roles)))
+        return self._revision(), [b""]
+
+    def _user_get(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        user = self.store.known_user(text(_parse(AuthUserGetRequest, body).name))
+        return self._revision(), with_bytes(AuthUserGetResponse)(roles=user.roles).SerializeToString()
+
+    def _user_list(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        names = [user.name for user in self.store.users()]
+        return self._revision(), with_bytes(AuthUserListResponse)(users=names).SerializeToString()
+
+    def _user_grant_role(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = _parse(AuthUserGrantRoleRequest, body)
+        name, role = text(request.user), text(request.role)
+        if self.store.grant_role(name, role):
+            self._log.info("granted a role to a user", user_name=name, added_role_name=role)
+        else:
+            self._log.warn("ignored grant role request to a user", user_name=name, duplicate_role_name=role)
+        return self._revision(), b""
+
+    def _user_revoke_role(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = _parse(AuthUserRevokeRoleRequest, body)
+        name, role = text(request.name), text(request.role)
+        if self.store.enabled and name == role == ROOT:
+            self._log.error("'root' user cannot revoke 'root' role", user_name=name, role_name=role)
+        self.store.revoke_role(name, role)
+        self._log.info("revoked a role from a user", user_name=name, revoked_role_name=role)
+        return self._revision(), b""
+
+    # --- roles --------------------------------------------------------------------------------------------
+
+    def _role_add(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        name = text(_parse(AuthRoleAddRequest, body).name)
+        self.store.add_role(name)
+        self._log.info("created a role", role_name=name)
+        return self._revision(), b""
+
+    def _role_delete(self, body: bytes, _parsed: object) -> _LongAnswer:
+        role = text(_parse(AuthRoleDeleteRequest, body).role)
+        if self.store.enabled and role == ROOT:
+            self._log.error("cannot delete 'root' role", role_name=role)
+        yield from self.store.delete_role_in_steps(role)
+        self._log.info("deleted a role", role_name=role)
+        return self._revision(), [b""]
+
+    def _role_get(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        name = text(_parse(AuthRoleGetRequest, body).role)
+        role = self.store.known_role(name)
+        if name == ROOT:
+            return self._revision(), AuthRoleGetResponse(perm=_ALL_KEYS).SerializeToString()
+        role.ClearField("name")  # the rest is a response: to copy 100,000 permissions would take 100 ms
+        return self._revision(), role.SerializeToString()
+
+    def _role_list(self, _body: bytes, _parsed: object) -> tuple[int, bytes]:
+        names = [role.name for role in self.store.roles()]
+        return self._revision(), with_bytes(AuthRoleListResponse)(roles=names).SerializeToString()
+
+    def _role_grant_permission(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = _parse(AuthRoleGrantPermissionRequest, body)
+        if not request.HasField("perm"):
+            raise errors.ERR_PERMISSION_NOT_GIVEN
+        permission = Permission.FromString(request.perm.SerializeToString())
+        self.store.grant_permission(text(request.name), permission)
+        kind = permission.permType
+        known = Permission.Type.Name(kind) if kind in Permission.Type.values() else ""
+        self._log.info(
+            "granted/updated a permission to a user", user_name=request.name, permission_name=known
+        )
+        return self._revision(), b""
+
+    def _role_revoke_permission(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
+        request = _parse(AuthRoleRevokePermissionRequest, body)
+        role = text(request.role)
+        self.store.revoke_permission(role, request.key, request.range_end)
+        self._log.info("revoked a permission on range", role_name=role)
+        return self._revision(), b""
+
+
+# --- permission checks that are also used before proposals ------------------------------------------------
+
+
+def refuses_put(
+    store: AuthStore, leases: LeaseKeys, user: Identity, request: PutRequest, allowed: Collection[int] = ()
+) -> EtcdError | None:
+    """Return the error if a user may not put a key, change its lease's keys, or read the previous value.
+
+    ``allowed`` contains leases whose keys the user is known to be allowed to write.
+    """
+    refused = store.refuses_write(user, request.key)
+    if refused is None and request.lease and request.lease not in allowed:
+        refused = refuses_lease(store, leases, user, request.lease)
+    if refused is None and request.prev_kv:
+        refused = store.refuses_read(user, request.key)
+    return refused
+
+
+def refuses_lease(store: AuthStore, leases: LeaseKeys, user: Identity, lease_id: int) -> EtcdError | None:
+    """Return the error if a user may not delete the keys attached to a lease; None if it does not exist."""
+    if lease_id not in leases or store.refuses_admin(user) is None:
+        return None
+    return store.refuses_keys(user, leases.attached(lease_id), write=True)
+
+
+def refuses_txn(
+    store: AuthStore, leases: LeaseKeys, user: Identity, parsed_txn: ParsedTxn
+) -> EtcdError | None:
+    """Return the error if a user may not run a transaction, else None.
+
+    Checks every compare and operation in both branches, including nested transactions (CVE-2026-33343). Puts
+    are checked like separate ones (CVE-2026-44283).
+    """
+    return finish(_refuses_txn_in_steps(store, leases, user, parsed_txn))
+
+
+def _refuses_txn_in_steps(
+    store: AuthStore, leases: LeaseKeys, user: Identity, parsed_txn: ParsedTxn
+) -> Steps[EtcdError | None]:
+    allowed: set[int] = set()
+    checks = 0
+    for part in parsed_txn.with_nested():
+        compared = [(txn.RANGE, compare) for compare in part.compares]
+        for operation in (*compared, *part.success, *part.failure):
+            refused = _refuses_operation(store, leases, user, operation, allowed)
+            if refused is not None:
+                return refused
+            checks += 1
+            if not checks % _STEP_CHECKS:
+                yield
+    return None
+
+
+def _refuses_operation(
+    store: AuthStore, leases: LeaseKeys, user: Identity, operation: Operation, allowed: set[int]
+) -> EtcdError | None:
+    """Return the error if a user may not run an operation; ``allowed`` has the leases already checked."""
+    kind, part = operation
+    if kind == txn.PUT:
+        refused = refuses_put(store, leases, user, part, allowed)
+        allowed.add(part.lease)
+        return refused
+    if kind == txn.RANGE:
+        return store.refuses_read(user, part.key, part.range_end)
+    if kind == txn.DELETE_RANGE:
+        refused = store.refuses_read(user, part.key, part.range_end) if part.prev_kv else None
+        return refused or store.refuses_write(user, part.key, part.range_end)
+    return None
+
+
+def _parse(kind: type[Message], body: bytes) -> Any:
+    """Parse a request whose strings may hold any bytes (``proto/go_strings.py``)."""
+    return parse_from_go(with_bytes(kind), body)

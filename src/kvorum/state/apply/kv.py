@@ -1,0 +1,98 @@
+"""Put and DeleteRange as operations on a transaction of the store.
+
+Each takes a transaction and the parsed request, and returns ``(revision, bytes)``: the revision for the
+response's header, and the response without its header. Source: etcd ``server/etcdserver/apply.go``.
+"""
+
+from typing import Final, Protocol
+
+from kvorum import errors
+from kvorum.base.steps import Steps
+from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest
+from kvorum.proto.wire import varint
+from kvorum.state.apply.range import Readable
+from kvorum.storage.mvcc.keyvalue import parse, value_of
+from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, STEP_KEYS
+from kvorum.storage.mvcc.write import WriteTxn
+
+_PREV_KV_TAG: Final = b"\x12"
+_DELETED_TAG: Final = b"\x10"
+_PREV_KVS_TAG: Final = b"\x1a"
+
+
+class LeaseSet(Protocol):
+    """The existing leases, by ID."""
+
+    def __contains__(self, lease_id: int, /) -> bool:
+        """Return whether the lease exists."""
+
+
+def check_put(view: Readable, request: PutRequest, leases: LeaseSet) -> None:
+    """Check whether ``put`` can succeed.
+
+    Raises:
+        EtcdError: ERR_KEY_NOT_FOUND: the put keeps the value or lease of a key that does not exist.
+            ERR_LEASE_NOT_FOUND.
+    """
+    keeps = request.ignore_value or request.ignore_lease
+    if keeps and not view.range(request.key, b"", count_only=True).count:  # without reading the value
+        raise errors.ERR_KEY_NOT_FOUND
+    check_lease(request, leases)
+
+
+def check_lease(request: PutRequest, leases: LeaseSet) -> None:
+    """Check that the put's lease exists.
+
+    Raises:
+        EtcdError: ERR_LEASE_NOT_FOUND.
+    """
+    if request.lease and request.lease not in leases:
+        raise errors.ERR_LEASE_NOT_FOUND
+
+
+def put(txn: WriteTxn, request: PutRequest) -> tuple[int, bytes]:
+    """Write a key. ``check_put`` must have succeeded on the store's state before the transaction.
+
+    Raises:
+        EtcdError: ERR_KEY_NOT_FOUND: the put keeps the value or lease of a key that the same transaction has
+            deleted (etcd panics). ERR_EMPTY_KEY: no member proposes an empty key for its clients.
+    """
+    key, value, lease = request.key, request.value, request.lease
+    if not key:
+        raise errors.ERR_EMPTY_KEY
+    if not (request.prev_kv or request.ignore_value or request.ignore_lease):
+        txn.put(key, value, lease)
+        return txn.main, b""
+    found = txn.range(key, b"").kvs
+    previous = found[0] if found else None
+    if previous is None and (request.ignore_value or request.ignore_lease):
+        raise errors.ERR_KEY_NOT_FOUND
+    if previous is not None and request.ignore_value:
+        value = value_of(previous)
+    if previous is not None and request.ignore_lease:
+        lease = parse(previous).lease
+    txn.put(key, value, lease)
+    if not request.prev_kv or previous is None:
+        return txn.main, b""
+    return txn.main, _PREV_KV_TAG + varint(len(previous)) + previous
+
+
+def delete_range(txn: WriteTxn, request: DeleteRangeRequest) -> Steps[tuple[int, list[bytes]]]:
+    """Delete a range of keys. Returns the response in pieces. Without keys, the revision is unchanged."""
+    key, range_end, fetch = request.key, request.range_end, request.prev_kv
+    at_once = FETCHED_AT_ONCE if fetch else STEP_KEYS
+    txn.deletes += 1
+    deleted, previous, more = txn.delete_batch(key, range_end, at_once, fetch=fetch)
+    pieces = [_encode_previous(previous)]
+    while more:
+        yield
+        count, previous, more = txn.delete_batch(key, range_end, at_once, fetch=fetch)
+        pieces.append(_encode_previous(previous))
+        deleted += count
+    if deleted:
+        pieces[0] = _DELETED_TAG + varint(deleted) + pieces[0]
+    return txn.revision, pieces if fetch else pieces[:1]
+
+
+def _encode_previous(kvs: list[bytes]) -> bytes:
+    return b"".join([_PREV_KVS_TAG + varint(len(kv)) + kv for kv in kvs])

@@ -1,0 +1,197 @@
+"""Tokens, which clients send instead of passwords; and simple tokens, the default kind.
+
+A simple token is ``<16 letters>.<number>``. The member that checked the password chooses the letters and
+proposes a log entry with them. Every member that has applied the entry accepts the token. A member that has
+not applied it yet calculates the index of the entry from the number, and waits for it. A token expires when
+it has not been used for its lifetime. Tokens are kept only in memory. After a restart, a member accepts only
+the tokens of entries that it applies again.
+
+In etcd, the number is the index of the entry before, or up to 3.5.2 that of the entry itself. A member of
+etcd accepts only the number that it would choose. So Kvorum chooses the same, and accepts any number. Source
+of behaviour: etcd ``server/auth/simple_token.go``.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+from typing import Final, Protocol, final
+
+from kvorum import errors
+from kvorum.base.limits import MAX_SIMPLE_TOKENS
+from kvorum.state.auth.identity import Identity
+
+PREFIX_LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+PREFIX_LENGTH: Final = 16
+_MAX_INDEX: Final = (1 << 64) - 1
+_SWEPT_AT_ONCE: Final = 100
+"""Expired tokens that are removed when one is assigned. To remove 200,000 takes 50 ms."""
+
+
+class TokenProvider(Protocol):
+    """A kind of tokens (etcd ``auth.TokenProvider``)."""
+
+    needs_prefix: bool
+    """Whether the member that checks a password chooses random letters for the token."""
+
+    def identify(self, token: str, revision: int) -> Identity | None:
+        """Return the token's user, None if it is invalid; ``revision`` is the auth store's current one."""
+
+    def index_of(self, token: str) -> int:
+        """Return the log index at which the token was assigned, 0 if the token has none."""
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
+        """Assign a token to a user when the entry at ``index`` is applied.
+
+        ``requested_here`` means that a client of this member waits for the token.
+
+        Raises:
+            EtcdError: this member cannot create tokens.
+        """
+
+    def invalidate_user(self, username: str) -> None:
+        """Remove a user's tokens, after the user was deleted or has a new password."""
+
+    def invalidate_all(self) -> None:
+        """Remove all tokens, after authentication was disabled."""
+
+
+@final
+class SimpleTokens:
+    """Simple tokens by their letters.
+
+    Args:
+        clock: returns monotonic seconds.
+        has_old_peers: returns whether another member runs etcd up to 3.5.2.
+
+    Invariant: ``_tokens`` is sorted by expiry, because all tokens have the same lifetime and each use moves a
+    token to the end.
+    """
+
+    needs_prefix = True
+
+    def __init__(
+        self,
+        clock: Callable[[], float],
+        ttl_seconds: float,
+        max_tokens: int = MAX_SIMPLE_TOKENS,
+        has_old_peers: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._clock: Final = clock
+        self._ttl_seconds: Final = ttl_seconds
+        self._max_tokens: Final = max_tokens
+        self._has_old_peers: Final = has_old_peers
+        self._tokens: Final[dict[str, tuple[str, float]]] = {}
+
+    def __len__(self) -> int:
+        return len(self._tokens)
+
+    def identify(self, token: str, revision: int) -> Identity | None:
+        """Return the token's user and restart the token's lifetime; None if it is invalid."""
+        letters = token.partition(".")[0]
+        found = self._tokens.pop(letters, None)
+        if found is None:
+            return None
+        username, expires_at = found
+        now = self._clock()
+        if expires_at < now:
+            return None
+        self._tokens[letters] = (username, now + self._ttl_seconds)
+        return Identity(username, revision)
+
+    def index_of(self, token: str) -> int:
+        """Return the index of a token's entry, 0 if it does not have the form of a simple token."""
+        _, dot, index = token.partition(".")
+        if not dot or not index.isascii() or not index.isdigit() or len(index) > 20:
+            return 0
+        number = int(index) + self._offset
+        return number if number <= _MAX_INDEX else 0
+
+    @property
+    def _offset(self) -> int:
+        """The difference between the index of a token's entry and the number in the token."""
+        return 0 if self._has_old_peers() else 1
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
+        """Assign the token of an entry to a user.
+
+        A member with another kind of tokens chooses no letters. Such a token would be easy to guess.
+        """
+        token = f"{prefix}.{index - self._offset}"
+        if not prefix:
+            return token
+        self._sweep()
+        if len(self._tokens) >= self._max_tokens:
+            del self._tokens[next(iter(self._tokens))]
+        self._tokens[prefix] = (username, self._clock() + self._ttl_seconds)
+        return token
+
+    def invalidate_user(self, username: str) -> None:
+        """Remove all tokens of a user."""
+        for letters in [letters for letters, (owner, _) in self._tokens.items() if owner == username]:
+            del self._tokens[letters]
+
+    def invalidate_all(self) -> None:
+        """Remove all tokens."""
+        self._tokens.clear()
+
+    def _sweep(self) -> None:
+        """Remove some expired tokens: more than are assigned, but not all at once."""
+        now = self._clock()
+        for letters, (_, expires_at) in [*islice(self._tokens.items(), _SWEPT_AT_ONCE)]:
+            if expires_at >= now:
+                break
+            del self._tokens[letters]
+
+
+@final
+class NoTokens:
+    """No tokens (``--auth-token=''``): clients can authenticate only by certificate (etcd ``nop.go``)."""
+
+    needs_prefix = False
+
+    def identify(self, token: str, revision: int) -> Identity | None:
+        """Return None: tokens are disabled."""
+        return None
+
+    def index_of(self, token: str) -> int:
+        """Return 0: tokens are disabled."""
+        return 0
+
+    def assign(self, username: str, revision: int, prefix: str, index: int, *, requested_here: bool) -> str:
+        """Reject the login: tokens are disabled.
+
+        Raises:
+            EtcdError: ERR_AUTH_FAILED.
+        """
+        raise errors.ERR_AUTH_FAILED
+
+    def invalidate_user(self, username: str) -> None:
+        """Do nothing: tokens are disabled."""
+
+    def invalidate_all(self) -> None:
+        """Do nothing: tokens are disabled."""
+
+
+class TokenOptionsError(ValueError):
+    """``--auth-token`` is invalid (etcd ``ErrInvalidAuthOpts``). The text contains no key."""
+
+
+SIMPLE: Final = "simple"
+JWT: Final = "jwt"
+
+
+def parse_token_options(text: str) -> tuple[str, dict[str, str]]:
+    """Return the kind of tokens and its options from ``kind,name=value,…``.
+
+    Raises:
+        TokenOptionsError: an option has no value or occurs twice, or the kind is unknown.
+    """
+    kind, *pairs = text.split(",")
+    options: dict[str, str] = {}
+    for pair in pairs:
+        name, *values = pair.split("=")
+        if len(values) != 1 or name in options:
+            raise TokenOptionsError("auth: invalid auth options")
+        options[name] = values[0]
+    if kind not in (SIMPLE, JWT, ""):
+        raise TokenOptionsError("auth: invalid auth options")
+    return kind, options

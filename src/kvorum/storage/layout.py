@@ -1,0 +1,59 @@
+"""The paths of a member's files below its data directory.
+
+| path | content |
+|---|---|
+| ``member/wal``, or ``--wal-dir`` | the log, in the same format for etcd and Kvorum |
+| ``member/snap`` | the snapshots and the database |
+| ``member/snap/db`` | the database: a bbolt file for etcd, an LMDB file for Kvorum |
+| ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
+
+The type of the database says whose member it is. So one rename hands a member over, and etcd refuses to start
+on a member of Kvorum.
+
+Formats 1 and 2 have other paths, which a member leaves at its start (``member/migrate/old_layout.py``). The
+tools read such files where they are.
+"""
+
+from pathlib import Path
+from typing import Final
+
+MEMBER: Final = "member"
+CONVERTED_SUFFIX: Final = ".kvorum"
+UNFINISHED_SUFFIX: Final = ".tmp"
+DATABASE_FILE: Final = "db"
+OLD_DATABASE_FILE: Final = "kvorum.lmdb"
+ETCD_ORIGINAL: Final = "etcd-original"
+
+
+def database_file(snap: Path) -> Path:
+    """Return the database in a folder of snapshots of any format."""
+    old = snap / OLD_DATABASE_FILE
+    return old if old.exists() else snap / DATABASE_FILE
+
+
+def converted_folder(root: Path) -> Path:
+    """Return the folder in which formats 1 and 2 keep a member that was taken over."""
+    return root / (MEMBER + CONVERTED_SUFFIX)
+
+
+def unfinished(folder: Path) -> Path:
+    """Return the name that a folder has until it is converted completely."""
+    return folder.with_name(folder.name + UNFINISHED_SUFFIX)
+
+
+def converted_wal_dir(wal_dir: str) -> str:
+    """Return the folder of the log that belongs to ``converted_folder``, for a member with ``--wal-dir``."""
+    return wal_dir.rstrip("/") + CONVERTED_SUFFIX
+
+
+def member_folder(root: Path) -> Path:
+    """Return the folder that Kvorum works in."""
+    converted = converted_folder(root)
+    return converted if converted.is_dir() else root / MEMBER
+
+
+def wal_folder(root: Path, wal_dir: str) -> Path:
+    """Return the folder of the log that Kvorum works on. ``wal_dir`` is ``--wal-dir``, or empty."""
+    if not wal_dir:
+        return member_folder(root) / "wal"
+    return Path(converted_wal_dir(wal_dir) if converted_folder(root).is_dir() else wal_dir)

@@ -1,0 +1,674 @@
+"""The database file: an LMDB environment in which one write transaction is always open.
+
+Changes are written into that transaction on the event loop's thread, and reads use the same transaction. So
+there is no second copy of uncommitted data. ``commit`` makes the transaction durable with a real sync and
+opens the next one. Changes that must be consistent are made between two commits: after a crash, LMDB has
+either all of them or none.
+
+When to commit (``due_in``): after ``batch_interval_seconds``, or after ``batch_limit`` operations, as in
+etcd. A commit blocks the event loop. So it also follows after MAX_COMMIT_BYTES. And if commits are slow, the
+interval grows to at least 20 times the duration of the last one, within the bounds of ``limits``.
+
+The map: LMDB reserves address space for the database and cannot grow it inside a transaction. A transaction
+that finds the map full can only be aborted, and all its changes are lost. So the map grows between two
+transactions, long before it is full: its size is at least twice the used size plus ``MAP_HEADROOM_BYTES``.
+
+Long readers use a ``BackendSnapshot``, a read transaction on the committed state, on any thread. The map
+cannot grow while one is open. If it must grow, the snapshots are closed and their readers get
+``SnapshotExpiredError``.
+
+``swap_contents`` puts another database in place of this one, while all ``Backend`` and ``Table`` objects stay
+valid. A member uses it to install a snapshot that another member has sent.
+
+A failed commit is never retried: after a failed fsync the kernel may have dropped the unwritten pages and
+report success the next time. The backend is then unusable, each call raises BackendError, and the process
+must stop. The disk holds the state before that commit.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from os import path as paths
+from threading import Lock
+from typing import TYPE_CHECKING, Final, final
+
+import lmdb
+
+from kvorum.base.limits import (
+    BACKEND_BATCH_INTERVAL_SECONDS,
+    BACKEND_BATCH_LIMIT,
+    COMMIT_SECONDS_PER_OPERATION,
+    COMMIT_TIME_SHARE,
+    INITIAL_MAP_BYTES,
+    MAP_HEADROOM_BYTES,
+    MAX_BACKEND_TABLES,
+    MAX_COMMIT_BYTES,
+    MAX_COMMIT_INTERVAL_SECONDS,
+    MAX_COMMIT_OPERATIONS_FACTOR,
+)
+from kvorum.base.tables import V2_TABLE_PREFIX
+from kvorum.runtime import failpoint
+from kvorum.runtime.system.file_sync import FULL_SYNC, sync_path
+from kvorum.runtime.system.regular_files import check_regular
+from kvorum.storage.mvcc.lmdb_truncation import truncation_reason
+
+if TYPE_CHECKING:
+    from lmdb import _Database
+
+MAX_TABLE_KEY_BYTES: Final = 511
+"""LMDB's limit for keys. Clients' keys are stored in values, so it does not restrict them."""
+KEY_TABLE: Final = b"key"
+META_TABLE: Final = b"meta"
+
+# Keys of the table ``meta``. Names and formats are those of etcd's bucket (``server/mvcc/kvstore.go``,
+# ``server/etcdserver/cindex``).
+CONSISTENT_INDEX: Final = b"consistent_index"
+TERM: Final = b"term"
+CONF_STATE: Final = b"confState"
+SCHEDULED_COMPACT: Final = b"scheduledCompactRev"
+FINISHED_COMPACT: Final = b"finishedCompactRev"
+
+FORMAT_KEY: Final = b"kvorumFormat"
+"""The key in ``meta`` of the format version, in decimal. Snapshots and hashes leave it out."""
+FORMAT_VERSION: Final = 3
+"""The version of a member's files. Raise it with each change that the previous release would misread.
+
+1 and 2 are not recorded. 2 has other records for the v2 tree, and 3 other paths (``storage/layout.py``)."""
+
+CHANGE_OVERHEAD_BYTES: Final = 8192
+"""How much a change adds to the open transaction besides its data, roughly: LMDB copies whole pages."""
+_BATCH_BYTES: Final = 1024 * 1024
+"""Target size of a batch of records: copying it takes less than a millisecond."""
+_UNMEASURED_RECORDS: Final = 8
+"""Number of records read before their size is checked; each may have MAX_REQUEST_BYTES."""
+_LOCK_FILE_BYTES: Final = 16384
+"""At least the size of LMDB's lock file for 126 readers, its default: 8,192 bytes on x86-64, 8,256 on
+arm64."""
+
+
+def lock_path(path: str) -> str:
+    """Return LMDB's name for the lock file of a database."""
+    return path + "-lock"
+
+
+class BackendError(Exception):
+    """The database failed or is inconsistent: the process must stop and acknowledge nothing more."""
+
+
+class NewerFormatError(BackendError):
+    """A later release has written the database."""
+
+
+ReadError: Final = lmdb.Error
+"""What a read raises if the database is damaged or closed. Reads are too frequent to convert their errors."""
+
+
+def _reserve_lock_file(path: str) -> None:
+    """Write zeros where the lock file of a database has no disk space yet.
+
+    LMDB maps this file. If the disk were full, its first write into the map would end the process with
+    SIGBUS.
+
+    Raises:
+        OSError: the disk is full or fails.
+    """
+    if paths.exists(lock_path(path)):
+        check_regular(lock_path(path))
+    handle = os.open(lock_path(path), os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+    try:
+        missing = _LOCK_FILE_BYTES - os.fstat(handle).st_size
+        if missing > 0 and os.write(handle, bytes(missing)) < missing:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+    finally:
+        os.close(handle)
+
+
+@final
+class Table:
+    """A named table of the database, read and written in the open transaction."""
+
+    __slots__ = ("_backend", "_db", "name")
+
+    def __init__(self, backend: Backend, name: bytes, db: _Database) -> None:
+        self._backend = backend
+        self._db = db
+        self.name: Final = name
+
+    def rebind(self, db: _Database) -> None:
+        """Use the table of another database, after ``Backend.swap_contents``."""
+        self._db = db
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of a key, or None if the key is missing."""
+        return self._backend.txn.get(key, None, self._db)
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Set the value of a key, which must have 1 to 511 bytes.
+
+        Raises:
+            ValueError: the key has another length; nothing was written.
+            BackendError: the disk failed.
+        """
+        if not 0 < len(key) <= MAX_TABLE_KEY_BYTES:
+            raise ValueError(f"a key of {len(key)} bytes for the table {self.name.decode()}")
+        backend = self._backend
+        if backend.changed is not None:
+            backend.changed.add((self.name, key))
+        try:
+            backend.txn.put(key, value, db=self._db)
+        except lmdb.Error as error:
+            raise backend.fail("write", error) from error
+        backend.note_changes(1, len(key) + len(value) + CHANGE_OVERHEAD_BYTES)
+
+    def delete(self, key: bytes) -> bool:
+        """Remove a key; return False if it did not exist."""
+        backend = self._backend
+        if backend.changed is not None:
+            backend.changed.add((self.name, key))
+        try:
+            deleted = backend.txn.delete(key, b"", self._db)
+        except lmdb.Error as error:
+            raise backend.fail("delete", error) from error
+        backend.note_changes(1, CHANGE_OVERHEAD_BYTES)
+        return deleted
+
+    def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records of [start, end) in order. Do not change the table or commit meanwhile."""
+        cursor = self._backend.txn.cursor(self._db)
+        if not (cursor.set_range(start) if start else cursor.first()):
+            return
+        for key, value in cursor.iternext():
+            if end is not None and key >= end:
+                return
+            yield key, value
+
+    def chunk(self, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return up to ``limit`` records after the key ``after`` in order; from the first if it is empty."""
+        return read_chunk(self._backend.txn, self._db, after, limit)
+
+    def __len__(self) -> int:
+        return int(self._backend.txn.stat(self._db)["entries"])
+
+
+def reject_newer_format(path: str, recorded: bytes | None) -> None:
+    """Raise NewerFormatError unless this release can read a database with this value of FORMAT_KEY."""
+    if recorded is not None and not (recorded.isdigit() and int(recorded) <= FORMAT_VERSION):
+        raise NewerFormatError(
+            f"the database {path} has format {recorded.decode('ascii', 'replace')}, but this release of"
+            f" Kvorum reads only formats up to {FORMAT_VERSION}: use a newer release, or restore a snapshot"
+        )
+
+
+def reject_truncated(path: str) -> None:
+    """Check that a database file is complete. LMDB would crash the process with SIGBUS if it is not.
+
+    Raises:
+        BackendError: the file is truncated.
+    """
+    missing = truncation_reason(path) if paths.exists(path) else None
+    if missing is not None:
+        raise BackendError(
+            f"the database {path} is truncated: {missing}; restore the member's directory as a whole, or"
+            " from a snapshot"
+        )
+
+
+@final
+class Backend:
+    """The LMDB environment, its open write transaction, and its tables.
+
+    Args:
+        path: the database file; its directory must exist. A lock file is created beside it.
+        clock: monotonic seconds.
+        batch_interval_seconds, batch_limit: when a commit is due.
+        map_bytes: initial address space.
+        headroom_bytes: how much address space must be free, besides as much as is used.
+        record_format: whether to mark the file with this release's format.
+        before_commit: called before each commit, to write what must be in it.
+        on_commit: called after each commit with its duration in seconds.
+
+    Raises:
+        BackendError: the file cannot be opened.
+    """
+
+    __slots__ = (
+        "_batch_interval",
+        "_batch_limit",
+        "_clock",
+        "_env",
+        "_failure",
+        "_handed_out",
+        "_headroom",
+        "_in_use",
+        "_last_commit_at",
+        "_map_bytes",
+        "_page_bytes",
+        "_synced",
+        "_tables",
+        "_waiting_saves",
+        "before_commit",
+        "changed",
+        "commit_seconds",
+        "commits",
+        "key_db",
+        "meta_db",
+        "on_commit",
+        "path",
+        "pending",
+        "pending_bytes",
+        "restarted_readers",
+        "size",
+        "snapshots",
+        "txn",
+    )
+
+    txn: lmdb.Transaction[bytes]
+
+    def __init__(
+        self,
+        path: str,
+        *,
+        clock: Callable[[], float],
+        batch_interval_seconds: float = BACKEND_BATCH_INTERVAL_SECONDS,
+        batch_limit: int = BACKEND_BATCH_LIMIT,
+        map_bytes: int = INITIAL_MAP_BYTES,
+        headroom_bytes: int = MAP_HEADROOM_BYTES,
+        synced: bool = True,
+        record_format: bool = False,
+        before_commit: Callable[[], None] | None = None,
+        on_commit: Callable[[float], None] | None = None,
+    ) -> None:
+        self.path: Final = path
+        self._clock = clock
+        self._batch_interval = batch_interval_seconds
+        self._batch_limit = batch_limit
+        self._headroom = headroom_bytes
+        self._synced: Final = synced
+        self.before_commit = before_commit
+        self.on_commit = on_commit
+        self._failure: BackendError | None = None
+        self._handed_out: Final[dict[bytes, Table]] = {}
+        self.restarted_readers: Final[set[object]] = set()
+        """Long readers that had to begin again. The next defragmentation waits for their end."""
+        self.snapshots: dict[BackendSnapshot, None] = {}
+        self.changed: set[tuple[bytes, bytes]] | None = None
+        """Table and key of the records that change, while a defragmentation needs them (``defragment.py``).
+        Those of the key table are left out."""
+        self.commits = 0
+        self.commit_seconds = 0.0
+        """How long the last commit took."""
+        self._waiting_saves = 0.0
+        self.pending = self.pending_bytes = self.size = self._in_use = 0
+        self._last_commit_at = clock()
+        try:
+            reject_truncated(path)
+            _reserve_lock_file(path)
+            self._env = lmdb.open(
+                os.fsencode(path),
+                map_size=map_bytes,
+                subdir=False,
+                max_dbs=MAX_BACKEND_TABLES,
+                mode=0o600,
+                sync=synced,
+            )
+            self._map_bytes = map_bytes
+            self._page_bytes = int(self._env.stat()["psize"])
+            with self._env.begin() as txn:
+                names = {*txn.cursor().iternext(values=False), KEY_TABLE, META_TABLE}
+            self._begin()
+            self._tables = {name: self._env.open_db(name, self.txn) for name in sorted(names)}
+            self._check_format(record_format)
+            self.txn.commit()
+            self._begin()
+        except (lmdb.Error, OSError) as error:
+            raise BackendError(f"cannot open the database {path}: {error}") from error
+        self.key_db = self._tables[KEY_TABLE]
+        self.meta_db = self._tables[META_TABLE]
+
+    def _check_format(self, record: bool) -> None:
+        meta, current = self._tables[META_TABLE], str(FORMAT_VERSION).encode()
+        recorded = self.txn.get(FORMAT_KEY, None, meta)
+        try:
+            reject_newer_format(self.path, recorded)
+        except NewerFormatError:
+            self.txn.abort()
+            self._env.close()
+            raise
+        if record and recorded != current:
+            self.txn.put(FORMAT_KEY, current, db=meta)
+
+    # --- the open transaction -----------------------------------------------------------------------------
+
+    def _begin(self) -> None:
+        info = self._env.info()
+        self.size = (info["last_pgno"] + 1) * self._page_bytes
+        self._in_use = 0
+        self._map_bytes = info["map_size"]
+        if self._map_bytes < 2 * (self.size + self._headroom):
+            self._grow_map()
+        if failpoint.enabled:
+            failpoint.hit("beforeStartDBTxn")
+        self.txn = self._env.begin(write=True)
+        if failpoint.enabled:
+            failpoint.hit("afterStartDBTxn")
+        self.pending = self.pending_bytes = 0
+
+    def _grow_map(self) -> None:
+        """Double the map until it is large enough, between two write transactions."""
+        if self.snapshots:
+            if self._map_bytes >= 2 * self.size + self._headroom:
+                return
+            for snapshot in list(self.snapshots):
+                snapshot.close()
+        while self._map_bytes < 2 * (self.size + self._headroom):
+            self._map_bytes *= 2
+        self._env.set_mapsize(self._map_bytes)
+
+    def remap(self) -> None:
+        """Unmap the pages read so far, which count as the process's memory; nothing may be pending."""
+        assert not self.pending
+        assert not self.snapshots
+        self.txn.abort()
+        self._env.set_mapsize(self._map_bytes)
+        self._begin()
+
+    def suspend(self) -> None:
+        """Abort the open transaction and begin no other, so that another backend can take the database.
+
+        Nothing may be pending.
+        """
+        assert not self.pending
+        self.txn.abort()
+
+    def resume(self) -> None:
+        """Begin a transaction again after ``suspend``, on any thread."""
+        self._begin()
+
+    def open_aside(self, path: str) -> Backend:
+        """Open another database with as much address space, to exchange contents with it later.
+
+        Raises:
+            BackendError: the file cannot be opened.
+        """
+        return Backend(
+            path,
+            clock=self._clock,
+            map_bytes=self._map_bytes,
+            headroom_bytes=self._headroom,
+            synced=self._synced,
+        )
+
+    def swap_contents(self, other: Backend) -> None:
+        """Exchange databases with another backend, which must be suspended and is suspended afterwards.
+
+        Uncommitted changes of this backend are lost and its snapshots are closed. Existing ``Table`` objects
+        use the new database; tables that it lacks are created.
+
+        Raises:
+            BackendError: the disk failed, now or before.
+        """
+        if self._failure is not None:
+            raise self._failure
+        for snapshot in list(self.snapshots):
+            snapshot.close()
+        self.txn.abort()
+        self._env, other._env = other._env, self._env
+        self._tables, other._tables = other._tables, self._tables
+        self._page_bytes, other._page_bytes = other._page_bytes, self._page_bytes
+        self.key_db, self.meta_db = self._tables[KEY_TABLE], self._tables[META_TABLE]
+        try:
+            self._begin()
+            for table in self._handed_out.values():
+                table.rebind(self._db(table.name))
+        except (lmdb.Error, OSError) as error:
+            raise self.fail("begin a transaction", error) from error
+
+    def count_records(self) -> int:
+        """Return how many revisions the key table holds, including uncommitted ones."""
+        return int(self.txn.stat(self.key_db)["entries"])
+
+    def note_changes(self, operations: int, size_bytes: int) -> None:
+        """Count changes that were written into the open transaction."""
+        self.pending += operations
+        self.pending_bytes += size_bytes
+
+    def fail(self, what: str, error: Exception) -> BackendError:
+        """Make the backend unusable; return the error to raise."""
+        self._failure = BackendError(f"the database failed to {what}: {error}")
+        return self._failure
+
+    def forbid_commits(self) -> None:
+        """Refuse all later commits, because the open transaction may contain a part of a failed entry."""
+        self._failure = self._failure or BackendError("the member has failed")
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether commits are refused."""
+        return self._failure is not None
+
+    def commit(self) -> None:
+        """Make everything written so far durable.
+
+        Raises:
+            BackendError: the disk failed, now or before. All changes since the last commit may be lost.
+        """
+        if self._failure is not None:
+            raise self._failure
+        if self.before_commit is not None:
+            if failpoint.enabled:
+                failpoint.hit("commitBeforePreCommitHook")
+            self.before_commit()
+            if failpoint.enabled:
+                failpoint.hit("commitAfterPreCommitHook")
+        started = self._clock()
+        pending = self.pending
+        try:
+            if failpoint.enabled:
+                failpoint.hit("backend_before_commit")
+            self.txn.commit()
+            if FULL_SYNC and self._synced:  # LMDB leaves its last write in the drive's cache
+                sync_path(self.path)
+        except (lmdb.Error, OSError) as error:
+            raise self.fail("commit", error) from error
+        try:
+            if failpoint.enabled:
+                failpoint.hit("backend_after_commit")
+            # A process that died as a ``CommittedReader`` would prevent the reuse of pages.
+            self._env.reader_check()
+            self._begin()
+        except (lmdb.Error, OSError) as error:
+            raise self.fail("begin a transaction", error) from error
+        self._last_commit_at = self._clock()
+        self.commit_seconds = self._last_commit_at - started
+        self._waiting_saves = self.commit_seconds - pending * COMMIT_SECONDS_PER_OPERATION
+        self.commits += 1
+        if self.on_commit is not None:
+            self.on_commit(self.commit_seconds)
+
+    def due_in(self, now: float) -> float:
+        """Return the seconds until pending changes must be committed; zero or less means now."""
+        if self.pending_bytes >= MAX_COMMIT_BYTES:
+            return 0.0
+        rest = min(self._waiting_saves * COMMIT_TIME_SHARE, MAX_COMMIT_INTERVAL_SECONDS)
+        if self.pending >= self._batch_limit:
+            if self.pending >= self._batch_limit * MAX_COMMIT_OPERATIONS_FACTOR:
+                return 0.0
+        else:
+            rest = max(rest, self._batch_interval)
+        return self._last_commit_at + rest - now
+
+    def close(self) -> None:
+        """Commit, unless the backend has failed, and close the file.
+
+        Raises:
+            BackendError: that commit failed; the file is closed nevertheless.
+        """
+        try:
+            if self._failure is None:
+                self.commit()
+        finally:
+            self.abandon()
+
+    def abandon(self) -> None:
+        """Close the file without a commit, as a crash would."""
+        for snapshot in list(self.snapshots):
+            snapshot.close()
+        self.txn.abort()
+        self._env.close()
+        self._failure = self._failure or BackendError("the database is closed")
+
+    # --- tables, readers, sizes ---------------------------------------------------------------------------
+
+    def table(self, name: bytes) -> Table:
+        """Return the table with this name; create it in the open transaction if it does not exist."""
+        table = self._handed_out.get(name)
+        if table is None:
+            table = self._handed_out[name] = Table(self, name, self._db(name))
+        return table
+
+    def table_names(self) -> set[bytes]:
+        """Return the names of all tables of the database."""
+        return set(self._tables)
+
+    def _db(self, name: bytes) -> _Database:
+        db = self._tables.get(name)
+        if db is None:
+            try:
+                db = self._tables[name] = self._env.open_db(name, self.txn)
+            except lmdb.Error as error:
+                raise self.fail(f"make the table {name!r}", error) from error
+            self.note_changes(1, 2 * CHANGE_OVERHEAD_BYTES)
+        return db
+
+    def snapshot(self) -> BackendSnapshot:
+        """Commit pending changes and open a read transaction on the result."""
+        if self.pending:
+            self.commit()
+        if self._failure is not None:
+            raise self._failure
+        snapshot = BackendSnapshot(self, self._env.begin(), dict(self._tables))
+        self.snapshots[snapshot] = None
+        return snapshot
+
+    @property
+    def map_bytes(self) -> int:
+        """Address space of the map."""
+        return self._map_bytes
+
+    @property
+    def size_in_use(self) -> int:
+        """Bytes of pages that hold data in the open transaction. ``size`` also counts free pages."""
+        return self._size_of(self._tables.values())
+
+    @property
+    def size_without_v2(self) -> int:
+        """The same without the tables of the v2 tree, to which the quota does not apply."""
+        return self._size_of(self._tables_without_v2())
+
+    def _tables_without_v2(self) -> list[_Database]:
+        return [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
+
+    def _size_of(self, tables: Iterable[_Database]) -> int:
+        """Return the bytes of the pages of some tables, and of the file's own pages."""
+        stats = [self.txn.stat(db) for db in (None, *tables)]
+        pages = sum(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats)
+        return (2 + int(pages)) * self._page_bytes
+
+    def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:
+        """Return whether ``cost_bytes`` more fit into a quota. Free pages of the file count as available.
+
+        The first page of each table does not count: etcd keeps small tables in a common page, and its users
+        choose quotas of a few pages for tests. The estimate may omit what the open transaction has added.
+
+        As in etcd, the v2 tree does not count. It has other users, and a limit of its own.
+        """
+        if self.size + cost_bytes < quota_bytes:
+            return True
+        if not self._in_use:
+            tables = self._tables_without_v2()
+            self._in_use = max(self._size_of(tables) - len(tables) * self._page_bytes, self._page_bytes)
+        return self._in_use + cost_bytes < quota_bytes
+
+
+# --- long readers ------------------------------------------------------------------------------------------
+
+
+class SnapshotExpiredError(Exception):
+    """The snapshot was closed, possibly because the map had to grow; its reader can begin again."""
+
+
+@final
+class BackendSnapshot:
+    """The committed state at one moment, for long readers on any thread.
+
+    Close it soon: while it is open, LMDB cannot reuse freed pages, so the file grows.
+    """
+
+    def __init__(
+        self, backend: Backend, txn: lmdb.Transaction[bytes], tables: dict[bytes, _Database]
+    ) -> None:
+        self._backend = backend
+        self._txn: lmdb.Transaction[bytes] | None = txn
+        self._tables = tables
+        self._lock = Lock()
+
+    @property
+    def tables(self) -> list[bytes]:
+        """Names of the tables, in order."""
+        return sorted(self._tables)
+
+    def chunk(self, table: bytes, after: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        """Return up to ``limit`` records of a table in order, fewer if they are large, none after the last.
+
+        They begin after the key ``after``, or with the first record if it is empty.
+
+        Raises:
+            SnapshotExpiredError: the snapshot was closed, possibly because the map had to grow.
+        """
+        with self._lock:
+            if self._txn is None:
+                raise SnapshotExpiredError
+            return read_chunk(self._txn, self._tables[table], after, limit)
+
+    def close(self) -> None:
+        """End the read transaction; a second call does nothing."""
+        with self._lock:
+            if self._txn is not None:
+                self._txn.abort()
+                self._txn = None
+        self._backend.snapshots.pop(self, None)
+
+    def __enter__(self) -> BackendSnapshot:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.close()
+
+
+def take_batch(records: Iterator[tuple[bytes, bytes]], limit: int) -> tuple[list[tuple[bytes, bytes]], bool]:
+    """Return the next ``limit`` records, fewer if they are large, and whether no more follow."""
+    taken: list[tuple[bytes, bytes]] = []
+    size = 0
+    while len(taken) < limit and size < _BATCH_BYTES:
+        wanted = min(_UNMEASURED_RECORDS, limit - len(taken))
+        part = list(islice(records, wanted))
+        taken += part
+        if len(part) < wanted:
+            return taken, True
+        size += sum([len(value) for _, value in part])
+    return taken, False
+
+
+def read_chunk(
+    txn: lmdb.Transaction[bytes], db: _Database, after: bytes, limit: int
+) -> list[tuple[bytes, bytes]]:
+    """Read from any transaction as ``BackendSnapshot.chunk`` does."""
+    cursor = txn.cursor(db)
+    if after and not cursor.set_range(after):
+        return []
+    if after and cursor.key() == after and not cursor.next():
+        return []
+    return take_batch(cursor.iternext(), limit)[0]

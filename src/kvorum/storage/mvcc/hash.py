@@ -1,0 +1,260 @@
+"""Hashes of the keyspace and of the database, calculated in slices.
+
+``KeyHasher`` is etcd's hash of all keys (3.7, ``server/storage/mvcc/hash.go``). Members and tools compare
+these hashes, so the result must equal etcd's for the same history. It is a CRC-32C over the bucket name
+``key``, then over the key and value, in etcd's format, of every record up to a revision R. All records above
+the compact revision count. Of the others, tombstones never count, and puts count only if a compaction at R
+would keep them. There is one exception, as in etcd: if a compaction at R would keep no record at all, the
+puts count that the last compaction has kept. etcd up to 3.5.15 deletes tombstones of the compacted revision
+and later releases keep them, so this rule gives members of both kinds, and Kvorum's, equal hashes.
+
+The exception is where members of etcd can differ although their data is the same: while one of them compacts,
+or after an older release has got a snapshot from a newer one. Such a hash is marked as not comparable.
+
+``HashKvJob`` is a HashKV request. It runs on the event loop through the open transaction, a few milliseconds
+at a time, while writes continue. Records newer than R are ignored. The compactions that were requested before
+the job may continue: they remove only records that do not count. Later ones wait for the job. (etcd holds its
+read lock instead, and all writes wait.) If a snapshot replaces
+the store during a job, the job begins again with the new contents. A HashKV uses the current revision if its
+own revision no longer exists.
+
+A compaction calculates the hash before it deletes anything (``compaction.py``). All members compact at the
+same revisions, so they can compare these hashes later. The newest are kept in ``Store.compaction_hashes``.
+For them, a tombstone of the revision R is a record that the compaction keeps, as in etcd since 3.5.16.
+
+``HashJob`` is Maintenance.Hash: it covers the tables as committed, except the v2 tree, as in etcd. Kvorum has
+its own tables, so this hash is equal only between Kvorum members with the same history.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple, final
+
+from crc32c import crc32c
+
+from kvorum.base.tables import V2_TABLE_PREFIX
+from kvorum.storage.mvcc.backend import (
+    CONSISTENT_INDEX,
+    FORMAT_KEY,
+    KEY_TABLE,
+    META_TABLE,
+    TERM,
+    Backend,
+    SnapshotExpiredError,
+)
+from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.revision import after_main, etcd_key, is_tombstone
+
+if TYPE_CHECKING:
+    from kvorum.storage.mvcc.store import Store
+
+SLICE_RECORDS: Final = 1000
+"""Records per step, which take 1 to 2 ms."""
+_SLICE_BYTES: Final = 1024 * 1024
+"""A step ends after this many bytes of KeyValues."""
+_IGNORED_META: Final = (CONSISTENT_INDEX, TERM, FORMAT_KEY)
+"""Fields that also change with entries that leave the data as it is (etcd ``buckets.go``: DefaultIgnores)."""
+
+
+class HashKvResult(NamedTuple):
+    """A hash of all keys up to a revision."""
+
+    hash: int
+    compact_revision: int
+    revision: int
+    """The current revision when the job began."""
+    is_comparable: bool = True
+    """Whether all members with the same data have this hash; see the module's docstring."""
+    hash_revision: int = 0
+    """The revision up to which the keys were hashed."""
+
+
+@final
+class KeyHasher:
+    """Hashes the records up to a revision. The index must not be compacted above ``compact_revision``."""
+
+    __slots__ = (
+        "_crc",
+        "_crc_if_none_kept",
+        "_keeps",
+        "_keeps_tombstone",
+        "_lower",
+        "_position",
+        "_store",
+        "_tombstones_from",
+        "_upper",
+    )
+
+    def __init__(
+        self, store: Store, revision: int, compact_revision: int, *, is_compaction: bool = False
+    ) -> None:
+        self._store = store
+        self._upper = after_main(revision)
+        self._tombstones_from = after_main(revision - 1) if is_compaction else self._upper
+        """Tombstones count as kept from this revision on."""
+        self._keeps_tombstone = False
+        self._lower = after_main(max(compact_revision, 0))
+        self._position = b"\0"
+        self._keeps = False
+        """Whether a record was found that a compaction at the revision would keep."""
+        self._crc = self._crc_if_none_kept = crc32c(KEY_TABLE)
+
+    def step(self, records: int = SLICE_RECORDS) -> bool:
+        """Hash the next records; return True when done."""
+        store, lower, upper = self._store, self._lower, self._upper
+        newest_before = store.index.newest_before
+        cursor = store.backend.txn.cursor(store.backend.key_db)
+        more = cursor.set_range(self._position)
+        self._position = upper
+        kept: list[bytes] = []
+        others: list[bytes] = []
+        size = 0
+        for packed, kv in cursor.iternext() if more else ():
+            if packed >= upper:
+                break
+            records -= 1
+            if records < 0 or size >= _SLICE_BYTES:
+                self._position = packed
+                break
+            size += len(kv)
+            if packed >= self._tombstones_from and is_tombstone(packed):
+                self._keeps_tombstone = True
+            if packed >= lower:
+                if not self._keeps:
+                    self._keeps = not is_tombstone(packed) and newest_before(key_of(kv), upper) == packed
+                    others += (etcd_key(packed), kv)
+                kept += (etcd_key(packed), kv)
+            elif not is_tombstone(packed):
+                if newest_before(key_of(kv), upper) == packed:
+                    self._keeps = True
+                    kept += (etcd_key(packed), kv)
+                elif not self._keeps and newest_before(key_of(kv), lower) == packed:
+                    others += (etcd_key(packed), kv)
+        self._crc = crc32c(b"".join(kept), self._crc)
+        if not self._keeps:
+            self._crc_if_none_kept = crc32c(b"".join(others), self._crc_if_none_kept)
+        return self._position == upper
+
+    @property
+    def crc(self) -> int:
+        """The hash, once ``step`` has returned True."""
+        return self._crc if self._keeps or self._keeps_tombstone else self._crc_if_none_kept
+
+    @property
+    def is_comparable(self) -> bool:
+        """Whether all members with the same data have this hash, once ``step`` has returned True."""
+        return self._keeps or self._lower == after_main(0)
+
+
+@final
+class HashKvJob:
+    """A HashKV calculation. Later compactions wait for it, so close it or use it as a context manager."""
+
+    def __init__(self, store: Store, revision: int) -> None:
+        self._store = store
+        self._begin(revision)
+        self._open = True
+
+    def _begin(self, revision: int) -> None:
+        store = self._store
+        self._revision = revision
+        self._generation = store.generation
+        self._compact_revision = store.compact_revision
+        store.pin(self._compact_revision)
+        self._current = store.revision
+        self._hasher = KeyHasher(store, revision, store.compact_revision)
+        self._done = False
+
+    def step(self, records: int = SLICE_RECORDS) -> bool:
+        """Hash the next records; return True when done."""
+        assert self._open, "a closed job"
+        store = self._store
+        if self._generation != store.generation:
+            store.unpin(self._compact_revision)
+            there = store.compact_revision <= self._revision <= store.revision
+            self._begin(self._revision if there else store.revision)
+        self._done = self._hasher.step(records)
+        return self._done
+
+    @property
+    def result(self) -> HashKvResult:
+        """The hash, available once ``step`` has returned True."""
+        assert self._done, "not done"
+        hasher = self._hasher
+        return HashKvResult(
+            hasher.crc, self._compact_revision, self._current, hasher.is_comparable, self._revision
+        )
+
+    def close(self) -> None:
+        """Allow later compactions."""
+        if self._open:
+            self._open = False
+            self._store.unpin(self._compact_revision)
+
+    def __enter__(self) -> HashKvJob:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.close()
+
+
+@final
+class HashJob:
+    """A hash of the whole database as committed. If its snapshot expires, it begins again with a new one."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._begin()
+
+    def _begin(self) -> None:
+        self._snapshot = self._backend.snapshot()
+        self._tables = [name for name in self._snapshot.tables if not name.startswith(V2_TABLE_PREFIX)]
+        self._position = b""
+        self._crc = crc32c(self._tables[0])
+
+    def step(self, records: int = SLICE_RECORDS) -> bool:
+        """Hash the next records; return True when done.
+
+        Raises:
+            BackendError: the disk failed.
+        """
+        if not self._tables:
+            return True
+        table = self._tables[0]
+        try:
+            chunk = self._snapshot.chunk(table, self._position, records)
+        except SnapshotExpiredError:
+            self._backend.restarted_readers.add(self)
+            self._begin()
+            return False
+        parts: list[bytes] = []
+        for key, value in chunk:
+            if table == META_TABLE and key in _IGNORED_META:
+                continue
+            parts += (etcd_key(key) if table == KEY_TABLE else key, value)
+        if chunk:
+            self._position = chunk[-1][0]
+        else:
+            self._position = b""
+            del self._tables[0]
+            if self._tables:
+                parts.append(self._tables[0])
+        self._crc = crc32c(b"".join(parts), self._crc)
+        return not self._tables
+
+    @property
+    def result(self) -> int:
+        """The hash, available once ``step`` has returned True."""
+        assert not self._tables, "not done"
+        return self._crc
+
+    def close(self) -> None:
+        """Close the snapshot."""
+        self._backend.restarted_readers.discard(self)
+        self._snapshot.close()
+
+    def __enter__(self) -> HashJob:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.close()

@@ -1,0 +1,403 @@
+"""The key index: key -> revisions, in memory, sans-IO.
+
+etcd keeps a tree of objects (``server/mvcc/index.go``, ``key_index.go``). Here the same data is in four
+structures:
+
+- ``_head``: key -> state, for keys that exist now. The state of a key put once is its packed revision (12
+  bytes). The state of a key put again is its revision, create revision and version (28 bytes).
+- ``_past``: key -> the packed revisions before the head's, oldest first, concatenated. For a deleted key it
+  holds all revisions, and the last one is a tombstone. Most keys have no past and no entry here.
+- ``_live``: the keys of ``_head`` in order. It can tell the rank of a key, so a count at the head costs two
+  searches at most.
+- ``_dead``: the keys of ``_past`` that do not exist now, in order, for reads at old revisions.
+
+The garbage collector does not track bytes or dicts of bytes. A key costs 48 bytes here, besides its own
+bytes, its dict entry and its place in a ``KeySet`` block. etcd also stores *generations*: a key's revisions
+from its creation to its deletion. They are not stored here, because each one ends with a tombstone. A
+generation's create revision and version are needed only at the head; each older KeyValue contains its own.
+
+A read at an old revision R needs the newest revision up to R of each key in its range. Pages find their keys
+lazily. Counts are exact. Where few keys have changed since R, a count does not visit the whole range: it
+corrects the current count by those changes (``scan.py``).
+
+Invariants (``check_invariants``): ``_live`` = keys of ``_head``; ``_dead`` = keys of ``_past`` less those of
+``_head``; a past ascends, is never empty, and is older than its head; a dead key's past ends with a
+tombstone.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from itertools import islice, pairwise
+from typing import Final, final
+
+from kvorum.base.keyset import KeySet
+from kvorum.base.large_dict import MASK, LargeDict
+from kvorum.base.steps import interruptible
+from kvorum.storage.mvcc.keyvalue import key_end, key_of, parse
+from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone, main_of
+
+_PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
+"""A past up to this size is ``bytes``: small, but copied to grow. A longer one is a ``bytearray``."""
+_SORTED_BYTES: Final = 16 * 1024 * 1024
+"""Bytes of keys that one step sorts. Keys with a common start of a megabyte take 0.1 ms to compare."""
+_VERSION_1: Final = (1).to_bytes(8, "big")
+_VERSION_2: Final = (2).to_bytes(8, "big")
+
+
+def _bisect(past: bytes | bytearray, bound: bytes) -> int:
+    """Return the number of records in a past that are before the bound."""
+    low, high = 0, len(past) // REVISION_BYTES
+    # Most reads ask for recent revisions.
+    if high and past[-REVISION_BYTES:] < bound:
+        return high
+    while low < high:
+        middle = (low + high) >> 1
+        if past[middle * REVISION_BYTES : (middle + 1) * REVISION_BYTES] < bound:
+            low = middle + 1
+        else:
+            high = middle
+    return low
+
+
+def create_revision_in(state: bytes) -> int:
+    """Return the create revision from a key's state."""
+    return int.from_bytes(state[12:20] or state[:8], "big")
+
+
+def version_in(state: bytes) -> int:
+    """Return the version from a key's state."""
+    return int.from_bytes(state[20:], "big") or 1
+
+
+def _loaded_state(revision: bytes, kv: bytes, at: int) -> tuple[bytes, int]:
+    """Return a key's state and lease from its newest KeyValue; ``at`` is the offset after the key."""
+    # The fast path covers nearly all keys: this put created the key, so create and mod revision are the same
+    # varint and the version is 1; and no lease follows the value.
+    mod = kv.find(b"\x18", at + 2)
+    size = mod - at
+    if kv[at + 1 : mod] == kv[mod + 1 : mod + size] and kv[mod + size : mod + size + 2] == b"\x20\x01":
+        at = mod + size + 2
+        rest = len(kv) - at
+        if rest == 0:
+            return revision, 0
+        length, behind = kv[at + 1], 2
+        if length > 0x7F and kv[at + 2] < 0x80:
+            length, behind = length & 0x7F | kv[at + 2] << 7, 3
+        if kv[at] == 0x2A and length + behind == rest:
+            return revision, 0
+    view = parse(kv)
+    if view.version == 1 and view.create_revision == view.mod_revision:
+        return revision, view.lease
+    create = view.create_revision.to_bytes(8, "big")
+    return b"".join((revision, create, view.version.to_bytes(8, "big"))), view.lease
+
+
+@final
+class KeyIndex:
+    """Keys in order, each with its revisions. A range is [key, end); ``end`` None means no upper bound."""
+
+    __slots__ = ("_dead", "_head", "_live", "_past")
+
+    def __init__(self) -> None:
+        self._head: LargeDict[bytes] = LargeDict()
+        self._past: LargeDict[bytes | bytearray] = LargeDict()
+        self._live = KeySet()
+        self._dead = KeySet()
+
+    # --- writing ----------------------------------------------------------------------------------------
+
+    def put(self, key: bytes, revision: bytes) -> bytes:
+        """Record a put; return the key's new state, which has 12 bytes if this put created the key."""
+        head = self._head.parts[hash(key) & MASK]
+        state = head.get(key)
+        if state is None:
+            head[key] = revision
+            if key in self._past:
+                self._dead.remove(key)
+            self._live.add(key)
+            return revision
+        if len(state) == REVISION_BYTES:
+            self._append_past(key, state)
+            state = b"".join((revision, state[:8], _VERSION_2))
+        else:
+            self._append_past(key, state[:12])
+            version = int.from_bytes(state[20:], "big") + 1
+            state = b"".join((revision, state[12:20], version.to_bytes(8, "big")))
+        head[key] = state
+        return state
+
+    def _append_past(self, key: bytes, revision: bytes) -> None:
+        pasts = self._past.parts[hash(key) & MASK]
+        past = pasts.get(key)
+        if past is None:
+            pasts[key] = revision
+        elif type(past) is bytearray:
+            past += revision
+        elif len(past) < _PACKED_PAST_BYTES:
+            pasts[key] = past + revision
+        else:
+            pasts[key] = bytearray(past + revision)
+
+    def tombstone(self, keys: list[bytes], revisions: list[bytes]) -> None:
+        """Record the deletion of all existing keys of a range, in order, each with its revision."""
+        heads = self._head.parts
+        for at, key in enumerate(keys):
+            state = heads[hash(key) & MASK].pop(key)
+            self._append_past(key, state[:REVISION_BYTES] + revisions[at])
+        self._live.remove_page(keys)
+        self._dead.add_sorted(keys)
+
+    def undo(self, key: bytes, record: Callable[[bytes], bytes]) -> None:
+        """Remove the newest revision of a key, a put or a deletion.
+
+        ``record`` returns the KeyValue of a packed revision. It supplies the key's state before the change,
+        because a tombstone does not keep it.
+        """
+        was_live = self._head.pop(key) is not None
+        past = self._past.pop(key) or b""
+        if not was_live:
+            past = past[:-REVISION_BYTES]
+        before = bytes(past[-REVISION_BYTES:])
+        is_live = bool(before) and not is_tombstone(before)
+        if is_live:
+            kv = record(before)
+            self._head[key] = _loaded_state(before, kv, key_end(kv))[0]
+            past = past[:-REVISION_BYTES]
+        if past:
+            self._past[key] = past
+        if was_live != is_live:
+            (self._live.add if is_live else self._live.remove)(key)
+        was_dead, is_dead = not was_live, bool(past) and not is_live
+        if was_dead != is_dead:
+            (self._dead.add if is_dead else self._dead.remove)(key)
+
+    # --- reading at the head ----------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        return len(self._live)
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the key's current packed revision, None if the key does not exist."""
+        state = self._head.parts[hash(key) & MASK].get(key)
+        if state is None or len(state) == REVISION_BYTES:
+            return state
+        return state[:REVISION_BYTES]
+
+    def count(self, key: bytes, end: bytes | None) -> int:
+        """Return how many keys of the range exist now."""
+        return self._live.count(key, end)
+
+    def keys(self, key: bytes, end: bytes | None, limit: int = 0) -> list[bytes]:
+        """Return the first ``limit`` keys of the range that exist now, all if it is 0."""
+        return self._live.page(key, end, limit)
+
+    def revisions(self, keys: Iterable[bytes]) -> list[bytes]:
+        """Return the packed revisions of keys that exist now."""
+        return [state if len(state) == 12 else state[:12] for state in self._head.values_of(keys)]
+
+    def states(self, keys: Iterable[bytes]) -> list[bytes]:
+        """Return the states of keys that exist now; each begins with the packed revision."""
+        return self._head.values_of(keys)
+
+    # --- reading at an old revision -----------------------------------------------------------------------
+
+    def newest_before(self, key: bytes, bound: bytes) -> bytes | None:
+        """Return the key's newest packed revision before the bound, tombstone or not; None without one."""
+        state = self._head.get(key)
+        if state is not None and state < bound:
+            return state[:REVISION_BYTES]
+        past = self._past.get(key)
+        if past is None:
+            return None
+        at = _bisect(past, bound) * REVISION_BYTES
+        return bytes(past[at - REVISION_BYTES : at]) if at else None
+
+    def get_at(self, key: bytes, main: int) -> bytes | None:
+        """Return the key's packed revision as of a main revision, None if the key did not exist then."""
+        return self._existing(key, after_main(main))
+
+    def known_keys(
+        self, key: bytes, end: bytes | None, limit: int, *, backwards: bool = False, dead: bool = False
+    ) -> tuple[list[bytes], bool]:
+        """Return the first ``limit`` keys of the range; with ``backwards`` the last ones, descending.
+
+        With ``dead``, keys that do not exist now are included. Then fewer are returned if they are long. The
+        second result is whether more keys may follow.
+        """
+        page = KeySet.last if backwards else KeySet.page
+        keys = page(self._live, key, end, limit)
+        gone = page(self._dead, key, end, limit) if dead and len(self._dead) else []
+        if gone:
+            # Long keys beyond this step must not shorten it.
+            if lasts := [one[-1] for one in (keys, gone) if len(one) == limit]:
+                key, end = (max(lasts), end) if backwards else (key, min(lasts) + b"\0")
+                keys, gone = page(self._live, key, end, limit), page(self._dead, key, end, limit)
+            limit = min(limit, 1 + _SORTED_BYTES // (1 + max(map(len, (*keys, *gone)))))
+            keys = sorted([*keys[:limit], *gone[:limit]], reverse=backwards)[:limit]
+        return keys, len(keys) == limit
+
+    def states_at(
+        self, keys: list[bytes], bound: bytes, record: Callable[[bytes], bytes], max_bytes: int
+    ) -> tuple[list[bytes], list[bytes]]:
+        """Return the states that keys had before the bound, omitting keys that did not exist then.
+
+        ``record`` returns the KeyValue of a packed revision. It supplies the states of keys that have changed
+        since. After ``max_bytes`` of these, the remaining keys are returned as the second result.
+        """
+        states: list[bytes] = []
+        for at, key in enumerate(keys):
+            if max_bytes <= 0:
+                return states, keys[at:]
+            state = self._head.get(key)
+            if state is not None and state < bound:
+                states.append(state)
+            elif found := self._existing(key, bound):
+                kv = record(found)
+                max_bytes -= len(kv)
+                states.append(_loaded_state(found, kv, key_end(kv))[0])
+        return states, []
+
+    def existing_at(self, keys: Iterable[bytes], bound: bytes) -> list[bytes]:
+        """Return the newest revision before the bound of each key that existed then."""
+        return [found for found in self.newest_at(keys, bound) if found is not None]
+
+    def newest_at(self, keys: Iterable[bytes], bound: bytes) -> Iterator[bytes | None]:
+        """Yield each key's newest packed revision before the bound, None if it did not exist then."""
+        parts, existing = self._head.parts, self._existing
+        return (
+            state[:REVISION_BYTES]
+            if (state := parts[hash(key) & MASK].get(key, bound)) < bound
+            else existing(key, bound)
+            for key in keys
+        )
+
+    def _existing(self, key: bytes, bound: bytes) -> bytes | None:
+        found = self.newest_before(key, bound)
+        return None if found is None or is_tombstone(found) else found
+
+    def page_at(self, key: bytes, end: bytes | None, main: int, limit: int) -> list[bytes]:
+        """Return the first ``limit`` revisions of the range as of a main revision; visits no later key."""
+        keys = self._live.iterate(key, end)
+        if self._dead.count(key, end):
+            keys = merge(keys, self._dead.iterate(key, end))
+        found = (found for found in self.newest_at(keys, after_main(main)) if found is not None)
+        return list(islice(found, limit))
+
+    # --- compaction ---------------------------------------------------------------------------------------
+
+    def prune(self, key: bytes, bound: bytes, limit: int) -> bytes:
+        """Remove the revisions of a key that a compaction below the bound deletes, ``limit`` at most.
+
+        The oldest go first. As in etcd since 3.5.16 (``key_index.go``), the newest revision before the bound
+        is kept. A tombstone is kept only if it has the compacted revision itself, so that watchers that begin
+        there see the deletion. Returns the removed revisions, packed and concatenated; empty when there is
+        nothing left to remove.
+        """
+        past = self._past.get(key)
+        if past is None:
+            return b""
+        doomed = _bisect(past, bound)
+        state = self._head.get(key)
+        superseded = state is not None and state < bound
+        if doomed and not superseded:
+            newest = past[(doomed - 1) * REVISION_BYTES : doomed * REVISION_BYTES]
+            if not is_tombstone(newest) or main_of(newest) == main_of(bound) - 1:
+                doomed -= 1
+        if not doomed:
+            return b""
+        cut = min(doomed, limit) * REVISION_BYTES
+        gone = bytes(past[:cut])
+        if cut == len(past):
+            del self._past[key]
+            if state is None:
+                self._dead.remove(key)
+        elif len(past) - cut > _PACKED_PAST_BYTES:
+            assert isinstance(past, bytearray)
+            del past[:cut]
+        else:
+            self._past[key] = bytes(past[cut:])
+        return gone
+
+    # --- loading ------------------------------------------------------------------------------------------
+
+    def load(self, records: Iterable[tuple[bytes, bytes]], leases: LargeDict[int]) -> bytes:
+        """Add records of the revision tree, in order, as (packed revision, KeyValue bytes).
+
+        Call ``load_finished`` afterwards. ``leases`` receives key -> lease for the keys that exist and have
+        one. Returns the last revision.
+        """
+        heads = self._head.parts
+        revision, has_leases = b"", False
+        for revision, kv in interruptible(records):
+            if not kv:  # the mark of ``Store.skip_revisions``
+                self.put(b"", revision)
+                continue
+            at = 2 + kv[1] if kv[1] < 0x80 else key_end(kv)
+            key = kv[2:at] if kv[1] < 0x80 else key_of(kv)
+            head = heads[hash(key) & MASK]
+            state = head.get(key)
+            if revision[11] & 1:
+                # If the key has no head, an interrupted compaction has left only the tombstone.
+                self._append_past(key, revision if state is None else state[:12] + revision)
+                head.pop(key, None)
+                leases.pop(key)
+                continue
+            if state is not None:
+                self._append_past(key, state[:12])
+                if has_leases:
+                    leases.pop(key)
+            head[key], lease = _loaded_state(revision, kv, at)
+            if lease:
+                leases[key], has_leases = lease, True
+        return revision
+
+    def load_finished(self) -> None:
+        """Sort the loaded keys.
+
+        No step takes long, because an event loop on another thread may be waiting for the interpreter lock.
+        """
+        self._live = KeySet.of(self._head)
+        self._dead = KeySet.of([key for key in interruptible(self._past) if key not in self._head])
+
+    def swap_contents(self, other: "KeyIndex") -> None:
+        """Exchange all keys with another index."""
+        self._head, other._head = other._head, self._head
+        self._past, other._past = other._past, self._past
+        self._live, other._live = other._live, self._live
+        self._dead, other._dead = other._dead, self._dead
+
+    def clear_gradually(self) -> None:
+        """Remove all keys one by one: to drop a million keys at once takes a fraction of a second."""
+        for keys in (self._live, self._dead):
+            keys.clear_gradually()
+        self._head.clear_gradually()
+        self._past.clear_gradually()
+
+    # --- looking inside -----------------------------------------------------------------------------------
+
+    def history(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield every known key with its packed revisions, concatenated, unordered (for checks and dumps)."""
+        for key, state in self._head.items():
+            yield key, bytes(self._past.get(key) or b"") + state[:REVISION_BYTES]
+        for key in self._dead:
+            yield key, bytes(self._past[key])
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring; O(n)."""
+        self._live.check_invariants()
+        self._dead.check_invariants()
+        assert list(self._live) == sorted(self._head), "live keys differ from the head"
+        assert list(self._dead) == sorted({*self._past} - {*self._head}), "dead keys differ from the past"
+        for key, past in self._past.items():
+            records = [past[at : at + REVISION_BYTES] for at in range(0, len(past), REVISION_BYTES)]
+            state = self._head.get(key)
+            assert records, f"an empty past: {key!r}"
+            assert all(a < b for a, b in pairwise(records)), f"a past out of order: {key!r}"
+            if state is None:
+                assert is_tombstone(records[-1]), f"a dead key without a tombstone: {key!r}"
+            else:
+                assert records[-1] < state[:REVISION_BYTES], f"a past after its head: {key!r}"
+        for key, state in self._head.items():
+            assert len(state) in (REVISION_BYTES, 28), f"a state of {len(state)} bytes: {key!r}"
+            assert not is_tombstone(state), f"a live key with a tombstone: {key!r}"
+            assert len(state) == 12 or state[20:] >= _VERSION_1, f"a version of zero: {key!r}"

@@ -1,0 +1,319 @@
+"""Access to database files outside the store: reading one beside its writer, and writing a new one in bulk.
+
+``CommittedReader`` is for a process beside the member's. Through the lock file beside the database, LMDB lets
+it read the last committed state while the member continues to write. Until the reader closes, the member
+cannot reuse freed pages, so its file grows by what it writes meanwhile. The reader sees a single commit and
+finds its consistent index in it, but cannot choose the commit. The member may replace the file while the
+reader opens it (``Store.install``). To avoid combining one database's data with another's lock, the reader
+compares both files with the expected ones after its transaction has begun.
+
+``BulkWriter`` creates a database from sorted records. Nothing is durable before ``finish``, and an unfinished
+file is unusable.
+"""
+
+import os
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple, final
+
+import lmdb
+
+from kvorum.base.limits import (
+    BULK_COMMIT_RECORDS,
+    INITIAL_MAP_BYTES,
+    MAP_HEADROOM_BYTES,
+    MAX_BACKEND_TABLES,
+    MAX_COMMIT_BYTES,
+)
+from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.storage.mvcc.backend import (
+    FORMAT_KEY,
+    META_TABLE,
+    BackendError,
+    NewerFormatError,
+    lock_path,
+    reject_newer_format,
+    reject_truncated,
+)
+from kvorum.storage.mvcc.unfinished import without_unfinished
+
+
+class FileReplacedError(Exception):
+    """The database is not the expected file any more; get its identity again and retry."""
+
+
+class FileIdentity(NamedTuple):
+    """The inodes of a database's data file and lock file."""
+
+    data: int
+    lock: int
+
+    @classmethod
+    def of(cls, path: str) -> "FileIdentity":
+        """Return the identity of the files that now exist at a path.
+
+        Raises:
+            OSError: a file does not exist.
+        """
+        return cls(os.stat(path).st_ino, os.stat(lock_path(path)).st_ino)
+
+
+@final
+class CommittedReader:
+    """The last committed state of a database that another process has open. Use it as a context manager.
+
+    Args:
+        path: the database file.
+        map_bytes: address space, as much as the writer has.
+        expected: the identity that the files must have; None for a database that no process has open.
+
+    Raises:
+        FileReplacedError: the files have another identity.
+        BackendError: the files cannot be opened.
+    """
+
+    def __init__(self, path: str, map_bytes: int, expected: FileIdentity | None) -> None:
+        try:
+            if expected is not None and FileIdentity.of(path) != expected:
+                raise FileReplacedError(path)
+            if expected is None:
+                reject_truncated(path)
+            self._env: Final = lmdb.open(
+                os.fsencode(path),
+                map_size=map_bytes,
+                subdir=False,
+                readonly=True,
+                max_dbs=MAX_BACKEND_TABLES,
+                lock=expected is not None,
+            )
+            try:
+                self._env.reader_check()  # killed readers fill LMDB's table while the member commits nothing
+                self._txn: Final = self._env.begin()
+                if expected is not None and FileIdentity.of(path) != expected:
+                    raise FileReplacedError(path)
+                names = sorted(self._txn.cursor().iternext(values=False))
+                self._tables: Final = {
+                    name: self._env.open_db(name, self._txn, create=False) for name in names
+                }
+                reject_newer_format(path, self.get(META_TABLE, FORMAT_KEY))
+            except BaseException:
+                self._env.close()
+                raise
+        except (lmdb.Error, OSError) as error:
+            raise BackendError(f"cannot read the database {path} beside its writer: {error}") from error
+
+    @property
+    def tables(self) -> list[bytes]:
+        """Names of the tables, in order."""
+        return list(self._tables)
+
+    def get(self, table: bytes, key: bytes) -> bytes | None:
+        """Return the value of a key, None if the key or the table does not exist."""
+        return self._txn.get(key, None, self._tables[table]) if table in self._tables else None
+
+    def records(self, table: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records of a table in order, none if the table does not exist.
+
+        Changes of an unfinished revision are left out.
+        """
+        if table not in self._tables:
+            return iter(())
+        records = self._txn.cursor(self._tables[table]).iternext()
+        return without_unfinished(table, records, lambda name: self.get(META_TABLE, name))
+
+    def copy_to(self, path: str) -> None:
+        """Copy the database durably to a new file without free pages.
+
+        The copy has the state that is committed now, or a later one.
+
+        Raises:
+            OSError: the disk failed or is full.
+        """
+        # Each write of a mebibyte is synced at once. With a single sync at the end, the member's own syncs
+        # would wait until the kernel has written the whole copy.
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_DSYNC
+        file = os.open(path, flags, 0o600)
+        try:
+            self._env.copyfd(file, compact=True)
+            sync_file(file)
+        except lmdb.Error as error:
+            raise OSError(f"cannot copy the database to {path}: {error}") from error
+        finally:
+            os.close(file)
+
+    def close(self) -> None:
+        """Close the file; its writer can then reuse the pages."""
+        self._txn.abort()
+        self._env.close()
+
+    def __enter__(self) -> "CommittedReader":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def check_format(path: str) -> None:
+    """Raise NewerFormatError if a later release has written a database that no process has open."""
+    try:
+        CommittedReader(path, INITIAL_MAP_BYTES, None).close()
+    except NewerFormatError:
+        raise
+    except BackendError:
+        pass  # the code that needs the database reports that it is missing or damaged
+
+
+@final
+class BulkTable:
+    """A table of a new database, with the methods of ``backend.Table`` that packages use to fill theirs."""
+
+    __slots__ = ("_writer", "name")
+
+    def __init__(self, writer: "BulkWriter", name: bytes) -> None:
+        self._writer = writer
+        self.name: Final = name
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of a key, None without one."""
+        return self._writer.get(self.name, key)
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Set the value of a key, which must have 1 to 511 bytes."""
+        self._writer.put(self.name, key, value)
+
+    def delete(self, key: bytes) -> bool:
+        """Remove a key; return False if it did not exist."""
+        return self._writer.delete(self.name, key)
+
+    def iterate(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records of [start, end) in order. Do not change the table meanwhile."""
+        for key, value in self._writer.records(self.name, start):
+            if end is not None and key >= end:
+                return
+            yield key, value
+
+
+def _for_one_commit(
+    first: tuple[bytes, bytes], others: Iterator[tuple[bytes, bytes]]
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yield ``first``, and as many of the others as one commit may have."""
+    yield first
+    left = MAX_COMMIT_BYTES - len(first[1])
+    for _ in range(BULK_COMMIT_RECORDS - 1):
+        record = next(others, None) if left > 0 else None
+        if record is None:
+            return
+        left -= len(record[1])
+        yield record
+
+
+@final
+class BulkWriter:
+    """Writes a new database file. Call ``finish``, or call ``abandon`` and remove the file.
+
+    Args:
+        path: the file to create; it must not exist.
+        expected_bytes: the approximate final size; the file may become four times as large.
+
+    Raises:
+        BackendError: the file cannot be created.
+    """
+
+    def __init__(self, path: str, expected_bytes: int) -> None:
+        assert not os.path.exists(path), "the database file exists already"
+        self._path: Final = path
+        map_bytes = max(INITIAL_MAP_BYTES, 4 * expected_bytes + MAP_HEADROOM_BYTES)
+        try:
+            # The only sync is at the end, because nothing uses the file before.
+            self._env: Final = lmdb.open(
+                os.fsencode(path),
+                map_size=map_bytes,
+                subdir=False,
+                max_dbs=MAX_BACKEND_TABLES,
+                mode=0o600,
+                sync=False,
+                lock=False,
+            )
+            self._txn = self._env.begin(write=True)
+        except lmdb.Error as error:
+            raise self._failed(error) from error
+        self._tables: Final[dict[bytes, lmdb._Database]] = {}
+
+    def table(self, name: bytes) -> BulkTable:
+        """Return a table; create it if it does not exist."""
+        self._db(name)
+        return BulkTable(self, name)
+
+    def append(self, table: bytes, records: Iterable[tuple[bytes, bytes]]) -> int:
+        """Write records, sorted by key, into an empty table; return their number.
+
+        Raises:
+            BackendError: the disk failed, or LMDB cannot hold a key.
+        """
+        db = self._db(table)
+        source = iter(records)
+        total = 0
+        try:
+            for first in source:
+                batch = _for_one_commit(first, source)
+                consumed, added = self._txn.cursor(db).putmulti(batch, append=True)
+                assert consumed == added, "records out of order"
+                total += added
+                self._txn.commit()
+                self._txn = self._env.begin(write=True)
+        except lmdb.Error as error:
+            raise self._failed(error) from error
+        return total
+
+    def get(self, table: bytes, key: bytes) -> bytes | None:
+        """Return the value of a key, None without one."""
+        return self._txn.get(key, None, self._db(table))
+
+    def put(self, table: bytes, key: bytes, value: bytes) -> None:
+        """Set the value of a key.
+
+        Raises:
+            BackendError: the disk failed, or LMDB cannot hold a key.
+        """
+        try:
+            self._txn.put(key, value, db=self._db(table))
+        except lmdb.Error as error:
+            raise self._failed(error) from error
+
+    def delete(self, table: bytes, key: bytes) -> bool:
+        """Remove a key; return False if it did not exist."""
+        return self._txn.delete(key, b"", self._db(table))
+
+    def records(self, table: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records of a table from a key on."""
+        cursor = self._txn.cursor(self._db(table))
+        return cursor.iternext() if not start or cursor.set_range(start) else iter(())
+
+    def finish(self) -> None:
+        """Make everything durable and close the file.
+
+        Raises:
+            BackendError: the disk failed; the file is unusable.
+        """
+        try:
+            self._txn.commit()
+            sync_path(self._path)
+        except (lmdb.Error, OSError) as error:
+            raise self._failed(error) from error
+        self._env.close()
+
+    def abandon(self) -> None:
+        """Close the unfinished file."""
+        self._txn.abort()
+        self._env.close()
+
+    def _db(self, name: bytes) -> "lmdb._Database":
+        db = self._tables.get(name)
+        if db is None:
+            try:
+                db = self._tables[name] = self._env.open_db(name, self._txn)
+            except lmdb.Error as error:
+                raise self._failed(error) from error
+        return db
+
+    def _failed(self, error: Exception) -> BackendError:
+        return BackendError(f"cannot write the database {self._path}: {error}")

@@ -1,0 +1,307 @@
+"""Scans: a range of many keys is read in steps, at one revision, while writes go on between the steps.
+
+The index keeps every revision that no compaction has removed, so each step sees what the store held when the
+scan began. Compactions at a later revision wait until the scan is closed. If a snapshot from another member
+replaces the store, the scan raises ``StoreReplacedError``, and its reader must begin again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, final
+
+from kvorum.base.steps import Steps
+from kvorum.storage.mvcc.backend import take_batch
+from kvorum.storage.mvcc.keyvalue import is_creation, key_of
+from kvorum.storage.mvcc.revision import REVISION_BYTES, after_main, is_tombstone
+
+if TYPE_CHECKING:
+    from kvorum.storage.mvcc.store import Store
+
+STEP_KEYS: Final = 512
+"""Number of keys read in one step."""
+STEP_BYTES: Final = 1024 * 1024
+"""A step ends after this many bytes of KeyValues, or of keys."""
+FETCHED_AT_ONCE: Final = 64
+"""The maximum number of KeyValues in a small range, which is read without a scan."""
+_CHANGES_WORTH_COUNTING: Final = 1000
+"""A count at an old revision reads at least this many changes before it visits each key instead."""
+_RECORDS_PER_KEY: Final = 3
+"""An unordered scan reads all records of the store if there are at most this many per key of its range.
+
+Reading the records in their order takes a quarter of the time of finding each by its revision.
+"""
+
+
+class CompactedError(Exception):
+    """A compaction has removed the requested revision."""
+
+
+class FutureRevisionError(Exception):
+    """The requested revision is above the current one."""
+
+
+class StoreReplacedError(Exception):
+    """A snapshot has replaced the store during a read."""
+
+
+def main_of_read(store: Store, current: int, revision: int) -> int:
+    """Return the main revision to read for a requested ``revision``, in a view at ``current``.
+
+    Raises:
+        CompactedError, FutureRevisionError: that revision cannot be read.
+    """
+    if revision <= 0 or revision == current:
+        return current
+    if revision > current:
+        raise FutureRevisionError
+    if revision < store.compact_revision:
+        raise CompactedError
+    return revision
+
+
+def fetch_batch(store: Store, revisions: list[bytes]) -> list[bytes]:
+    """Fetch the KeyValues of packed revisions: all of them, or only the first ones if they are large."""
+    get, db = store.backend.txn.get, store.backend.key_db
+    kvs: list[bytes] = []
+    size = 0
+    for revision in revisions:
+        kv = get(revision, None, db)
+        assert kv is not None, "the index has a revision without a record"
+        kvs.append(kv)
+        size += len(kv)
+        if size >= STEP_BYTES:
+            break
+    return kvs
+
+
+@final
+class Scan:
+    """The keys of a range at one revision, in ascending or descending order.
+
+    Close it, or use it as a context manager: compactions wait for it.
+
+    Args:
+        store: the store to read.
+        current: the reader's current revision: the store's, or that of the reader's own transaction.
+        key, range_end: as for ``Store.range``; not for a single key.
+        revision: the revision to read, 0 for ``current``.
+        backwards: begin with the last key.
+
+    Raises:
+        CompactedError, FutureRevisionError: that revision cannot be read.
+    """
+
+    __slots__ = (
+        "_at_end",
+        "_backwards",
+        "_bound",
+        "_count_now",
+        "_end",
+        "_generation",
+        "_open",
+        "_position",
+        "_start",
+        "_store",
+        "_unread",
+        "_unvisited",
+        "current",
+        "main",
+        "seen",
+    )
+
+    def __init__(
+        self, store: Store, current: int, key: bytes, range_end: bytes, revision: int, backwards: bool
+    ) -> None:
+        main = main_of_read(store, current, revision)
+        self._store: Final = store
+        self._start = key
+        self._end = None if range_end == b"\0" else range_end
+        self._backwards: Final = backwards
+        self._generation: Final = store.generation
+        self._bound: Final = after_main(main)
+        self.current: Final = current
+        self.main: Final = main
+        # During another reader's transaction, or after a later one, the index also counts changes that this
+        # scan must not see.
+        self._count_now: Final = store.index.count(key, self._end) if store.head == current else None
+        self.seen = 0
+        """How many existing keys the steps have found."""
+        self._unread: list[bytes] = []
+        self._unvisited: list[bytes] = []
+        self._at_end = False
+        self._position: bytes | None = None
+        """Where ``read_unordered`` continues in the revision tree; None until it reads from there."""
+        self._open = True
+        store.pin(main)
+
+    @property
+    def done(self) -> bool:
+        """Whether the whole range has been read."""
+        return self._at_end and not self._unread and not self._unvisited
+
+    def read(self, limit: int = STEP_KEYS) -> list[bytes]:
+        """Visit the next ``limit`` keys, fewer if their KeyValues are large; return the KeyValues.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the store; begin again.
+        """
+        revisions = self._unread or self.step(limit)
+        self._check_replaced()
+        kvs = fetch_batch(self._store, revisions)
+        self._unread = revisions[len(kvs) :]
+        return kvs
+
+    def step(self, limit: int = STEP_KEYS) -> list[bytes]:
+        """Visit the next ``limit`` keys; return the packed revisions of those that existed.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the store; begin again.
+        """
+        keys, index = self._next_keys(limit), self._store.index
+        found = index.revisions(keys) if self._at_head else index.existing_at(keys, self._bound)
+        self.seen += len(found)
+        return found
+
+    def states(self, limit: int = STEP_KEYS) -> list[bytes]:
+        """Visit the next ``limit`` keys; return the states (``index.py``) of those that existed.
+
+        The step visits fewer keys if it has to read large KeyValues for them. The next call of this method
+        continues with the others.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the store; begin again.
+        """
+        self._check_replaced()
+        index = self._store.index
+        if self._at_head and not self._unvisited:
+            found = index.states(self._next_keys(limit))
+        else:
+            keys = self._unvisited or self._next_keys(limit)
+            found, self._unvisited = index.states_at(keys, self._bound, self._store.record, STEP_BYTES)
+        self.seen += len(found)
+        return found
+
+    @property
+    def _at_head(self) -> bool:
+        """Whether the index represents the scan's revision, so that deleted keys and pasts can be skipped."""
+        return self._store.head == self.main
+
+    def _next_keys(self, limit: int) -> list[bytes]:
+        self._check_replaced()
+        keys, has_more = self._store.index.known_keys(
+            self._start, self._end, limit, backwards=self._backwards, dead=not self._at_head
+        )
+        if not has_more:
+            self._at_end = True
+        elif self._backwards:
+            self._end = keys[-1]
+        else:
+            self._start = keys[-1] + b"\0"
+        return keys
+
+    def fetch(self, states: list[bytes]) -> list[bytes]:
+        """Return the KeyValues of the given states: all of them, or only the first ones if they are large.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the store; begin again.
+        """
+        self._check_replaced()
+        return fetch_batch(self._store, [state[:REVISION_BYTES] for state in states])
+
+    def read_unordered(self, wanted: Callable[[bytes], bool] | None = None) -> list[bytes]:
+        """Return the next KeyValues, in any order. Do not combine it with the other ways to read.
+
+        If the range is a large part of the store, this is much faster than ``read``, because the records are
+        read in the order in which they are stored.
+
+        Args:
+            wanted: returns False for a record that may be left out, which saves its lookup in the index.
+                It also gets old and deleted KeyValues. ``seen`` does not count what is left out.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the store; begin again.
+        """
+        if self._position is None:
+            most = _RECORDS_PER_KEY * (self._count_now or 0)
+            if self.seen or self._store.backend.count_records() > most:
+                return self.read()
+            self._position = b"\0"
+        self._check_replaced()
+        records, last = take_batch(self._store.records(self._position), STEP_KEYS)
+        self._at_end = last or records[-1][0] >= self._bound
+        if records:
+            self._position = records[-1][0] + b"\0"
+        if wanted is not None:
+            records = [record for record in records if wanted(record[1])]
+        keys = [key_of(kv) for _, kv in records]
+        newest = self._store.index.newest_at(keys, self._bound)
+        start, end = self._start, self._end
+        found = [
+            kv
+            for (packed, kv), key, current in zip(records, keys, newest, strict=True)
+            if packed == current and key >= start and (end is None or key < end)
+        ]
+        self.seen += len(found)
+        return found
+
+    def count(self, limit: int = STEP_KEYS) -> Steps[int]:
+        """Count the keys of the whole range, ``limit`` per step. Call it before the first ``step``.
+
+        Raises:
+            StoreReplacedError: a snapshot has replaced the store; begin again.
+        """
+        total = self._count_now
+        if total is not None and self.main != self.current:
+            total = yield from self._count_before_changes(total, limit)
+        if total is not None:
+            return total
+        range_end = b"\0" if self._end is None else self._end
+        with Scan(self._store, self.main, self._start, range_end, 0, backwards=False) as scan:
+            while not scan.done:
+                scan.step(limit)
+                yield
+            return scan.seen
+
+    def _count_before_changes(self, total: int, limit: int) -> Steps[int | None]:
+        """Derive the key count at ``main`` from the current ``total`` and the keys created and deleted since.
+
+        Returns None if visiting each key of the range is less work.
+        """
+        most = max(_CHANGES_WORTH_COUNTING, total)
+        if self.current - self.main > most:
+            return None
+        position, until = self._bound, after_main(self.current)
+        start, end = self._start, self._end
+        while True:
+            self._check_replaced()
+            records, last = take_batch(self._store.records(position), limit)
+            for packed, kv in records:
+                if packed >= until:
+                    return total
+                change = 1 if is_tombstone(packed) else -1 if is_creation(kv) else 0
+                if change and (key := key_of(kv)) >= start and (end is None or key < end):
+                    total += change
+            most -= len(records)
+            if last:
+                return total
+            if most < 0:
+                return None
+            position = records[-1][0] + b"\0"
+            yield
+
+    def _check_replaced(self) -> None:
+        if self._generation != self._store.generation:
+            raise StoreReplacedError
+
+    def close(self) -> None:
+        """Allow compactions to continue."""
+        if self._open:
+            self._open = False
+            self._store.unpin(self.main)
+
+    def __enter__(self) -> Scan:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -1,0 +1,643 @@
+"""The multi-version store: each write transaction creates one revision; reads work at any revision kept.
+
+A change takes three steps, all on the event loop's thread, and none of them blocks. The index records the
+key's new revision, the KeyValue is serialized, and its bytes are appended to the revision tree in the open
+LMDB transaction. A read takes revisions from the index and fetches their bytes from the same transaction. The
+bytes are passed on without being parsed. (etcd: ``server/mvcc/kvstore.go``, ``kvstore_txn.go``.)
+
+A change is not durable by itself: the Raft log protects acknowledged writes, and ``commit_if_due`` makes the
+database follow. Set ``consistent_index`` (and ``term``) before applying the changes of an entry, and commit
+only between entries. Every commit writes both into the same LMDB transaction as the data.
+
+A snapshot from another member replaces all contents at once (``install.py``). The ``Store`` object, its
+tables, its index and its backend stay valid and hold the new contents.
+
+Work that grows with the keyspace runs in slices, which the event loop schedules between other work:
+``compaction_step`` and the hash jobs (``compaction.py``, ``hash.py``).
+
+Invariants (``check_invariants``): ``compact_revision`` <= ``revision``; every revision in the index has a
+record in the tree; every record has a revision in the index, except those that a running compaction has yet
+to delete; the index's own invariants hold.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import Final, Unpack, final
+
+from kvorum.base.keyset import KeySet, group_keys
+from kvorum.base.large_dict import LargeDict
+from kvorum.base.limits import (
+    BACKEND_BATCH_INTERVAL_SECONDS,
+    BACKEND_BATCH_LIMIT,
+    COMMIT_PART_BYTES,
+    INITIAL_MAP_BYTES,
+    MAP_HEADROOM_BYTES,
+    MIN_KEYS_TO_FREEZE,
+)
+from kvorum.runtime import failpoint
+from kvorum.storage.mvcc.backend import (
+    CHANGE_OVERHEAD_BYTES,
+    CONF_STATE,
+    CONSISTENT_INDEX,
+    FINISHED_COMPACT,
+    KEY_TABLE,
+    META_TABLE,
+    SCHEDULED_COMPACT,
+    TERM,
+    Backend,
+    BackendError,
+    Table,
+)
+from kvorum.storage.mvcc.compaction import Compaction
+from kvorum.storage.mvcc.hash import HashJob, HashKvJob, HashKvResult
+from kvorum.storage.mvcc.index import KeyIndex
+from kvorum.storage.mvcc.install import PreparedStore, put_in_place
+from kvorum.storage.mvcc.keyvalue import key_of
+from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, main_of, pack_revision, revision
+from kvorum.storage.mvcc.scan import CompactedError as CompactedError
+from kvorum.storage.mvcc.scan import FutureRevisionError as FutureRevisionError
+from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION, remove_unfinished
+from kvorum.storage.mvcc.view import RangeOptions
+from kvorum.storage.mvcc.view import RangeResult as RangeResult
+from kvorum.storage.mvcc.view import ReadView as ReadView
+from kvorum.storage.mvcc.view import Statistics as Statistics
+from kvorum.storage.mvcc.write import WriteTxn
+
+_NO_COMPACTION: Final = -1
+
+
+@final
+class Store:
+    """The keyspace. All methods run on one thread; other threads read through ``Backend.snapshot``."""
+
+    __slots__ = (
+        "_compactions",
+        "_consistent_written",
+        "_freeze_above",
+        "_has_part",
+        "_meta",
+        "_restored_keys",
+        "_writing",
+        "backend",
+        "compact_revision",
+        "compacted_revisions",
+        "compaction_hashes",
+        "compaction_work",
+        "compactions_held",
+        "conf_state",
+        "consistent_index",
+        "deletes",
+        "finished_compact_revision",
+        "generation",
+        "index",
+        "intact_revision",
+        "is_awaited",
+        "paused",
+        "pinned_revisions",
+        "put_bytes",
+        "puts",
+        "ranges",
+        "restored_leases",
+        "revision",
+        "term",
+        "txns",
+    )
+
+    def __init__(self, backend: Backend) -> None:
+        """Load the contents of the backend. ``Store.open`` creates both.
+
+        Raises:
+            BackendError: the tables contradict each other.
+        """
+        self.backend: Final = backend
+        self.index: Final = KeyIndex()
+        self._meta: Final = backend.table(META_TABLE)
+        self.generation = 0
+        """How often a snapshot has replaced the contents."""
+        self.revision = 1
+        """The revision of the last transaction that changed something; 1 for an empty store."""
+        self.compact_revision = _NO_COMPACTION
+        """The last revision that a compaction was requested for, -1 before the first. Older ones are gone."""
+        self.compaction_hashes: Final[dict[int, HashKvResult]] = {}
+        """The hashes of the last compactions by their revisions, each from before it deleted anything. Their
+        ``compact_revision`` is that of the compaction before."""
+        self.intact_revision = _NO_COMPACTION
+        """The last revision whose compaction has begun. Watchers that catch up can read on from it."""
+        self.finished_compact_revision = _NO_COMPACTION
+        """The last revision whose compaction is complete."""
+        self.restored_leases: LargeDict[int] = LargeDict()
+        """Keys with leases that were found when the store was opened."""
+        self.puts = self.deletes = self.ranges = self.txns = self.compacted_revisions = self.put_bytes = 0
+        self.compaction_work = 0
+        """The changes that compactions have visited, plus those deleted, plus one for each slice."""
+        self.compactions_held = 0
+        """Number of running jobs for which compactions wait."""
+        self._writing: WriteTxn | None = None
+        self.pinned_revisions: dict[int, int] = {}
+        """Revision -> number of readers. Compactions at a higher revision wait for these readers."""
+        self.paused = False
+        """Whether a transaction is open that continues in a later turn of the event loop. Until it ends,
+        nothing can be committed, and other readers see the revision before it."""
+        self.is_awaited = False
+        """Whether a job has found the store paused, and waits. ``ApplyQueue`` resets it."""
+        self._freeze_above = 0
+        self._compactions: list[Compaction] = []
+        self.consistent_index = 0
+        """Index of the last applied Raft entry."""
+        self.term = 0
+        """Term of that entry."""
+        self.conf_state = b""
+        """The Raft configuration, serialized by ``raft.codec``."""
+        self._consistent_written = (0, 0, b"")
+        self._has_part = False
+        """Whether the last commit contains a part of an unfinished revision."""
+        remove_unfinished(backend)
+        records = backend.txn.cursor(backend.key_db).iternext()
+        last = self.index.load(records, self.restored_leases)
+        self.index.load_finished()
+        self._restored_keys = group_keys(self.restored_leases)
+        self._load_position(main_of(last) if last else 0)
+
+    @classmethod
+    def open(
+        cls,
+        path: str,
+        *,
+        clock: Callable[[], float],
+        batch_interval_seconds: float = BACKEND_BATCH_INTERVAL_SECONDS,
+        batch_limit: int = BACKEND_BATCH_LIMIT,
+        map_bytes: int = INITIAL_MAP_BYTES,
+        headroom_bytes: int = MAP_HEADROOM_BYTES,
+        on_commit: Callable[[float], None] | None = None,
+        beside_loop: bool = False,
+        read_only: bool = False,
+        synced: bool = True,
+    ) -> Store:
+        """Open or create the database file and build the index from it.
+
+        The garbage collector is paused during loading, and the loaded keys are then frozen, because scanning
+        them would free nothing. With ``beside_loop``, an event loop runs on another thread: the collector
+        stays on, and no single step takes long. With ``read_only``, the file stays as it is, unless the
+        caller commits. Without ``synced``, commits do not wait for the disk.
+
+        Raises:
+            BackendError: the file cannot be opened or contradicts itself.
+        """
+        backend = Backend(
+            path,
+            clock=clock,
+            batch_interval_seconds=batch_interval_seconds,
+            batch_limit=batch_limit,
+            map_bytes=map_bytes,
+            headroom_bytes=headroom_bytes,
+            on_commit=on_commit,
+            synced=synced,
+            record_format=not read_only,
+        )
+        collecting = gc.isenabled() and not beside_loop
+        if collecting:
+            gc.disable()
+        try:
+            store = cls(backend)
+            if backend.pending and not read_only:  # an unfinished revision was removed
+                backend.commit()
+        except BaseException:
+            backend.abandon()
+            raise
+        finally:
+            if collecting:
+                gc.enable()
+        backend.before_commit = store._write_consistent_index
+        if not read_only:
+            backend.remap()
+        store._freeze_keys(0 if beside_loop else 1)
+        return store
+
+    def _load_position(self, newest_revision: int) -> None:
+        """Read the applied index and the compaction markers from the backend.
+
+        Args:
+            newest_revision: the main revision of the newest record, 0 if there is none.
+        """
+        get = self._meta.get
+        self.consistent_index = int.from_bytes(get(CONSISTENT_INDEX) or b"", "big")
+        self.term = int.from_bytes(get(TERM) or b"", "big")
+        self.conf_state = get(CONF_STATE) or b""
+        self._consistent_written = (self.consistent_index, self.term, self.conf_state)
+        self.finished_compact_revision = self._marker(FINISHED_COMPACT)
+        scheduled = self._marker(SCHEDULED_COMPACT)
+        self.compact_revision = self.intact_revision = max(self.finished_compact_revision, scheduled)
+        # The newest records may all have been tombstones that a compaction removed.
+        self.revision = max(1, self.compact_revision, newest_revision)
+        if scheduled > self.finished_compact_revision:
+            self._compactions.append(Compaction(self, scheduled, None))
+
+    def install(self, prepared: PreparedStore) -> None:
+        """Replace all contents by a database that ``install.prepare`` has opened, and make this durable.
+
+        Uncommitted changes are dropped, since the snapshot includes them. ``revision``, ``consistent_index``,
+        ``term`` and ``conf_state`` take the values of the new contents. Tables and the index that other
+        objects hold stay valid; read views do not. HashKV jobs start again, and pending compactions count as
+        done. ``prepared`` then holds the old contents; call its ``dispose``.
+
+        Raises:
+            BackendError: the disk failed. Either file may be in place then, and each is complete.
+        """
+        assert not self._writing, "a snapshot inside a transaction"
+        other = prepared.store
+        put_in_place(prepared.path, self.backend)
+        self.backend.swap_contents(other.backend)
+        self.index.swap_contents(other.index)
+        replaced, self._compactions = self._compactions, []
+        self.compaction_hashes.clear()
+        self._load_position(other.revision)
+        self._has_part = False
+        self.generation += 1
+        self._freeze_keys()
+        for job in replaced:
+            if job.on_done is not None:
+                job.on_done()
+
+    def take_leases(self) -> tuple[LargeDict[int], dict[bytes, KeySet]]:
+        """Return ``restored_leases``, and the keys of each lease, for the lessor. The store forgets them."""
+        taken = self.restored_leases, self._restored_keys
+        self.restored_leases, self._restored_keys = LargeDict(), {}
+        return taken
+
+    def _marker(self, name: bytes) -> int:
+        value = self._meta.get(name)
+        if value is None:
+            return _NO_COMPACTION
+        try:
+            return main_of(from_etcd_key(value))
+        except ValueError as error:
+            raise BackendError(f"meta/{name.decode()} is not a revision: {value!r}") from error
+
+    # --- durability ---------------------------------------------------------------------------------------
+
+    def _write_consistent_index(self) -> None:
+        if self._writing is not None:
+            self._has_part = True
+            self._meta.put(UNFINISHED_REVISION, pack_revision(self._writing.main, 0))
+        elif self._has_part:
+            self._has_part = False
+            self._meta.delete(UNFINISHED_REVISION)
+        now = (self.consistent_index, self.term, self.conf_state)
+        if now == self._consistent_written:
+            return
+        self._meta.put(CONSISTENT_INDEX, self.consistent_index.to_bytes(8, "big"))
+        self._meta.put(TERM, self.term.to_bytes(8, "big"))
+        if self.conf_state != self._consistent_written[2]:
+            self._meta.put(CONF_STATE, self.conf_state)
+        self._consistent_written = now
+
+    @property
+    def dirty(self) -> bool:
+        """Whether there are uncommitted changes."""
+        return self.backend.pending > 0 or self.consistent_index != self._consistent_written[0]
+
+    def commit(self) -> None:
+        """Make everything applied so far durable, together with the consistent index.
+
+        Raises:
+            BackendError: the disk failed; see ``backend.py``.
+        """
+        assert not self._writing, "a commit inside a transaction"
+        assert not self.paused, "a commit within a log entry"
+        self.backend.commit()
+        if len(self.index) > self._freeze_above:
+            self._freeze_keys()
+
+    @property
+    def open_changes(self) -> int:
+        """The number of changes in the open transaction, or 0 without one."""
+        return 0 if self._writing is None else len(self._writing.changes)
+
+    def must_wait(self) -> bool:
+        """Return whether a job that commits has to wait, because the store is paused. Notes that it waits."""
+        self.is_awaited |= self.paused
+        return self.paused
+
+    def commit_part(self, index: int, term: int) -> bool:
+        """Commit what an unfinished transaction has written so far, if there is much to commit.
+
+        ``index`` and ``term`` are those of the log entry before the transaction's. If the process dies, the
+        next start removes the part (``unfinished.py``). Returns whether it committed.
+
+        Raises:
+            BackendError: the disk failed.
+        """
+        writing = self._writing
+        if writing is None or writing.size_bytes + self.backend.pending_bytes < COMMIT_PART_BYTES:
+            return False
+        entry = self.consistent_index, self.term
+        self.consistent_index, self.term = index, term
+        self.backend.commit()
+        self.consistent_index, self.term = entry
+        writing.part_committed()
+        if failpoint.enabled:
+            failpoint.hit("backend_after_part")
+        return True
+
+    def _freeze_keys(self, generation: int = 1) -> None:
+        """Exclude the keys from garbage collection: scanning them would free nothing."""
+        gc.collect(generation)
+        gc.freeze()
+        self._freeze_above = len(self.index) + max(MIN_KEYS_TO_FREEZE, len(self.index) >> 3)
+
+    def commit_if_due(self, now: float) -> bool:
+        """Commit if changes have waited long enough.
+
+        Call it after each apply pass and, while ``dirty``, from a timer (``backend.due_in`` returns the
+        delay). ``now`` is the clock's time. Returns whether it committed.
+        """
+        if self.dirty and not self.paused and self.backend.due_in(now) <= 0:
+            self.commit()
+            return True
+        return False
+
+    def close(self) -> None:
+        """Commit, unless a transaction is open, and close the database.
+
+        Raises:
+            BackendError: that commit failed.
+        """
+        if self.paused or self.backend.has_failed:  # the Raft log has the entries that are not committed
+            self.backend.abandon()
+            return
+        assert not self._writing, "closed inside a transaction"
+        self.backend.close()
+
+    def table(self, name: bytes) -> Table:
+        """Return the table of another package, which shares the LMDB transaction with the keys."""
+        return self.backend.table(name)
+
+    # --- transactions ---------------------------------------------------------------------------------------
+
+    def write(self) -> WriteTxn:
+        """Begin a write transaction; the previous one must have ended."""
+        assert not self._writing, "two write transactions"
+        self._writing = txn = WriteTxn(self)
+        return txn
+
+    def txn_ended(self, txn: WriteTxn) -> None:
+        """Publish a transaction's changes as the current revision (called by WriteTxn.end)."""
+        self._writing = None
+        changes = txn.changes
+        if changes:
+            self.revision = txn.main
+            backend = self.backend
+            backend.pending += len(changes)
+            backend.pending_bytes += txn.size_bytes
+        self.puts += txn.puts
+        self.put_bytes += txn.put_bytes
+        self.deletes += txn.deletes
+        self.ranges += txn.ranges
+        if txn.puts + txn.deletes + txn.ranges > 1:
+            self.txns += 1
+
+    def txn_rolled_back(self, txn: WriteTxn) -> None:
+        """Record that a transaction ended without changes (called by WriteTxn.rollback)."""
+        self._writing = None
+        self.backend.note_changes(2 * len(txn.changes), txn.size_bytes)
+
+    def read(self) -> ReadView:
+        """Return a view of the current revision, valid until the next write."""
+        return ReadView(self)
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the serialized KeyValue of a key at the current revision, None if the key does not exist."""
+        found = self.index.get_at(key, self.revision) if self.paused else self.index.get(key)
+        return None if found is None else self.record(found)
+
+    def record(self, revision: bytes) -> bytes:
+        """Return the KeyValue of a packed revision that exists."""
+        kv = self.backend.txn.get(revision, None, self.backend.key_db)
+        assert kv is not None, "the index has a revision without a record"
+        return kv
+
+    def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
+        """Return the keys of a range, at the current revision or an older one.
+
+        Args:
+            key: the key, or the first key of the range.
+            range_end: the end of the range, exclusive. Empty: only ``key``. One zero byte: no upper bound.
+            options: see ``RangeOptions``.
+
+        Raises:
+            CompactedError, FutureRevisionError: that revision cannot be read.
+        """
+        return self.read().range(key, range_end, **options)
+
+    @property
+    def head(self) -> int:
+        """The revision that the index represents.
+
+        During a write transaction it is that transaction's revision, or -1 while the transaction is paused
+        and other readers must not see its changes.
+        """
+        if self._writing is None:
+            return self.revision
+        return -1 if self.paused else self._writing.revision
+
+    def pin(self, revision: int) -> None:
+        """Keep everything that can be read at a revision until ``unpin``."""
+        self.pinned_revisions[revision] = self.pinned_revisions.get(revision, 0) + 1
+
+    def unpin(self, revision: int) -> None:
+        """Allow compactions to remove what only this reader needed."""
+        self.pinned_revisions[revision] -= 1
+        if not self.pinned_revisions[revision]:
+            del self.pinned_revisions[revision]
+
+    def abandon_write(self) -> None:
+        """Drop the open transaction without undoing it: the database has failed, or ``install`` must
+        follow."""
+        self._writing = None
+        self.paused = False
+
+    def records(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the revision tree from a packed revision on, as (packed revision, KeyValue bytes).
+
+        Unsynced watchers use it to catch up. Do not write or commit during the iteration.
+        """
+        cursor = self.backend.txn.cursor(self.backend.key_db)
+        return cursor.iternext() if cursor.set_range(start) else iter(())
+
+    def kv_at(self, key: bytes, revision: int) -> bytes | None:
+        """Return a key's KeyValue at a revision, not before ``intact_revision``; None if it has none."""
+        self.ranges += 1
+        packed = self.index.get_at(key, revision)
+        return None if packed is None else self.record(packed)
+
+    def fetch(self, revisions: list[bytes]) -> list[bytes]:
+        """Return the KeyValues of packed revisions that exist."""
+        return [self.record(revision) for revision in revisions]
+
+    # --- compaction and hashes ----------------------------------------------------------------------------
+
+    def compact(self, revision: int, on_done: Callable[[], None] | None = None) -> None:
+        """Schedule the removal of what cannot be seen at or after a revision.
+
+        ``compaction_step`` does the work, and ``on_done`` is called when it is complete. Reads below the
+        revision fail from now on.
+
+        Raises:
+            CompactedError: the revision is not above the last compaction's.
+            FutureRevisionError: the revision is above the current one.
+        """
+        if revision <= self.compact_revision:
+            raise CompactedError
+        if revision > self.revision:
+            raise FutureRevisionError
+        previous = None if self._compactions else self.compact_revision
+        self.compact_revision = revision
+        self._meta.put(SCHEDULED_COMPACT, _marker_bytes(revision))
+        self._compactions.append(Compaction(self, revision, on_done, previous))
+
+    def skip_revisions(self, count: int) -> None:
+        """Continue ``count`` revisions later, and compact everything before (tools).
+
+        As in etcd, an empty KeyValue marks the new revision. Its key is empty, so no request can read it.
+        """
+        self.revision += count
+        packed = pack_revision(self.revision, 0)
+        self.backend.table(KEY_TABLE).put(packed, b"")
+        self.index.put(b"", packed)
+        self.compact(self.revision)
+
+    @property
+    def compacting(self) -> bool:
+        """Whether a compaction is pending or running."""
+        return bool(self._compactions)
+
+    def compaction_step(self, budget_seconds: float, clock: Callable[[], float], *, batch: int = 0) -> bool:
+        """Work on the oldest pending compaction for about ``budget_seconds``; return True when none is left.
+
+        If ``batch`` is not 0, the step visits at most that many changes.
+
+        It commits after each thousand deletions. It makes no progress during a defragmentation, or while a
+        reader or a HashKV job pins a revision below the compaction's.
+
+        Raises:
+            BackendError: the disk failed.
+        """
+        if self.must_wait():
+            return False
+        if not self._compactions:
+            return True
+        job = self._compactions[0]
+        if self.compactions_held or any(revision < job.revision for revision in self.pinned_revisions):
+            return False
+        self.intact_revision = job.revision
+        self.compaction_work += 1
+        if job.step(clock() + budget_seconds, clock, batch):
+            self._meta.put(FINISHED_COMPACT, _marker_bytes(job.revision))
+            self.finished_compact_revision = job.revision
+            del self._compactions[0]
+            if job.on_done is not None:
+                job.on_done()
+        return not self._compactions
+
+    def revisions_compacted(self, count: int) -> None:
+        """Count revisions that a compaction has deleted from the open transaction."""
+        self.compacted_revisions += count
+        self.compaction_work += count
+        self.backend.note_changes(count, count * CHANGE_OVERHEAD_BYTES)
+
+    def hold_compactions(self) -> None:
+        """Keep compactions waiting until ``release_compactions``, for a defragmentation."""
+        self.compactions_held += 1
+
+    def release_compactions(self) -> None:
+        """Let compactions continue if nothing else holds them."""
+        self.compactions_held -= 1
+
+    def compact_now(self) -> None:
+        """Run all pending compactions to the end, however long that takes (tools and tests)."""
+        while not self.compaction_step(1.0, _stopped_clock):
+            assert not self.compactions_held, "a defragmentation is running"
+
+    def hash_kv_job(self, revision: int = 0) -> HashKvJob:
+        """Begin a HashKV at a revision, 0 for the current one; see ``hash.py``.
+
+        Raises:
+            CompactedError: the revision is below the compact revision.
+            FutureRevisionError: the revision is above the current one.
+        """
+        if 0 < revision < self.compact_revision:
+            raise CompactedError
+        if revision > self.revision:
+            raise FutureRevisionError
+        # etcd accepts negative revisions, whose hash covers no records.
+        return HashKvJob(self, max(revision, -1) or self.revision)
+
+    def hash_kv(self, revision: int = 0) -> HashKvResult:
+        """Calculate a HashKV in one call (tools and tests)."""
+        with self.hash_kv_job(revision) as job:
+            while not job.step():
+                pass
+            return job.result
+
+    def hash_job(self) -> HashJob:
+        """Commit, and begin a hash of the whole database as committed."""
+        if self.dirty:
+            self.commit()
+        return HashJob(self.backend)
+
+    def hash(self) -> int:
+        """Calculate the hash of the whole database in one call (tools and tests)."""
+        with self.hash_job() as job:
+            while not job.step():
+                pass
+            return job.result
+
+    # --- looking inside -----------------------------------------------------------------------------------
+
+    def statistics(self) -> Statistics:
+        """Return sizes and counters for metrics and status."""
+        backend = self.backend
+        return Statistics(
+            keys=len(self.index),
+            revision=self.revision,
+            compact_revision=self.compact_revision,
+            size=backend.size,
+            size_in_use=backend.size_in_use,
+            map_bytes=backend.map_bytes,
+            pending=backend.pending,
+            commits=backend.commits,
+            last_commit_seconds=backend.commit_seconds,
+            puts=self.puts,
+            deletes=self.deletes,
+            ranges=self.ranges,
+            txns=self.txns,
+            compacted_revisions=self.compacted_revisions,
+        )
+
+    def check_invariants(self) -> None:
+        """Assert the invariants of the module docstring; reads the whole store."""
+        assert _NO_COMPACTION <= self.finished_compact_revision <= self.intact_revision
+        assert self.intact_revision <= self.compact_revision <= self.revision
+        self.index.check_invariants()
+        indexed: dict[bytes, bytes] = {}
+        for key, history in self.index.history():
+            indexed.update((history[at : at + 12], key) for at in range(0, len(history), 12))
+        doomed = set(chain.from_iterable(job.backlog() for job in self._compactions))
+        for packed, kv in self.records(b"\0"):
+            assert main_of(packed) <= self.revision, "a record above the current revision"
+            if packed not in doomed:
+                assert indexed.pop(packed, None) == key_of(kv), (
+                    f"a record that is not in the index: {packed!r}"
+                )
+        assert not indexed, f"revisions without records: {indexed}"
+
+
+def _marker_bytes(main: int) -> bytes:
+    return etcd_key(revision(main, 0))
+
+
+def _stopped_clock() -> float:
+    return 0.0

@@ -1,0 +1,32 @@
+"""Copies the committed state of a member's database to a new file without free pages, in a separate process.
+
+Run it as ``python -m kvorum.storage.snapshot.compact_copy``.
+"""
+
+import sys
+from collections.abc import Sequence
+
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity
+from kvorum.storage.snapshot.child import end_with_member
+
+
+def main(argv: Sequence[str]) -> int:
+    """Copy a database. Errors go to standard error.
+
+    The arguments are ``<database> <map bytes> <inode of the database> <inode of its lock> <file to create>``.
+    """
+    path, target = argv[0], argv[4]
+    map_bytes, data, lock = map(int, argv[1:4])
+    try:
+        with CommittedReader(path, map_bytes, FileIdentity(data, lock)) as view:
+            view.copy_to(target)
+    except (BackendError, OSError) as error:
+        sys.stderr.write(f"{error}\n")
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    end_with_member()
+    sys.exit(main(sys.argv[1:]))

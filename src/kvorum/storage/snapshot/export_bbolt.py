@@ -1,0 +1,130 @@
+"""Writes a member's committed state as a bbolt file, in a separate process.
+
+Run it as ``python -m kvorum.storage.snapshot.export_bbolt``.
+
+Copying a million keys must not delay the member, and a thread beside the event loop would compete for the
+interpreter lock. LMDB lets another process read the last committed state for as long as that takes. The
+arguments identify the database (``mvcc.lmdb_files.FileIdentity``). The result says which state was exported:
+consistent index, term and configuration are read in the same transaction as everything else.
+
+The bbolt file is written to an inherited file descriptor. Standard output receives a line of JSON
+(``ExportResult``), then the v2 tree as JSON. Exit codes: 0; 3: the database was replaced, so try again; 1:
+any other error, with a line on standard error.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass
+from typing import BinaryIO, Final
+
+from kvorum.raft.codec import CodecError, decode_conf_state, encode_conf_state
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity, FileReplacedError
+from kvorum.storage.snapshot.bbolt_writer import BboltWriter
+from kvorum.storage.snapshot.child import DATABASE_REPLACED, end_with_member
+from kvorum.storage.snapshot.schema import (
+    BUCKETS,
+    CLUSTER_VERSION,
+    META,
+    SnapshotPosition,
+    own_position,
+    to_etcd,
+    with_storage_version,
+    without_v3,
+)
+from kvorum.storage.v2.dump import check_size, pack_records, save_json
+
+V2_FORMS: Final[dict[str, Callable[[CommittedReader], bytes]]] = {
+    "json": save_json,
+    "members": lambda view: save_json(view, members_only=True),
+    "records": pack_records,
+    "none": lambda _view: b"",
+}
+"""How the v2 tree is exported: for another member's snapshot, with or without clients' keys; for
+``server/v2/recovery.py``; or not at all, for a client's snapshot."""
+
+
+@dataclass(frozen=True)
+class ExportResult:
+    """The size of an exported file, and the log position of its contents."""
+
+    size: int
+    """Size of the bbolt file in bytes."""
+    index: int
+    term: int
+    conf_state: str
+    """Raft's configuration as protobuf, in hex."""
+    v2_bytes: int
+
+    def to_line(self) -> bytes:
+        """Encode the result as one line of JSON."""
+        return json.dumps(asdict(self)).encode() + b"\n"
+
+    @classmethod
+    def from_line(cls, line: bytes) -> "ExportResult":
+        """Decode a result from ``to_line``."""
+        return cls(**json.loads(line))
+
+    @property
+    def position(self) -> SnapshotPosition:
+        """The log position of the exported state."""
+        return SnapshotPosition(self.index, self.term, decode_conf_state(bytes.fromhex(self.conf_state)))
+
+
+def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True) -> int:
+    """Write the committed state into a file; return the file's size in bytes.
+
+    Without ``with_v3``, the file has only the members and the log position.
+
+    Raises:
+        OSError: the disk failed.
+        CodecError: the database's configuration cannot be decoded.
+    """
+    writer = BboltWriter(file)
+    for bucket in BUCKETS:
+        records = to_etcd(bucket, view.records(bucket))
+        if not with_v3:
+            records = without_v3(bucket, records)
+        if bucket == META:
+            records = with_storage_version(records, view.get(b"cluster", CLUSTER_VERSION))
+        writer.bucket(bucket, records)
+    return writer.finish()
+
+
+def main(argv: Sequence[str]) -> int:
+    """Export a database.
+
+    The arguments are ``<form of the v2 tree> <database> <map bytes> <inode of the database> <inode of its
+    lock> <descriptor to write to>``. Without the last one, only the v2 tree is exported. The inodes are 0
+    for a file that no process has open.
+    """
+    v2_form, path, *numbers = argv
+    map_bytes, data, lock, *descriptors = map(int, numbers)
+    try:
+        with CommittedReader(path, map_bytes, FileIdentity(data, lock) if data else None) as view:
+            v2 = V2_FORMS[v2_form](view)
+            check_size(len(v2))
+            size = 0
+            for descriptor in descriptors:
+                with os.fdopen(descriptor, "wb", 1 << 20) as file:
+                    size = export(view, file)
+            position = own_position(lambda key: view.get(META, key))
+        conf_state = encode_conf_state(position.conf_state).hex()
+        sys.stdout.buffer.write(
+            ExportResult(size, position.index, position.term, conf_state, len(v2)).to_line()
+        )
+        sys.stdout.buffer.write(v2)
+        sys.stdout.buffer.flush()
+    except FileReplacedError:
+        return DATABASE_REPLACED
+    except (BackendError, OSError, CodecError) as error:
+        sys.stderr.write(f"{error}\n")
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    end_with_member()
+    sys.exit(main(sys.argv[1:]))

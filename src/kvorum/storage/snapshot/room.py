@@ -1,0 +1,39 @@
+"""Checks that a copy of a running member's database fits on its disk.
+
+A copy that fills the disk would end the member, because the next write to its log or database would fail.
+"""
+
+import errno
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from kvorum.base.golang import human_bytes
+from kvorum.base.limits import WAL_SEGMENT_BYTES
+
+_reserved: Final[list[int]] = []
+"""The sizes of the copies that this process is writing."""
+
+
+@contextmanager
+def room_for_copy(directory: str, copy_bytes: int) -> Iterator[None]:
+    """Reserve room for a copy of this size while the ``with`` block writes it.
+
+    Room must remain for all of the other copies that are being written, and for what clients write meanwhile.
+    That is a quarter of the copy or the log's next segment, but no more than the size of the copy.
+
+    Raises:
+        OSError: there is not enough space.
+    """
+    spare = max(copy_bytes // 4, min(copy_bytes, WAL_SEGMENT_BYTES))
+    needed = sum(_reserved) + copy_bytes + spare
+    if shutil.disk_usage(directory).free < needed:
+        reason = os.strerror(errno.ENOSPC)
+        raise OSError(errno.ENOSPC, f"{reason}: a copy needs {human_bytes(needed)}")
+    _reserved.append(copy_bytes)
+    try:
+        yield
+    finally:
+        _reserved.remove(copy_bytes)

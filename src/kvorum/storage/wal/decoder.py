@@ -1,0 +1,332 @@
+"""Decodes a segment's bytes into records, and classifies damage: sans-IO.
+
+**Torn or corrupt.** Data is written over zeros, and a disk writes whole sectors. After a power cut, any
+sectors of the last records may therefore be missing. After an interrupted write, all bytes from some point on
+are zero. A frame counts as torn if a whole sector of it is zero, if everything from its end on is zero, or if
+it extends beyond the end of the file. A torn frame may be cut off, because it was never acknowledged as
+durable. All other damage is corruption.
+
+etcd checks only this (``isTornEntry``). But a flipped bit in a length field, or in a record full of zeros,
+can look like a torn write. Then acknowledged records would be cut off. So Kvorum makes three more checks:
+
+- A zero length field in a sector with other bytes after it is not an unwritten sector.
+- A record that is complete except for its length field was not torn.
+- Records may follow the damage, chained by CRC. If they were written *after a sync* (records that follow
+  entries and their hard state, or a snapshot marker), the damaged record had been synced before them.
+"""
+
+import re
+from typing import Final, final
+
+from crc32c import crc32c
+
+from kvorum.proto.wire import read_varint
+from kvorum.raft.codec import CodecError
+from kvorum.storage.wal.record import (
+    CRC_TYPE,
+    ENTRY_TYPE,
+    FRAME_BYTES,
+    LENGTH,
+    LENGTH_FLAGS,
+    METADATA_TYPE,
+    SNAPSHOT_TYPE,
+    STATE_TYPE,
+    crc_varint,
+    decode_state,
+)
+
+SECTOR_BYTES: Final = 512
+"""The smallest unit that a disk writes atomically (etcd ``minSectorSize``)."""
+
+
+class DamagedRecordError(Exception):
+    """The bytes at ``offset`` are not a record. ``torn`` means that an interrupted write explains this."""
+
+    def __init__(self, offset: int, reason: str, torn: bool) -> None:
+        super().__init__(reason)
+        self.offset: Final = offset
+        self.reason: Final = reason
+        self.torn: Final = torn
+
+
+@final
+class SegmentDecoder:
+    """Reads the records of one segment in order.
+
+    ``type``, ``data`` and ``start`` (of its frame) describe the last record read. ``offset`` is where it
+    ends, and ``crc`` is the rolling CRC there. ``chained`` is False until a CRC record has been read: the
+    first segment read begins with a CRC that cannot be checked.
+    """
+
+    __slots__ = ("chained", "crc", "data", "is_last", "offset", "segment", "start", "type")
+
+    def __init__(self, segment: bytes, crc: int, *, chained: bool, is_last: bool) -> None:
+        self.segment: Final = segment
+        self.crc = crc
+        self.chained = chained
+        self.is_last: Final = is_last
+        self.offset = 0
+        self.start = 0
+        self.type = 0
+        self.data = b""
+
+    def advance(self) -> bool:
+        """Read the next record; return False at the end of the segment.
+
+        Raises:
+            DamagedRecordError: the next bytes are not a record.
+        """
+        segment = self.segment
+        at = self.offset
+        if at + 8 > len(segment):
+            if at == len(segment):
+                return False
+            raise self._damaged("the file ends within a length field", len(segment) + 1)
+        (field,) = LENGTH.unpack_from(segment, at)
+        if field == 0:
+            self._check_end()
+            return False
+        size = field & 0xFFFFFFFFFFFFFF
+        pad = -size & 7
+        body = at + 8
+        end = body + size
+        if field >> 56 != LENGTH_FLAGS[pad] >> 56:
+            raise self._damaged("an impossible length field", body)
+        if end + pad > len(segment):
+            raise self._damaged("the file ends within a record", end, pad)
+        try:
+            # 08 <type> 10 <crc> [1a <size> <data>]
+            if segment[body] != 0x08 or segment[body + 2] != 0x10:
+                raise IndexError
+            record_type = segment[body + 1]
+            crc, cursor = read_varint(segment, body + 3)
+            if cursor == end:
+                data = None
+            elif segment[cursor] == 0x1A:
+                length, cursor = read_varint(segment, cursor + 1)
+                if cursor + length != end:
+                    raise IndexError
+                data = segment[cursor:end]
+            else:
+                raise IndexError
+        except IndexError:
+            raise self._damaged("not a record", end) from None
+        if record_type == CRC_TYPE:
+            if data is not None or (self.chained and crc != self.crc):
+                raise self._damaged("crc mismatch between segments", end)
+            self.chained = True
+        else:
+            if not self.chained:
+                raise self._damaged("the segment does not start with its crc", end)
+            if data is None:
+                if record_type != METADATA_TYPE:
+                    raise self._damaged("a record without data", end)
+                data = b""
+            if crc32c(data, self.crc) != crc:
+                raise self._damaged("crc mismatch", end)
+        self.crc = crc
+        self.start = at
+        self.type = record_type
+        self.data = data or b""
+        self.offset = end + pad
+        return True
+
+    def next_entry(self) -> bytes | None:
+        """Return the next record's data if it is an entry of the most common form; otherwise None.
+
+        This is a fast path for ``advance``, which reads nothing if it returns None. It handles entries with a
+        CRC of five bytes and data of 128 to 16383 bytes.
+        """
+        segment = self.segment
+        at = self.offset
+        body = at + 8
+        if segment[body : body + 3] != b"\x08\x02\x10" or not self.chained:
+            return None
+        (field,) = LENGTH.unpack_from(segment, at)
+        size = field & 0xFFFFFFFFFFFFFF
+        pad = -size & 7
+        end = body + size
+        if (
+            field != size | LENGTH_FLAGS[pad]
+            or not 139 <= size < 16395
+            or end + pad > len(segment)
+            or segment[body + 8] != 0x1A
+            or (segment[body + 9] & 0x7F | segment[body + 10] << 7) != size - 11
+            or segment[body + 9] < 0x80
+        ):
+            return None
+        data = segment[body + 11 : end]
+        crc = crc32c(data, self.crc)
+        if segment[body + 3 : body + 8] != crc_varint(crc):
+            return None
+        self.crc = crc
+        self.start = at
+        self.type = ENTRY_TYPE
+        self.data = data
+        self.offset = end + pad
+        return data
+
+    def has_garbage(self) -> bool:
+        """Return whether anything other than zeros follows the end of the log."""
+        return _first_nonzero(self.segment, self.offset) >= 0
+
+    def _check_end(self) -> None:
+        """Check that a zero length field ends the log, and is not a flipped bit or a lost sector."""
+        if not self.is_last:
+            return  # the next segment's CRC record shows whether anything is missing
+        at = self.offset
+        sector_end = (at // SECTOR_BYTES + 1) * SECTOR_BYTES
+        if any(self.segment[at:sector_end]):
+            raise DamagedRecordError(at, "a length field was lost", torn=False)
+        if self.has_garbage() and synced_after(self.segment, at + FRAME_BYTES):
+            raise DamagedRecordError(at, "records are missing", torn=False)
+
+    def _damaged(self, reason: str, end: int, pad: int = 0) -> DamagedRecordError:
+        """Return the error for the bytes at ``offset``; ``end`` is where the length field ends them."""
+        segment = self.segment
+        data_at, second_end = self._data_bounds()
+        # A client may have put a copy of a log. If both lengths agree, records before the end are such data.
+        later = end if second_end == end else self.offset + FRAME_BYTES
+        torn = (
+            self.is_last
+            and (end + pad > len(segment) or _first_nonzero(segment, end - 1) < 0 or self._lost_sector(end))
+            and not (second_end != end and self._is_complete(data_at, second_end))
+            and not synced_after(segment, later)
+        )
+        return DamagedRecordError(self.offset, reason, torn)
+
+    def _data_bounds(self) -> tuple[int, int]:
+        """Return where the data of the damaged record begins, and where the record's own length ends it.
+
+        The end is -1 if the record's first fields cannot be read.
+        """
+        segment = self.segment
+        body = self.offset + FRAME_BYTES
+        try:
+            if segment[body] == 0x08 and segment[body + 2] == 0x10:
+                _, cursor = read_varint(segment, body + 3)
+                if segment[cursor] == 0x1A:
+                    length, cursor = read_varint(segment, cursor + 1)
+                    return cursor, cursor + length
+        except IndexError:
+            pass
+        return body, -1
+
+    def _is_complete(self, start: int, end: int) -> bool:
+        """Return whether the CRC of the damaged record matches its data in ``segment[start:end]``."""
+        if not 0 <= end <= len(self.segment):
+            return False
+        crc, _ = read_varint(self.segment, self.offset + FRAME_BYTES + 3)
+        return crc32c(self.segment[start:end], self.crc) == crc
+
+    def _lost_sector(self, end: int) -> bool:
+        """Return whether a whole sector of the frame at ``offset`` was never written."""
+        first = self.offset // SECTOR_BYTES * SECTOR_BYTES
+        return any(
+            not any(self.segment[at : at + SECTOR_BYTES])
+            for at in range(first, min(end, len(self.segment)), SECTOR_BYTES)
+        )
+
+
+_FIRST_FIELDS: Final = re.compile(b"\x08[%c-%c]\x10" % (METADATA_TYPE, SNAPSHOT_TYPE))
+
+
+def synced_after(segment: bytes, start: int) -> bool:
+    """Return whether records from ``start`` on prove that all data before them was synced earlier.
+
+    Every batch with entries or a snapshot marker is synced before the next one is written, and the hard state
+    is the last record of a batch. So one of two patterns in a chain of intact records is a proof: any record
+    after a snapshot marker, or entries after a hard state that follows entries. There is one exception: the
+    marker of a snapshot from the leader is in one batch with a hard state that commits only the snapshot.
+    """
+    for found in _FIRST_FIELDS.finditer(segment, start):
+        at = found.start() - FRAME_BYTES
+        if at >= start and not at & 7:
+            proof, start = _walk_chain(segment, at)
+            if proof:
+                return True
+    return False
+
+
+def _walk_chain(segment: bytes, at: int) -> tuple[bool, int]:
+    """Follow intact records from ``at``; return whether they prove a sync, and where they end.
+
+    The first record's CRC cannot be checked, so that record alone proves nothing.
+    """
+    crc = -1
+    stage = 0  # 1 entries, 2 their hard state, 3 a marker
+    marker = b""
+    while True:
+        frame = _parse_frame(segment, at)
+        if frame is None:
+            return False, at
+        record_type, record_crc, data, end = frame
+        if crc >= 0 and crc32c(data, crc) != record_crc:
+            return False, at
+        if crc >= 0:
+            if stage == 3 and record_type == STATE_TYPE and not _commits_more(data, marker):
+                stage = 0
+            elif stage == 3 or (stage == 2 and record_type in (ENTRY_TYPE, SNAPSHOT_TYPE)):
+                return True, end
+            elif record_type == ENTRY_TYPE:
+                stage = 1
+            elif record_type == STATE_TYPE and stage == 1:
+                stage = 2
+            elif record_type == SNAPSHOT_TYPE:
+                stage = 3
+                marker = data
+        crc = record_crc
+        at = end
+
+
+def _commits_more(state: bytes, marker: bytes) -> bool:
+    """Return whether a hard state commits entries after a marker's snapshot; True if either is damaged."""
+    try:
+        return decode_state(state).commit > read_varint(marker, 1)[0]
+    except (CodecError, IndexError):
+        return True
+
+
+def _parse_frame(segment: bytes, at: int) -> tuple[int, int, bytes, int] | None:
+    """Return type, CRC, data and end of the frame at ``at``; None if the bytes do not look like a frame."""
+    if at + 16 > len(segment):
+        return None
+    (field,) = LENGTH.unpack_from(segment, at)
+    size = field & 0xFFFFFFFFFFFFFF
+    pad = -size & 7
+    body = at + 8
+    end = body + size
+    if size < 5 or field >> 56 != LENGTH_FLAGS[pad] >> 56 or end + pad > len(segment):
+        return None
+    if (
+        segment[body] != 0x08
+        or not METADATA_TYPE <= segment[body + 1] <= SNAPSHOT_TYPE
+        or segment[body + 2] != 0x10
+    ):
+        return None
+    try:
+        crc, cursor = read_varint(segment, body + 3)
+        if cursor == end:
+            return segment[body + 1], crc, b"", end + pad
+        length, data_at = read_varint(segment, cursor + 1)
+    except IndexError:
+        return None
+    if segment[cursor] != 0x1A or data_at + length != end:
+        return None
+    return segment[body + 1], crc, segment[data_at:end], end + pad
+
+
+_ZEROS: Final = bytes(1 << 16)
+
+
+def _first_nonzero(segment: bytes, at: int) -> int:
+    """Return the first offset from ``at`` on that is not zero, -1 if there is none.
+
+    It compares whole blocks, because tails are long.
+    """
+    size = len(_ZEROS)
+    for start in range(at, len(segment), size):
+        block = segment[start : start + size]
+        if block != _ZEROS and any(block):
+            return start + len(block) - len(block.lstrip(b"\0"))
+    return -1

@@ -1,0 +1,198 @@
+"""Collects metadata, hard state, entries and markers from the records of a log. Sans-IO.
+
+A record's CRC does not cover its type, so the contents of the records are checked against each other. A log
+is rejected if
+
+- its metadata is missing or changes;
+- a hard state is invalid, its term decreases, or it commits more than the log has;
+- an entry leaves a gap, has no term, or would replace a committed entry.
+
+An entry whose index is already in the log replaces that entry and all later ones. This is how an uncommitted
+tail is dropped after another leader has overruled it (Raft Figure 7; etcd ``wal.ReadAll``). The same applies
+to entries before the start. A snapshot from the leader replaces the whole log.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from kvorum.base.limits import MAX_PLAUSIBLE_TERM
+from kvorum.proto import record_pb2
+from kvorum.raft.codec import CodecError, decode_conf_state, decode_entry
+from kvorum.raft.types import Entry, HardState
+from kvorum.storage.wal.decoder import DamagedRecordError, SegmentDecoder
+from kvorum.storage.wal.errors import CorruptWalError, SnapshotMismatchError, TornTailError
+from kvorum.storage.wal.record import (
+    CRC_TYPE,
+    ENTRY_TYPE,
+    METADATA_TYPE,
+    SNAPSHOT_TYPE,
+    STATE_TYPE,
+    WalSnapshot,
+    decode_state,
+)
+
+
+def decode_marker(data: bytes) -> WalSnapshot:
+    """Decode a snapshot marker.
+
+    Raises:
+        CodecError: the bytes are not a snapshot marker.
+    """
+    if not data.startswith(b"\x08"):  # etcd always writes the index, so an empty message is another record
+        raise CodecError("not a snapshot marker")
+    message = record_pb2.Snapshot()
+    try:
+        message.ParseFromString(data)
+    except Exception as error:  # protobuf's DecodeError has moved between its releases
+        raise CodecError(f"not a snapshot marker: {error}") from error
+    conf_state = None
+    if message.HasField("conf_state"):
+        conf_state = decode_conf_state(message.conf_state.SerializeToString())
+    return WalSnapshot(message.index, message.term, conf_state)
+
+
+@final
+class LogReader:
+    """Collects the contents of a log's segments, from a snapshot on.
+
+    Feed it the segments in order, then call ``finish``. ``entries[i].index == start.index + 1 + i`` always
+    holds. Without a start, entries are not decoded, because a log may omit entries that a snapshot from the
+    leader has replaced.
+    """
+
+    __slots__ = (
+        "_chained",
+        "_decodes_entries",
+        "_on_record",
+        "_start_term",
+        "crc",
+        "entries",
+        "last_index",
+        "markers",
+        "matched",
+        "metadata",
+        "offset",
+        "start",
+        "state",
+        "tail_is_dirty",
+    )
+
+    def __init__(
+        self, start: WalSnapshot | None, on_record: Callable[[str, int, int, bytes], None] | None = None
+    ) -> None:
+        """``on_record(path, offset, type, data)`` receives each valid record, for tools that print a log."""
+        self.start: Final = start or WalSnapshot()
+        self._decodes_entries: Final = start is not None
+        self.metadata: bytes | None = None
+        self.state = HardState()
+        self.entries: list[Entry] = []
+        self.markers: list[WalSnapshot] = []
+        self.matched = False
+        self.last_index = self.start.index
+        """Index of the last entry or marker (etcd ``enti``). The next segment is named after it."""
+        self.crc = 0
+        self.offset = 0
+        """Where the last valid record of the latest segment ends."""
+        self.tail_is_dirty = False
+        """Whether anything other than zeros follows there."""
+        self._chained = False
+        self._start_term = 0
+        """Term of the entry at the start's index, 0 if the log does not have it.
+
+        ``etcdctl backup`` writes the entries after a snapshot first, and the snapshot's marker last.
+        """
+        self._on_record: Final = on_record
+
+    def feed(self, path: str, segment: bytes, *, is_last: bool) -> None:
+        """Read one segment.
+
+        Raises:
+            TornTailError: the last write was interrupted (last segment only); the collected data is valid.
+            CorruptWalError: the segment is damaged.
+            SnapshotMismatchError: the start's index has another term in this log.
+        """
+        decoder = SegmentDecoder(segment, self.crc, chained=self._chained, is_last=is_last)
+        try:
+            while decoder.next_entry() is not None or decoder.advance():
+                kind = decoder.type
+                if kind == ENTRY_TYPE:
+                    if self._decodes_entries:
+                        self._take_entry(decode_entry(decoder.data))
+                elif kind == STATE_TYPE:
+                    self._take_state(decode_state(decoder.data))
+                elif kind == SNAPSHOT_TYPE:
+                    self._take_marker(decode_marker(decoder.data))
+                elif kind == METADATA_TYPE:
+                    if self.metadata is not None and self.metadata != decoder.data:
+                        raise CodecError("conflicting metadata")
+                    self.metadata = decoder.data
+                elif kind != CRC_TYPE:
+                    raise CodecError(f"unexpected record type {kind}")
+                if self._on_record is not None:
+                    self._on_record(path, decoder.start, kind, decoder.data)
+        except DamagedRecordError as error:
+            self.offset = decoder.offset
+            if error.torn:
+                raise TornTailError(path, error.offset) from None
+            raise CorruptWalError(path, error.offset, error.reason) from None
+        except CodecError as error:
+            raise CorruptWalError(path, decoder.start, str(error)) from None
+        finally:
+            self.crc = decoder.crc
+            self._chained = decoder.chained
+            self.offset = decoder.offset
+        self.tail_is_dirty = is_last and decoder.has_garbage()
+
+    def finish(self, path: str) -> None:
+        """Check the log as a whole; ``path`` is its last segment, for the message.
+
+        Raises:
+            CorruptWalError: the log has no metadata, or commits more entries than it has.
+        """
+        if self.metadata is None:
+            raise CorruptWalError(path, self.offset, "no metadata record")
+        if not self._decodes_entries:
+            return
+        held = self.entries[-1].index if self.entries else self.start.index
+        if self.state.commit > max(held, self.start.index):
+            raise CorruptWalError(
+                path, self.offset, f"entries are missing (committed {self.state.commit}, last is {held})"
+            )
+
+    def _take_entry(self, entry: Entry) -> None:
+        if not 0 < entry.term < MAX_PLAUSIBLE_TERM:
+            raise CodecError(f"entry {entry.index} with an impossible term {entry.term}")
+        position = entry.index - self.start.index - 1
+        if position >= 0:
+            entries = self.entries
+            if position > len(entries):
+                raise CodecError(f"entries are missing before index {entry.index}")
+            if position < len(entries):
+                if entry.index <= self.state.commit and entry.term != entries[position].term:
+                    raise CodecError(f"committed entry {entry.index} is replaced")
+                del entries[position:]
+            entries.append(entry)
+        else:
+            self._start_term = entry.term if position == -1 else 0
+            self.entries.clear()  # they belong to a tail that this entry, or an earlier one, has replaced
+        self.last_index = entry.index
+
+    def _take_state(self, state: HardState) -> None:
+        if not self.state.term <= state.term < MAX_PLAUSIBLE_TERM or (
+            state.term == 0 and not state.is_empty()
+        ):
+            raise CodecError(f"hard state with an impossible term {state.term}")
+        self.state = state
+
+    def _take_marker(self, marker: WalSnapshot) -> None:
+        if marker.index == self.start.index and self._decodes_entries:
+            if marker.term != self.start.term:
+                raise SnapshotMismatchError(
+                    f"wal: snapshot at index {marker.index} has term {marker.term} in the log, "
+                    f"not {self.start.term}"
+                )
+            if not self.matched and self._start_term not in (0, marker.term):
+                self.entries.clear()  # a snapshot from the leader has replaced the log
+            self.matched = True
+        self.markers.append(marker)
+        self.last_index = max(self.last_index, marker.index)

@@ -1,0 +1,165 @@
+"""Counts cheaply where events happen, and formats metrics only when they are scraped.
+
+Packages on the hot path keep plain integers and `Histogram` objects, without locks. `Metrics` knows where to
+read each value (`bind`) and writes the Prometheus text format 0.0.4 itself. The Prometheus client library
+would append ``_total`` to names that etcd has without it, and takes ten times as long. Names, types, labels
+and buckets come from ``catalogue.py``. Only bound metrics are exposed.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from typing import Final, TypeAlias, final
+
+from kvorum.telemetry.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
+
+Labels: TypeAlias = tuple[str, ...]
+"""Label values, in the alphabetical order of the label names in the catalogue."""
+
+
+@final
+class Histogram:
+    """Counts observations by bucket. An observation takes about a quarter of a microsecond.
+
+    Only one thread may write. A concurrent reader may see counts and sum that differ by one observation.
+
+    Invariant: ``len(counts) == len(bounds) + 1``. The last count is for values above every bound.
+    """
+
+    __slots__ = ("bounds", "counts", "total")
+
+    def __init__(self, bounds: Sequence[float]) -> None:
+        self.bounds: Final = list(bounds)
+        self.counts: Final = [0] * (len(bounds) + 1)
+        self.total = 0.0
+
+    def observe(self, value: float) -> None:
+        """Count one value, in the metric's unit (mostly seconds)."""
+        self.counts[bisect_left(self.bounds, value)] += 1
+        self.total += value
+
+    def observe_many(self, value: float, count: int) -> None:
+        """Count the same value several times."""
+        self.counts[bisect_left(self.bounds, value)] += count
+        self.total += value * count
+
+    @property
+    def count(self) -> int:
+        """Number of observed values."""
+        return sum(self.counts)
+
+
+MetricValue: TypeAlias = float | Histogram
+Source: TypeAlias = Histogram | Callable[[], MetricValue | Mapping[Labels, MetricValue]]
+
+
+def histogram(name: str) -> Histogram:
+    """Return an empty histogram with the buckets of a metric in the catalogue."""
+    metric = CATALOGUE[name]
+    assert metric.type == HISTOGRAM, name
+    return Histogram(metric.buckets)
+
+
+@final
+class Metrics:
+    """All exposed metrics, with the functions that return their values."""
+
+    def __init__(self) -> None:
+        self._sources: dict[str, Source] = {}
+        self._leads: dict[str, dict[Labels, str]] = {}
+        """Text before the value in each metric's lines, by label values."""
+
+    def bind(self, name: str, source: Source) -> None:
+        """Expose a metric of the catalogue.
+
+        Args:
+            name: The metric's name. Each metric can be bound once.
+            source: The histogram, or a function called at each scrape. It returns the value or, for a metric
+                with
+                labels, the values by label values.
+        """
+        assert name in CATALOGUE, f"{name} is not in the catalogue"
+        assert name not in self._sources, f"{name} is bound already"
+        self._sources[name] = source
+
+    def bound(self) -> frozenset[str]:
+        """Return the names of the exposed metrics."""
+        return frozenset(self._sources)
+
+    def render(self) -> bytes:
+        """Return all metrics, sorted by name, in the text exposition format 0.0.4."""
+        lines: list[str] = []
+        for name in sorted(self._sources):
+            metric, source = CATALOGUE[name], self._sources[name]
+            values = source if isinstance(source, Histogram) else source()
+            lines.append(f"# HELP {name} {metric.help}\n# TYPE {name} {metric.type}\n")
+            if not isinstance(values, Mapping):
+                values = {(): values}
+            leads = self._leads.setdefault(name, {})
+            for labels in sorted(values):
+                value = values[labels]
+                if isinstance(value, Histogram):
+                    _add_histogram(lines, name, _label_text(metric, labels), value)
+                    continue
+                lead = leads.get(labels)
+                if lead is None:
+                    text = _label_text(metric, labels)
+                    lead = leads[labels] = f"{name}{{{text}}} " if text else f"{name} "
+                lines.append(f"{lead}{number(value) if value else 0}\n")
+        return "".join(lines).encode()
+
+
+def _label_text(metric: Metric, labels: Labels) -> str:
+    assert len(labels) == len(metric.labels), (metric.name, labels)
+    return ",".join(f'{name}="{escape(value)}"' for name, value in zip(metric.labels, labels, strict=True))
+
+
+def _add_histogram(lines: list[str], name: str, prefix: str, observed: Histogram) -> None:
+    lead = prefix + "," if prefix else ""
+    braces = f"{{{prefix}}}" if prefix else ""
+    seen = 0
+    for bound, count in zip(_bound_texts(*observed.bounds), observed.counts, strict=True):
+        seen += count
+        lines.append(f'{name}_bucket{{{lead}le="{bound}"}} {seen}\n')
+    lines.append(f"{name}_sum{braces} {number(observed.total)}\n{name}_count{braces} {seen}\n")
+
+
+@cache  # the catalogue has few lists of bounds, and formatting them would take a fifth of a scrape
+def _bound_texts(*bounds: float) -> tuple[str, ...]:
+    return (*map(number, bounds), "+Inf")
+
+
+def escape(value: str) -> str:
+    """Escape a label value for the text format."""
+    if "\\" in value or '"' in value or "\n" in value:
+        return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')
+    return value
+
+
+def number(value: float) -> str:
+    """Format a number like Go's ``strconv`` with format g: shortest digits, and 1e+06 from a million on.
+
+    Dashboards compare bucket bounds as text, because they are label values.
+    """
+    if isinstance(value, int) and -1_000_000 < value < 1_000_000:
+        return str(value)
+    text = repr(float(value))
+    if text in ("inf", "-inf", "nan"):
+        return {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}[text]
+    mantissa, _, exponent = text.partition("e")
+    sign = "-" if mantissa.startswith("-") else ""
+    whole, _, fraction = mantissa.lstrip("-").partition(".")
+    digits = (whole + fraction).lstrip("0")
+    point = len(whole) + int(exponent or 0) - (len(whole + fraction) - len(digits))
+    digits = digits.rstrip("0")
+    if not digits:
+        return sign + "0"
+    scale = point - 1
+    if scale < -4 or scale >= 6:
+        tail = "." + digits[1:] if len(digits) > 1 else ""
+        return f"{sign}{digits[0]}{tail}e{'-' if scale < 0 else '+'}{abs(scale):02d}"
+    if point <= 0:
+        return f"{sign}0.{'0' * -point}{digits}"
+    if len(digits) <= point:
+        return sign + digits + "0" * (point - len(digits))
+    return f"{sign}{digits[:point]}.{digits[point:]}"

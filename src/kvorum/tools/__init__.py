@@ -1,0 +1,1 @@
+"""The commands ``kvorumctl`` (``ctl/``) and ``kvorumutl`` (``utl/``). ``cli/`` parses their arguments."""

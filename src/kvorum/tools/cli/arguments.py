@@ -1,0 +1,217 @@
+"""Parses command lines as etcdctl's libraries (cobra, pflag) do.
+
+Global flags may stand before and after the command, booleans may have a value (``--prefix=false``), and
+commands may be abbreviated. ``find_command`` finds the command, ``parse`` its flags and words, and
+``add_environment`` adds ``ETCDCTL_*`` variables. ``flag_types.values_of`` then converts the flags.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, final
+
+from kvorum.telemetry.redaction import HIDDEN
+from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import BOOL, Option
+
+if TYPE_CHECKING:
+    from kvorum.telemetry.logging import Logger
+
+HELP_FLAGS = ("-h", "--help")
+_NEAR: Final = 2
+_NOT_FLAGS: Final = ("ETCDCTL_API", "ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
+
+
+@dataclass
+class ParsedCommand:
+    """A command's path, its flags in the order given, and its words."""
+
+    path: list[str]
+    flags: list[tuple[str, str]] = field(default_factory=list)
+    words: list[str] = field(default_factory=list)
+    help: bool = False
+    before_dashes: int | None = None
+    """Number of words before ``--``, or None without ``--``."""
+
+
+@final
+class CommandNode:
+    """A command with its flags. It has either further ``commands``, or words, which ``words`` describes."""
+
+    def __init__(
+        self,
+        name: str,
+        options: Callable[[], Sequence[Option]],
+        commands: Sequence["CommandNode"] = (),
+        *,
+        help_text: str = "",
+        words: str = "",
+        is_legacy: bool = False,
+    ) -> None:
+        self.name: Final = name
+        self.help: Final = help_text
+        self.words: Final = words
+        self.is_legacy: Final = is_legacy
+        self.commands: Final = {command.name: command for command in commands}
+        self._make_options: Final = options
+
+    @cached_property
+    def options(self) -> Sequence[Option]:
+        """The flags. They are made when they are used, because most commands of a tool are not."""
+        return self._make_options()
+
+
+def find_command(
+    arguments: Sequence[str], root: CommandNode, program: str
+) -> tuple[CommandNode, list[str], list[str]]:
+    """Return the command, the names that lead to it, and the arguments without those names.
+
+    Raises:
+        CtlError: There is no such command.
+    """
+    node, path, rest = root, list[str](), list[str]()
+    waiting = iter(arguments)
+    for word in waiting:
+        if word == "--":
+            rest += [word, *waiting]
+        elif word.startswith("-") and len(word) > 1:
+            rest.append(word)
+            if _takes_next(word, node):
+                rest += [next_word for next_word in [next(waiting, None)] if next_word is not None]
+        elif node.commands:
+            child = _child(node, word)
+            if child is None:
+                where = " ".join([program, *path])
+                near = "".join(f"\t{name}\n" for name in node.commands if _resembles(name, word))
+                hint = f"\nDid you mean this?\n{near}\n" if near else ""
+                problem = f'unknown command "{word}" for "{where}"\n{hint}Run \'{where} --help\' for usage.'
+                raise CtlError(EXIT_ERROR, problem)
+            node = child
+            path.append(child.name)
+        else:
+            rest.append(word)
+    return node, path, rest
+
+
+def _child(group: CommandNode, word: str) -> CommandNode | None:
+    if word in group.commands:
+        return group.commands[word]
+    found = [name for name, node in group.commands.items() if name.startswith(word) and not node.is_legacy]
+    return group.commands[found[0]] if len(found) == 1 else None
+
+
+def _resembles(name: str, word: str) -> bool:
+    """Return whether the word begins the name, or becomes it by changing at most two letters."""
+    if name.startswith(word.lower()):
+        return True
+    row = list(range(len(name) + 1))  # Levenshtein's distances between the word's start and the name's starts
+    for typed, letter in enumerate(word.lower(), 1):
+        above, row = row, [typed]
+        for at, other in enumerate(name):
+            row.append(min(above[at + 1] + 1, row[at] + 1, above[at] + (letter != other)))
+    return row[-1] <= _NEAR
+
+
+def parse(arguments: Sequence[str], command: CommandNode, path: Sequence[str] = ()) -> ParsedCommand:
+    """Parse the flags and words of one command.
+
+    Raises:
+        CtlError: With pflag's text.
+    """
+    line = ParsedCommand(list(path))
+    waiting = iter(arguments)
+    for word in waiting:
+        if word == "--":
+            line.before_dashes = len(line.words)
+            line.words += waiting
+        elif word in HELP_FLAGS:
+            line.help = True
+        elif word.startswith("--"):
+            _long(word, command, waiting, line)
+        elif word.startswith("-") and len(word) > 1:
+            _short(word, command, waiting, line)
+        else:
+            line.words.append(word)
+    return line
+
+
+def _long(word: str, command: CommandNode, waiting: Iterator[str], line: ParsedCommand) -> None:
+    name, equals, value = word[2:].partition("=")
+    if not name or name[0] in "-=":
+        raise CtlError(EXIT_ERROR, f"bad flag syntax: {word}")
+    option = _option(command, f"--{name}")
+    if option is None:
+        raise CtlError(EXIT_ERROR, f"unknown flag: --{name}")
+    if not equals:
+        value = "true" if option.kind is BOOL else _next(waiting, f"--{name}")
+    line.flags.append((name, value))
+
+
+def _short(word: str, command: CommandNode, waiting: Iterator[str], line: ParsedCommand) -> None:
+    letters = word[1:]
+    while letters:
+        letter, letters = letters[0], letters[1:]
+        option = _option(command, f"-{letter}")
+        if option is None:
+            if letter == "h":
+                line.help = True
+                continue
+            raise CtlError(EXIT_ERROR, f"unknown shorthand flag: '{letter}' in {word}")
+        name = option.name
+        if letters.startswith("="):
+            value, letters = letters[1:], ""
+        elif option.kind is BOOL:
+            value = "true"
+        elif letters:
+            value, letters = letters, ""
+        else:
+            value = _next(waiting, f"'{letter}' in {word}")
+        line.flags.append((name, value))
+
+
+def _next(waiting: Iterator[str], what: str) -> str:
+    value = next(waiting, None)
+    if value is None:
+        raise CtlError(EXIT_ERROR, f"flag needs an argument: {what}")
+    return value
+
+
+def _takes_next(word: str, command: CommandNode) -> bool:
+    if "=" in word or (len(word) > 2 and not word.startswith("--")):
+        return False
+    option = _option(command, word)
+    return option is not None and option.kind is not BOOL
+
+
+def _option(command: CommandNode, name: str) -> Option | None:
+    return next((option for option in command.options if name in option.names), None)
+
+
+def add_environment(
+    line: ParsedCommand,
+    inherited: Sequence[Option],
+    environment: Mapping[str, str],
+    logger: "Callable[[], Logger]",
+) -> None:
+    """Add ``ETCDCTL_*`` variables for global flags that are not given. Log unknown ones to ``logger()``.
+
+    Raises:
+        CtlError: A variable and its flag are both given.
+    """
+    given = {name for name, _ in line.flags}
+    known = {f"ETCDCTL_{option.key.upper()}": option.name for option in inherited}
+    for variable, value in environment.items():
+        known_name = known.get(variable)
+        if known_name is not None and known_name in given:
+            logger().fatal(
+                "conflicting environment variable is shadowed by corresponding command-line flag"
+                " (either unset environment variable or disable flag))",
+                {"environment-variable": variable},
+            )
+            raise CtlError(EXIT_ERROR)
+        if known_name is not None and value:
+            line.flags.append((known_name, value))
+        elif variable.startswith("ETCDCTL_") and known_name is None and variable not in _NOT_FLAGS:
+            logger().warn(
+                "unrecognized environment variable", {"environment-variable": f"{variable}={HIDDEN}"}
+            )

@@ -1,0 +1,147 @@
+"""A tool with a table of commands: finds a command, parses its flags, runs it and returns the exit code."""
+
+import atexit
+import errno
+import gc
+import io
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property, partial
+from typing import Any, NamedTuple
+
+from kvorum.runtime.system.standard_streams import open_standard_streams
+from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse
+from kvorum.tools.cli.completion import COMPLETE, candidates
+from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import Option, values_of
+from kvorum.tools.cli.terminal import coloured, harmless_text
+
+Options = Callable[[], list[Option]]
+
+
+class Command(NamedTuple):
+    """One command. A name with two words belongs to a group. ``words`` describes its arguments."""
+
+    name: str
+    words: str
+    help: str
+    run: Callable[..., int | None]
+    options: Options = list
+    is_legacy: bool = False
+    """Whether only older releases of etcd's tool have it. Its name cannot be abbreviated."""
+
+
+class Group(NamedTuple):
+    """The commands whose names begin with the same word. Its options may stand before the second word."""
+
+    help: str
+    options: Options = list
+
+
+@dataclass(frozen=True)
+class Tool:
+    """A command line tool. ``main`` runs it."""
+
+    names: tuple[str, ...]
+    """Its own name, and those of links to it."""
+    help: str
+    groups: Mapping[str, Group]
+    commands: Sequence[Command]
+    options: Options
+    """Returns the flags that all commands have."""
+    call: Callable[[Command, ParsedCommand, dict[str, Any]], int | None]
+    """Runs a command with the values of its flags, and of the flags that all commands have."""
+    prepare: Callable[[ParsedCommand], None] = lambda _: None
+    """Called before the flags are converted."""
+
+    def main(self, argv: Sequence[str] | None = None) -> int:
+        """Run a command. Returns the exit code.
+
+        Args:
+            argv: The command line without the program's name, or None for the process's own.
+        """
+        open_standard_streams()
+        if argv is None:
+            atexit.register(gc.freeze)  # the collections at the end take a sixth of a short command's time
+        if isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(errors="surrogateescape")  # file names may have any bytes
+        try:
+            code = self._run(list(sys.argv[1:] if argv is None else argv))
+            sys.stdout.flush()
+        except CtlError as error:
+            if error.message:
+                _say_error(error.message)
+            return error.code
+        except OSError as error:
+            if error.errno not in (errno.EPIPE, errno.ENOSPC):
+                raise
+            os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # avoids a second error when Python flushes at exit
+            if error.errno == errno.ENOSPC:
+                _say_error(f"cannot write the output: {os.strerror(errno.ENOSPC).lower()}")
+            return EXIT_ERROR
+        except KeyboardInterrupt:
+            return 130
+        return code
+
+    def _run(self, arguments: list[str]) -> int:
+        program = program_name(self.names)
+        if arguments[:1] == [COMPLETE]:
+            sys.stdout.writelines(f"{line}\n" for line in candidates(arguments[1:], self.root))
+            return 0
+        if arguments[:1] == ["help"]:
+            arguments = [*arguments[1:], "--help"]
+        node, path, rest = find_command(arguments, self.root, program)
+        line = parse(rest, node, path)
+        if line.help or node.commands:
+            from kvorum.tools.cli.help import help_of  # imported late, because other commands do not need it
+
+            sys.stdout.write(help_of(node, " ".join([program, *path])))
+            return 0
+        self.prepare(line)
+        command = next(command for command in self.commands if command.name == " ".join(path))
+        return self.call(command, line, values_of(line.flags, node.options)) or 0
+
+    @cached_property
+    def root(self) -> CommandNode:
+        """All commands, those with two words in groups."""
+        groups = [
+            CommandNode(
+                name, partial(self._options, group.options), self._commands(name), help_text=group.help
+            )
+            for name, group in self.groups.items()
+        ]
+        return CommandNode(self.names[0], self.options, [*groups, *self._commands("")], help_text=self.help)
+
+    def _commands(self, group: str) -> list[CommandNode]:
+        """Return the commands of a group, or those of no group if its name is empty."""
+        found = []
+        for command in self.commands:
+            of, _, name = command.name.rpartition(" ")
+            if of == group:
+                options = partial(self._options, command.options)
+                node = CommandNode(
+                    name, options, help_text=command.help, words=command.words, is_legacy=command.is_legacy
+                )
+                found.append(node)
+        return found
+
+    def _options(self, own: Options) -> list[Option]:
+        return [*own(), *self.options()]
+
+
+def program_name(names: Sequence[str]) -> str:
+    """Return the name by which the program was called, if it is one of these, or the first one."""
+    called = os.path.basename(sys.argv[0])
+    return called if called in names else names[0]
+
+
+def _say_error(text: str) -> None:
+    say(f"{coloured('Error:', 'red', sys.stderr)} {harmless_text(text, sys.stderr)}\n")
+
+
+def say(text: str) -> None:
+    """Write to stderr, after everything written to stdout so far."""
+    sys.stdout.flush()
+    sys.stderr.write(text)

@@ -1,0 +1,276 @@
+"""Calls to members, for commands that wait for the answers. The connections are those of ``kvorum.client``.
+
+Like etcd's client, it tries all endpoints until one connects, and gives each call the whole
+``--command-timeout``. A write that a member may have executed is never repeated.
+"""
+
+import asyncio
+import time
+from collections.abc import Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, final
+
+from google.protobuf.message import Message
+
+from kvorum.client.address import Address, parse_address
+from kvorum.client.calls import ClientStream
+from kvorum.client.connection import ConnectionOptions
+from kvorum.client.errors import EtcdError, UnavailableError
+from kvorum.client.limits import MESSAGE_BYTES
+from kvorum.client.portal import Portal
+from kvorum.client.security import Tls, context_of
+from kvorum.client.session import ClientSession, ClientSettings, decode
+from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
+from kvorum.runtime.system.regular_files import check_readable
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, CtlError
+from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.settings import Settings
+
+if TYPE_CHECKING:
+    from kvorum.client.asynchronous import AsyncClient
+
+R = TypeVar("R", bound=Message)
+T = TypeVar("T")
+
+_SHORTEST_KEEPALIVE_SECONDS: Final = 10.0
+"""Members close connections whose PINGs are less than 5 s apart."""
+_READS: Final = frozenset(
+    (
+        "KV/Range", "Cluster/MemberList", "Lease/LeaseLeases", "Lease/LeaseTimeToLive", "Auth/AuthStatus",
+        "Auth/RoleGet", "Auth/RoleList", "Auth/UserGet", "Auth/UserList",
+    )
+)  # fmt: skip
+"""The calls that are repeated if a member fails or has no leader."""
+
+
+@final
+class ResponseStream(Generic[R]):
+    """The responses of a stream. Iterate over them, and call ``cancel`` at the end. Any thread may ``send``.
+
+    Raises, while iterating:
+        CallError: The stream ended with an error.
+    """
+
+    def __init__(
+        self, portal: Portal, call: ClientStream, response: type[R], timeout_seconds: float | None
+    ) -> None:
+        self._portal: Final = portal
+        self._call: Final = call
+        self._response: Final = response
+        self._deadline: Final = None if timeout_seconds is None else time.monotonic() + timeout_seconds
+
+    def __iter__(self) -> Iterator[R]:
+        while (message := _run(self._portal, self._read())) is not None:
+            yield message
+
+    async def _read(self) -> R | None:
+        left = None if self._deadline is None else self._deadline - time.monotonic()
+        async with asyncio.timeout(left):
+            message = await self._call.read()
+        return None if message is None else decode(self._response, message)
+
+    def send(self, request: Message, *, last: bool = False) -> None:
+        """Send a request. Raises CallError if the client was closed."""
+        _run(self._portal, self._write(request.SerializeToString(), last=last))
+
+    async def _write(self, message: bytes, *, last: bool) -> None:
+        self._call.write(message)
+        if last:
+            self._call.finish()
+
+    def cancel(self) -> None:
+        """End the stream. Nothing may read it any more."""
+        self._call.abandon()
+
+
+@final
+class Client:
+    """Calls members. As a context manager, it closes its connections at the end.
+
+    ``settings.endpoints`` are ``host:port``, or URLs with ``http``, ``https`` or ``unix``.
+
+    Raises:
+        CtlError: A certificate cannot be read.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings: Final = settings
+        self._portal: Final = Portal(brief=True)
+        self._malformed: Final[list[str]] = []
+        addresses: dict[Address, None] = {}
+        for endpoint in settings.endpoints:
+            try:
+                addresses[parse_address(self._url(endpoint))] = None
+            except ValueError as error:
+                self._malformed.append(f"{endpoint}: {error}")
+        options = ConnectionOptions(
+            _tls_context(settings, tuple(addresses)),
+            settings.server_name,
+            settings.dial_timeout.seconds,
+            max(_SHORTEST_KEEPALIVE_SECONDS, settings.keepalive_time.seconds),
+            settings.keepalive_timeout.seconds,
+        )
+        self._session: Final = ClientSession(
+            ClientSettings(
+                tuple(addresses),
+                options,
+                settings.user,
+                settings.password,
+                settings.auth_jwt_token,
+                settings.max_recv_bytes or MESSAGE_BYTES,
+            )
+        )
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._portal.run(self._session.close())
+        self._portal.close()
+
+    def for_recipes(self) -> "AsyncClient":
+        """Log in, and return a client with the same connections. Pass its coroutines to ``run``."""
+        from kvorum.client.asynchronous import AsyncClient  # imported here, because few commands need it
+
+        self.run(self._login())
+        return AsyncClient._of(self._session, self._seconds)
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Return the result of a coroutine that makes calls. Raises CallError."""
+        return _run(self._portal, coroutine)
+
+    def call(self, method: str, request: Message, response: type[R], endpoint: str | None = None) -> R:
+        """Make a unary call.
+
+        Args:
+            method: ``KV/Range`` and the like. The package is ``etcdserverpb`` unless another is given.
+            request: The request message.
+            response: The class of the response.
+            endpoint: The endpoint to call, or None for the first reachable one.
+
+        Raises:
+            CallError: The call was refused, or no endpoint was reachable in time.
+        """
+        self._check_size(request)
+        return _run(self._portal, self._call(method, request, response, endpoint))
+
+    def stream(
+        self,
+        method: str,
+        request: Message,
+        response: type[R],
+        *,
+        several: bool = False,
+        timeout_seconds: float | None = None,
+        require_leader: bool = False,
+    ) -> ResponseStream[R]:
+        """Open a stream to the first reachable endpoint, within ``--command-timeout``.
+
+        Args:
+            method: As in ``call``.
+            request: The first request.
+            response: The class of the responses.
+            several: Whether more requests can follow.
+            timeout_seconds: Longest duration of the stream, or None for no limit.
+            require_leader: Make the member end the stream when it loses its leader.
+
+        Raises:
+            CallError: No endpoint was reachable in time.
+        """
+        self._check_size(request)
+        call = _run(self._portal, self._open(method, require_leader=require_leader))
+        stream = ResponseStream(self._portal, call, response, timeout_seconds)
+        stream.send(request, last=not several)
+        return stream
+
+    def unreachable(self) -> str:
+        """Return `` (<endpoint>: <reason>, ...)`` for the endpoints that cannot be connected, or nothing."""
+        problems = self._portal.call(lambda: self._session.channel.problems)
+        reasons = [*self._malformed, *([problems] if problems else [])]
+        return f" ({', '.join(reasons)})" if reasons else ""
+
+    async def _call(self, method: str, request: Message, response: type[R], endpoint: str | None) -> R:
+        await self._login()
+        url = None if endpoint is None else self._url(endpoint)
+        repeatable = url is None and method in _READS
+        return await self._session.call(
+            method, request, response, self._seconds, repeatable=repeatable, endpoint=url
+        )
+
+    async def _open(self, method: str, *, require_leader: bool) -> ClientStream:
+        self._session.forget_login()  # the token may expire before a stream is reopened
+        await self._login()
+        return await self._session.stream(method, self._seconds, require_leader=require_leader)
+
+    async def _login(self) -> None:
+        try:
+            await self._session.login(self._session.channel, self._seconds)
+        except EtcdError as error:
+            refused = _call_error(error)
+            refused.code = EXIT_BAD_CONNECTION  # for etcdctl, a login is part of connecting
+            raise refused from None
+
+    @property
+    def _seconds(self) -> float:
+        return self._settings.command_timeout.seconds
+
+    def _url(self, endpoint: str) -> str:
+        """Return the endpoint with a scheme."""
+        scheme, address = address_of(endpoint)
+        return endpoint if scheme else f"{'https' if self._settings.wants_tls else 'http'}://{address}"
+
+    def _check_size(self, request: Message) -> None:
+        size, largest = request.ByteSize(), self._settings.max_request_bytes
+        if largest and size > largest:
+            text = f"trying to send message larger than max ({size} vs. {largest})"
+            raise CallError(RESOURCE_EXHAUSTED, text)
+
+
+def _run(portal: Portal, coroutine: Coroutine[Any, Any, T]) -> T:
+    """Return the result of a call. Raises CallError."""
+    try:
+        return portal.run(coroutine)
+    except EtcdError as error:
+        raise _call_error(error) from None
+    except (TimeoutError, ValueError):  # the second: the endpoint is malformed
+        raise CallError(DEADLINE_EXCEEDED, "") from None
+    except asyncio.CancelledError:
+        raise CallError(CANCELLED, "the client was closed") from None
+
+
+def _call_error(error: EtcdError) -> CallError:
+    """Return the error of etcd's client, which only waits while no member can be connected."""
+    if isinstance(error, UnavailableError) and error.unprocessed:
+        return CallError(DEADLINE_EXCEEDED, "")
+    return CallError(error.code, error.message)
+
+
+def _tls_context(settings: Settings, addresses: tuple[Address, ...]) -> Any:
+    """Return the context for connections with TLS, or None if no endpoint uses it. Raises CtlError."""
+    if not settings.wants_tls and not settings.insecure_skip_tls_verify:
+        return context_of(None, addresses)
+    if bool(settings.cert) != bool(settings.key):
+        problem = f"[key: {settings.key}, cert: {settings.cert}]"
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"KeyFile and CertFile must both be present{problem}")
+    try:
+        for path in (settings.cacert, settings.key, settings.cert):
+            if path:
+                check_readable(path)
+        verify = not settings.insecure_skip_tls_verify
+        return context_of(Tls(settings.cacert, settings.cert, settings.key, verify=verify), addresses)
+    except OSError as error:
+        problem = error.strerror or str(error)
+        problem = f"open {error.filename}: {problem.lower()}" if error.filename else problem
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem) from None
+
+
+def address_of(endpoint: str) -> tuple[str, str]:
+    """Split ``host:port``, ``http://host:port`` or ``unix:path`` into scheme (may be empty) and address."""
+    scheme, separator, address = endpoint.partition("://")
+    if separator:
+        return scheme, address if scheme.startswith("unix") else address.rstrip("/")
+    scheme, separator, path = endpoint.partition(":")
+    return (scheme, path) if separator and scheme in ("unix", "unixs") else ("", endpoint.rstrip("/"))

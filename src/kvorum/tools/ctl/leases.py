@@ -1,0 +1,171 @@
+"""``lease grant|revoke|timetolive|list|keep-alive``.
+
+Source of behaviour: etcdctl ``command/lease_command.go``.
+"""
+
+import threading
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from kvorum.base.golang import GoRangeError, GoSyntaxError, parse_int, quote
+from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import BOOL, Option, option, parse_number
+from kvorum.tools.ctl import response_format
+from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.session import Session
+
+_LEADER_SECONDS: Final = 7.0
+"""The first renewal waits at least this long for a leader, as a member with the default flags would."""
+_RETRY_SECONDS: Final = 0.2
+
+
+def time_to_live_options() -> list[Option]:
+    """Return the flags of ``lease timetolive``."""
+    return [option("--keys", BOOL, False, "print the keys of the lease")]
+
+
+def keep_alive_options() -> list[Option]:
+    """Return the flags of ``lease keep-alive``."""
+    return [option("--once", BOOL, False, "renew the lease only once")]
+
+
+def run_grant(session: Session, words: Words, params: Params) -> None:
+    """Grant a lease."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "lease grant command needs TTL argument")
+    text = words[0].decode("utf-8", "surrogateescape")
+    try:
+        ttl = parse_int(text)
+    except (GoSyntaxError, GoRangeError) as error:
+        problem = "invalid syntax" if isinstance(error, GoSyntaxError) else "value out of range"
+        raise CtlError(
+            EXIT_BAD_ARGUMENTS, f"bad TTL (strconv.ParseInt: parsing {quote(text)}: {problem})"
+        ) from None
+    try:
+        response = session.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=ttl), pb.LeaseGrantResponse)
+    except CallError as error:
+        raise CtlError(EXIT_ERROR, f"failed to grant lease ({error.message})") from None
+    session.printer.answer(response)
+
+
+def run_revoke(session: Session, words: Words, params: Params) -> None:
+    """Revoke a lease, which deletes its keys."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "lease revoke command needs 1 argument")
+    number = _lease(words[0])
+    try:
+        response = session.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=number), pb.LeaseRevokeResponse)
+    except CallError as error:
+        raise CtlError(EXIT_ERROR, f"failed to revoke lease ({error.message})") from None
+    session.show(response, [f"lease {response_format.lease_id(number)} revoked"])
+
+
+def run_time_to_live(session: Session, words: Words, params: Params) -> None:
+    """Print the remaining TTL of a lease."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "lease timetolive command needs lease ID as argument")
+    request = pb.LeaseTimeToLiveRequest(ID=_lease(words[0]), keys=params["keys"])
+    try:
+        response = session.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
+    except CallError as error:
+        raise CtlError(EXIT_BAD_CONNECTION, error.message) from None
+    session.show(response, [response_format.time_to_live(response, keys=params["keys"])])
+
+
+def run_list(session: Session, words: Words, params: Params) -> None:
+    """Print all leases."""
+    try:
+        response = session.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
+    except CallError as error:
+        raise CtlError(EXIT_BAD_CONNECTION, error.message) from None
+    session.printer.answer(response)
+
+
+def run_keep_alive(session: Session, words: Words, params: Params) -> None:
+    """Renew a lease once, or until it expires."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "lease keep-alive command needs lease ID as argument")
+    number = _lease(words[0])
+    printer = session.printer
+    leader_seconds = max(_LEADER_SECONDS, session.settings.command_timeout.seconds)
+    for response in steady_renewals(session, number, leader_seconds):
+        if response.TTL <= 0:
+            if params["once"]:
+                raise CtlError(EXIT_BAD_CONNECTION, ERR_LEASE_NOT_FOUND.message)
+            break
+        printer.answer(response)
+        session.streams.flush()
+        if params["once"]:
+            return
+    if params["once"]:  # the stream has ended without a response
+        raise CtlError(EXIT_BAD_CONNECTION, "EOF")
+    if printer.format == "simple":
+        printer.line(f"lease {response_format.lease_id(number)} expired or revoked.")
+
+
+def steady_renewals(
+    session: Session, number: int, leader_seconds: float = 0.0
+) -> Iterator[pb.LeaseKeepAliveResponse]:
+    """Renew a lease as ``renewals`` does. Reopen a broken stream until the lease must have expired.
+
+    The first renewal waits for a leader for ``leader_seconds``.
+
+    Raises:
+        CtlError: The first renewal failed.
+    """
+    lives_until, first_until = 0.0, time.monotonic() + leader_seconds
+    left: float | None = None
+    while left is None or left > 0:
+        try:
+            for response in renewals(session, number, timeout_seconds=left):
+                lives_until = time.monotonic() + response.TTL
+                yield response
+        except CtlError as error:
+            awaits_leader = error.message == ERR_NO_LEADER.message and time.monotonic() < first_until
+            if not lives_until and not awaits_leader:
+                raise
+            time.sleep(_RETRY_SECONDS)
+            if not lives_until:
+                continue
+        left = lives_until - time.monotonic()
+
+
+def renewals(
+    session: Session, number: int, timeout_seconds: float | None
+) -> Iterator[pb.LeaseKeepAliveResponse]:
+    """Renew a lease three times in its TTL, and yield the responses. TTL 0 means that the lease is gone.
+
+    ``timeout_seconds`` is the longest duration of the stream. A member that loses its leader ends it sooner.
+
+    Raises:
+        CtlError: The member does not respond.
+    """
+    request = pb.LeaseKeepAliveRequest(ID=number)
+    stream = session.client.stream(
+        "Lease/LeaseKeepAlive",
+        request,
+        pb.LeaseKeepAliveResponse,
+        several=True,
+        timeout_seconds=timeout_seconds,
+        require_leader=True,
+    )
+    try:
+        for response in stream:
+            yield response
+            threading.Event().wait(min(response.TTL / 3, threading.TIMEOUT_MAX))
+            stream.send(request)
+    except CallError as error:
+        raise CtlError(EXIT_BAD_CONNECTION, error.message) from None
+    finally:
+        stream.cancel()
+
+
+def _lease(word: bytes) -> int:
+    try:
+        return parse_number(word.decode("utf-8", "surrogateescape"), 16)
+    except ValueError as error:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"bad lease ID arg ({error}), expecting ID in Hex") from None

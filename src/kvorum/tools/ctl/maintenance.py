@@ -1,0 +1,160 @@
+"""``snapshot save``, ``alarm``, ``defrag`` and ``downgrade``.
+
+Source of behaviour: etcdctl ``command/{snapshot,alarm,defrag,downgrade}_command.go``, ``client/v3/snapshot``.
+"""
+
+import os
+import time
+from typing import Final
+
+from kvorum.base.duration import Duration
+from kvorum.base.golang import human_bytes
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime.system.file_sync import sync_file
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
+from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.endpoints import cluster_endpoints
+from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.session import Session
+
+_SECTOR_BYTES: Final = 512
+_DIGEST_BYTES: Final = 32
+
+
+def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
+    """Save a member's database. The file gets its name only when it is complete."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "snapshot save expects one argument <filename>")
+    path = os.fsdecode(words[0])
+    endpoints = session.settings.endpoints
+    if len(endpoints) != 1:
+        raise CtlError(
+            EXIT_INTERRUPTED,
+            f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
+        )
+    part = path + ".part"
+    try:
+        size, version = _fetch(session, part)
+        if size % _SECTOR_BYTES != _DIGEST_BYTES:
+            raise CtlError(EXIT_INTERRUPTED, f"sha256 checksum not found [bytes: {size}]")
+        os.rename(part, path)
+    except OSError as error:
+        problem = (error.strerror or str(error)).lower()
+        raise CtlError(EXIT_INTERRUPTED, f"could not open {part} (open {part}: {problem})") from None
+    finally:
+        if os.path.exists(part):
+            os.unlink(part)
+    session.printer.line(f"Snapshot saved at {path}")
+    if version:
+        session.printer.line(f"Server version {version}")
+
+
+def _fetch(session: Session, path: str) -> tuple[int, str]:
+    """Write the snapshot durably to a file. Returns its size in bytes and the storage version."""
+    _ = session.printer
+    version = ""
+    with open(path, "wb", opener=_private) as file:
+        pieces = session.client.stream("Maintenance/Snapshot", pb.SnapshotRequest(), pb.SnapshotResponse)
+        try:
+            with ProgressLine("Saving the snapshot", form=human_bytes) as progress:
+                for piece in pieces:
+                    file.write(piece.blob)
+                    version = piece.version or version
+                    progress.add(len(piece.blob))
+                    progress.total = progress.done + piece.remaining_bytes
+        except CallError as error:
+            raise CtlError(EXIT_INTERRUPTED, error.message) from None
+        file.flush()
+        sync_file(file.fileno())
+        return file.tell(), version
+
+
+def _private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
+
+
+def run_alarm_list(session: Session, words: Words, params: Params) -> None:
+    """Print the active alarms."""
+    _alarm(session, words, "list", pb.AlarmRequest.GET)
+
+
+def run_alarm_disarm(session: Session, words: Words, params: Params) -> None:
+    """Disarm all alarms, and print them."""
+    _no_words(words, "disarm")
+    raised = session.call("Maintenance/Alarm", pb.AlarmRequest(action=pb.AlarmRequest.GET), pb.AlarmResponse)
+    answer = pb.AlarmResponse()
+    for alarm in raised.alarms:
+        request = pb.AlarmRequest(
+            action=pb.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm
+        )
+        disarmed = session.call("Maintenance/Alarm", request, pb.AlarmResponse)
+        answer.alarms.extend(disarmed.alarms)
+    session.printer.answer(answer)
+
+
+def _alarm(session: Session, words: Words, name: str, action: pb.AlarmRequest.AlarmAction) -> None:
+    _no_words(words, name)
+    session.printer.answer(
+        session.call("Maintenance/Alarm", pb.AlarmRequest(action=action), pb.AlarmResponse)
+    )
+
+
+def _no_words(words: Words, name: str) -> None:
+    if words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"alarm {name} command accepts no arguments")
+
+
+def run_defrag(session: Session, words: Words, params: Params) -> None:
+    """Free the disk space of deleted data on each endpoint."""
+    failed = False
+    for endpoint in cluster_endpoints(session, params):
+        begin = time.monotonic_ns()
+        try:
+            with ProgressLine(f"Defragmenting {endpoint}"):
+                request = pb.DefragmentRequest()
+                session.call("Maintenance/Defragment", request, pb.DefragmentResponse, endpoint)
+        except CallError as error:
+            failed = True
+            took = Duration(time.monotonic_ns() - begin)
+            session.streams.error(
+                f"Failed to defragment etcd member[{endpoint}]. took {took}. ({error.message})\n"
+            )
+        else:
+            took = Duration(time.monotonic_ns() - begin)
+            session.printer.line(f"Finished defragmenting etcd member[{endpoint}]. took {took}")
+    if failed:
+        raise CtlError(EXIT_ERROR)
+
+
+def run_downgrade_validate(session: Session, words: Words, params: Params) -> None:
+    """Ask whether the cluster can be downgraded to a version."""
+    _downgrade(session, "validate", pb.DowngradeRequest.VALIDATE, _target(words))
+
+
+def run_downgrade_enable(session: Session, words: Words, params: Params) -> None:
+    """Permit members of an older version to join."""
+    _downgrade(session, "enable", pb.DowngradeRequest.ENABLE, _target(words))
+
+
+def run_downgrade_cancel(session: Session, words: Words, params: Params) -> None:
+    """End a downgrade that has not finished."""
+    _downgrade(session, "cancel", pb.DowngradeRequest.CANCEL, "")
+
+
+def _target(words: Words) -> str:
+    if not words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "TARGET_VERSION not provided")
+    if len(words) > 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "too many arguments")
+    if not words[0]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "target version not provided")
+    return os.fsdecode(words[0])
+
+
+def _downgrade(
+    session: Session, name: str, action: pb.DowngradeRequest.DowngradeAction, version: str
+) -> None:
+    request = pb.DowngradeRequest(action=action, version=version)
+    response = session.call("Maintenance/Downgrade", request, pb.DowngradeResponse)
+    session.show(response, [f"Downgrade {name} success, cluster version {response.version}"])

@@ -1,0 +1,156 @@
+"""``member add|remove|update|promote|list`` and ``move-leader``.
+
+Source of behaviour: etcdctl ``command/member_command.go``, ``move_leader_command.go``.
+"""
+
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from kvorum.base.golang import quote
+from kvorum.base.urls import parse_urls
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import BOOL, TEXT, Option, option, parse_number
+from kvorum.tools.ctl.endpoints import member_list
+from kvorum.tools.ctl.keys import Params, Words, consistency_option, is_serializable
+from kvorum.tools.ctl.session import Session
+
+R = TypeVar("R", bound=Message)
+
+
+def add_options() -> list[Option]:
+    """Return the flags of ``member add``."""
+    return [
+        option("--peer-urls", TEXT, "", "comma-separated peer URLs of the new member"),
+        option("--learner", BOOL, False, "add the member as a non-voting learner"),
+    ]
+
+
+def update_options() -> list[Option]:
+    """Return the flags of ``member update``."""
+    return [option("--peer-urls", TEXT, "", "comma-separated new peer URLs of the member")]
+
+
+def list_options() -> list[Option]:
+    """Return the flags of ``member list``."""
+    return [consistency_option()]
+
+
+def run_add(session: Session, words: Words, params: Params) -> None:
+    """Add a member, and print the settings to start it with."""
+    texts = [word.decode("utf-8", "surrogateescape") for word in words]
+    if not texts:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "member name not provided")
+    if len(texts) > 1:
+        hints = [f", did you mean --peer-urls={text}" for text in texts if text.lower().startswith("http")]
+        raise CtlError(EXIT_BAD_ARGUMENTS, "too many arguments" + "".join(hints))
+    (name,) = texts
+    urls = _peer_urls(params)
+    request = pb.MemberAddRequest(peerURLs=urls, isLearner=params["learner"])
+    response = session.call("Cluster/MemberAdd", request, pb.MemberAddResponse)
+    number = response.member.ID
+    cluster = [
+        f"{name if number == member.ID else member.name}={url}"
+        for member in response.members
+        for url in member.peerURLs
+    ]
+    how = "as learner " if response.member.isLearner else ""
+    session.show(
+        response,
+        [
+            f"Member {number:16x} added {how}to cluster {response.header.cluster_id:16x}",
+            "",
+            f"ETCD_NAME={quote(name)}",
+            f"ETCD_INITIAL_CLUSTER={quote(','.join(cluster))}",
+            f"ETCD_INITIAL_ADVERTISE_PEER_URLS={quote(','.join(urls))}",
+            'ETCD_INITIAL_CLUSTER_STATE="existing"',
+        ],
+    )
+
+
+def run_remove(session: Session, words: Words, params: Params) -> None:
+    """Remove a member."""
+    number = _member(words)
+    request = pb.MemberRemoveRequest(ID=number)
+    _changed(
+        session,
+        "Cluster/MemberRemove",
+        request,
+        pb.MemberRemoveResponse,
+        f"{number:16x} removed from cluster",
+    )
+
+
+def run_update(session: Session, words: Words, params: Params) -> None:
+    """Change a member's peer URLs."""
+    number = _member(words)
+    request = pb.MemberUpdateRequest(ID=number, peerURLs=_peer_urls(params))
+    _changed(
+        session, "Cluster/MemberUpdate", request, pb.MemberUpdateResponse, f"{number:16x} updated in cluster"
+    )
+
+
+def run_promote(session: Session, words: Words, params: Params) -> None:
+    """Promote a learner to a voting member."""
+    number = _member(words)
+    request = pb.MemberPromoteRequest(ID=number)
+    _changed(
+        session,
+        "Cluster/MemberPromote",
+        request,
+        pb.MemberPromoteResponse,
+        f"{number:16x} promoted in cluster",
+    )
+
+
+def run_list(session: Session, words: Words, params: Params) -> None:
+    """Print the members."""
+    session.printer.members(member_list(session, linearizable=not is_serializable(params)))
+
+
+def run_move_leader(session: Session, words: Words, params: Params) -> None:
+    """Transfer leadership to another member. The leader must be among the endpoints."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "move-leader command needs 1 argument")
+    target = _parse(words[0], "{}")
+    endpoints = session.settings.endpoints
+    for endpoint in endpoints:
+        status = session.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse, endpoint)
+        if status.header.member_id == status.leader:
+            break
+    else:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"no leader endpoint given at [{' '.join(endpoints)}]")
+    request = pb.MoveLeaderRequest(targetID=target)
+    response = session.call("Maintenance/MoveLeader", request, pb.MoveLeaderResponse, endpoint)
+    session.show(response, [f"Leadership transferred from {status.leader:x} to {target:x}"])
+
+
+def _changed(session: Session, method: str, request: Message, response: type[R], what: str) -> None:
+    answer = session.call(method, request, response)
+    header: pb.ResponseHeader = getattr(answer, "header")  # noqa: B009 - R is any answer of Cluster
+    session.show(answer, [f"Member {what} {header.cluster_id:16x}"])
+
+
+def _peer_urls(params: Params) -> list[str]:
+    if not params["peer_urls"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "member peer urls not provided")
+    urls: list[str] = params["peer_urls"].split(",")
+    try:
+        parse_urls(urls)
+    except ValueError as error:
+        raise CtlError(EXIT_ERROR, str(error)) from None
+    return urls
+
+
+def _member(words: Words) -> int:
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "member ID is not provided")
+    return _parse(words[0], "bad member ID arg ({}), expecting ID in Hex")
+
+
+def _parse(word: bytes, problem: str) -> int:
+    try:
+        return parse_number(word.decode("utf-8", "surrogateescape"), 16, signed=False)
+    except ValueError as error:
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem.format(error)) from None

@@ -1,0 +1,513 @@
+"""The output of commands in etcdctl's five formats.
+
+``simple`` is for people and shell scripts, ``fields`` prints names and values, ``json`` and ``protobuf``
+print the whole response, ``table`` prints lists. A format that does not support a response ends the command
+with etcdctl's "not supported". Printers write bytes, because keys and values need not be text. Source of
+behaviour: etcdctl ``command/printer*.go``.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple, Protocol, final
+
+from google.protobuf.message import Message
+
+from kvorum.base.golang import human_bytes, json_text, quote
+from kvorum.proto import kv_pb2 as mvccpb
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, CtlError
+from kvorum.tools.cli.text_table import render
+from kvorum.tools.ctl import response_format
+from kvorum.tools.ctl.response_format import enum_name, to_plain
+
+
+class OutputStreams(Protocol):
+    """The output streams of a printer: stdout for bytes, stderr for text."""
+
+    def out(self, data: bytes) -> None:
+        """Write to stdout."""
+
+    def error(self, text: str) -> None:
+        """Write to stderr."""
+
+    def flush(self) -> None:
+        """Flush stdout."""
+
+
+class Health(NamedTuple):
+    """The health of one endpoint. ``took`` is a duration as text."""
+
+    endpoint: str
+    healthy: bool
+    took: str
+    error: str = ""
+
+
+Statuses = Sequence[tuple[str, pb.StatusResponse]]
+Hashes = Sequence[tuple[str, pb.HashKVResponse]]
+
+
+class Printer:
+    """The base class: refuses every response that the format does not support."""
+
+    format: str = ""
+
+    def __init__(self, writer: OutputStreams, *, hexadecimal: bool = False) -> None:
+        self.writer: Final = writer
+        self.hexadecimal: Final = hexadecimal
+        self.value_only = False
+
+    def line(self, text: str = "") -> None:
+        """Write one line of text."""
+        self.writer.out(text.encode("utf-8", "surrogateescape") + b"\n")
+
+    def answer(self, response: Message) -> None:
+        """Print a response."""
+        raise self._unsupported()
+
+    def events(self, response: pb.WatchResponse) -> None:
+        """Print the events of a watch."""
+        raise self._unsupported()
+
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print the members of the cluster."""
+        self.answer(response)
+
+    def health(self, healths: Sequence[Health]) -> None:
+        """Print the endpoints' health."""
+        raise self._unsupported()
+
+    def statuses(self, statuses: Statuses) -> None:
+        """Print the endpoints' status."""
+        raise self._unsupported()
+
+    def hashes(self, hashes: Hashes) -> None:
+        """Print the hashes of the endpoints' keys."""
+        raise self._unsupported()
+
+    def _unsupported(self) -> CtlError:
+        return CtlError(EXIT_BAD_FEATURE, f"{self.format} not supported as output format")
+
+
+class SimplePrinter(Printer):
+    """Prints keys and values on separate lines."""
+
+    format = "simple"
+
+    def answer(self, response: Message) -> None:
+        """Print a response."""
+        if isinstance(response, pb.RangeResponse):
+            self._pairs(response.kvs)
+        elif isinstance(response, pb.PutResponse):
+            self.line("OK")
+            self._pairs([response.prev_kv] if response.HasField("prev_kv") else [])
+        elif isinstance(response, pb.DeleteRangeResponse):
+            self.line(str(response.deleted))
+            self._pairs(response.prev_kvs)
+        elif isinstance(response, pb.TxnResponse):
+            self.line("SUCCESS" if response.succeeded else "FAILURE")
+            for part in operations(response):
+                self.line()
+                self.answer(part)
+        else:
+            for line in response_format.simple_lines(response):
+                self.line(line)
+
+    def events(self, response: pb.WatchResponse) -> None:
+        """Print the events of a watch."""
+        for event in response.events:
+            self.line(enum_name(mvccpb.Event.EventType, event.type))
+            self._pairs([event.prev_kv] if event.HasField("prev_kv") else [])
+            self._pairs([event.kv])
+
+    def _pairs(self, pairs: Sequence[mvccpb.KeyValue]) -> None:
+        form = _hexadecimal if self.hexadecimal else bytes
+        for pair in pairs:
+            if not self.value_only:
+                self.writer.out(form(pair.key) + b"\n")
+            self.writer.out(form(pair.value) + b"\n")
+
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print one line for each member."""
+        self._rows(_member_rows(response))
+
+    def health(self, healths: Sequence[Health]) -> None:
+        """Print one line for each endpoint, unhealthy ones on stderr."""
+        for item in healths:
+            if item.error:
+                self.writer.error(f"{item.endpoint} is unhealthy: failed to commit proposal: {item.error}\n")
+            else:
+                self.line(f"{item.endpoint} is healthy: successfully committed proposal: took = {item.took}")
+
+    def statuses(self, statuses: Statuses) -> None:
+        """Print one line for each endpoint."""
+        self._rows(_status_rows(statuses))
+
+    def hashes(self, hashes: Hashes) -> None:
+        """Print one line for each endpoint."""
+        self._rows(_hash_rows(hashes))
+
+    def _rows(self, rows: Sequence[Sequence[str]]) -> None:
+        for row in rows:
+            self.line(", ".join(row))
+
+
+@final
+class FieldsPrinter(Printer):
+    """Prints name and value of each field on a separate line."""
+
+    format = "fields"
+
+    def field(self, name: str, value: object) -> None:
+        """Print a field. Text and bytes are quoted."""
+        if isinstance(value, bool):
+            text = "true" if value else "false"
+        else:
+            text = quote(value) if isinstance(value, (str, bytes)) else str(value)
+        self.raw(name, text)
+
+    def raw(self, name: str, text: str) -> None:
+        """Print a field whose text is not quoted."""
+        self.line(f'"{name}" : {text}')
+
+    def id(self, name: str, number: int) -> None:
+        """Print the ID of a member or a cluster, with ``--hex`` in hexadecimal."""
+        self.raw(name, f"{number:x}" if self.hexadecimal else str(number))
+
+    def answer(self, response: Message) -> None:
+        """Print a response."""
+        if isinstance(response, response_format.WITHOUT_FIELDS):
+            raise self._unsupported()
+        header = getattr(response, "header", None)
+        if isinstance(header, pb.ResponseHeader):
+            self._header(header)
+        if isinstance(response, pb.RangeResponse):
+            for pair in response.kvs:
+                self._pair("", pair)
+            self.field("More", response.more)
+            self.field("Count", response.count)
+        elif isinstance(response, pb.PutResponse) and response.HasField("prev_kv"):
+            self._pair("Prev", response.prev_kv)
+        elif isinstance(response, pb.DeleteRangeResponse):
+            self.field("Deleted", response.deleted)
+            for pair in response.prev_kvs:
+                self._pair("Prev", pair)
+        elif isinstance(response, pb.TxnResponse):
+            self.field("Succeeded", response.succeeded)
+            for part in operations(response):
+                self.answer(part)
+        else:
+            for name, value in response_format.fields(response, hexadecimal=self.hexadecimal):
+                self.line(f'"{name}" : {value}'.rstrip(" ") if name else "")
+
+    def events(self, response: pb.WatchResponse) -> None:
+        """Print the events of a watch."""
+        self._header(response.header)
+        for event in response.events:
+            self.line(f'"Type" : {enum_name(mvccpb.Event.EventType, event.type)}')
+            if event.HasField("prev_kv"):
+                self._pair("Prev", event.prev_kv)
+            self._pair("", event.kv)
+
+    def _header(self, header: pb.ResponseHeader) -> None:
+        self.id("ClusterID", header.cluster_id)
+        self.id("MemberID", header.member_id)
+        if header.revision:
+            self.field("Revision", header.revision)
+        self.field("RaftTerm", header.raft_term)
+
+    def _pair(self, prefix: str, pair: mvccpb.KeyValue) -> None:
+        self.field(f"{prefix}Key", pair.key)
+        self.field(f"{prefix}CreateRevision", pair.create_revision)
+        self.field(f"{prefix}ModRevision", pair.mod_revision)
+        self.field(f"{prefix}Version", pair.version)
+        self.field(f"{prefix}Value", pair.value)
+        lease = response_format.lease_id(pair.lease) if self.hexadecimal else str(pair.lease)
+        self.raw(f"{prefix}Lease", lease)
+
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print the fields of each member."""
+        self._header(response.header)
+        for member in response.members:
+            self.id("ID", member.ID)
+            self.field("Name", member.name)
+            for url in member.peerURLs:
+                self.field("PeerURL", url)
+            for url in member.clientURLs:
+                self.field("ClientURL", url)
+            self.field("IsLearner", member.isLearner)
+            self.line()
+
+    def health(self, healths: Sequence[Health]) -> None:
+        """Print each endpoint's health."""
+        for item in healths:
+            self.field("Endpoint", item.endpoint)
+            self.field("Health", item.healthy)
+            self.raw("Took", item.took)
+            self.raw("Error", item.error)
+            self.line()
+
+    def statuses(self, statuses: Statuses) -> None:
+        """Print each endpoint's status."""
+        for endpoint, status in statuses:
+            self._header(status.header)
+            self.field("Version", status.version)
+            self.field("StorageVersion", status.storageVersion)
+            self.field("DBSize", status.dbSize)
+            self.field("DBSizeInUse", status.dbSizeInUse)
+            self.field("DBSizeQuota", status.dbSizeQuota)
+            self.field("Leader", status.leader)
+            self.field("IsLearner", status.isLearner)
+            self.field("RaftIndex", status.raftIndex)
+            self.field("RaftAppliedIndex", status.raftAppliedIndex)
+            self.raw("Errors", f"[{' '.join(status.errors)}]")
+            self.field("Endpoint", endpoint)
+            self.field("DowngradeTargetVersion", status.downgradeInfo.targetVersion)
+            self.field("DowngradeEnabled", status.downgradeInfo.enabled)
+            self.line()
+
+    def hashes(self, hashes: Hashes) -> None:
+        """Print each endpoint's hash."""
+        for endpoint, answer in hashes:
+            self._header(answer.header)
+            self.field("Endpoint", endpoint)
+            self.field("Hash", answer.hash)
+            self.field("HashRevision", answer.hash_revision)
+            self.line()
+
+
+@final
+class JsonPrinter(Printer):
+    """Prints responses as Go's JSON."""
+
+    format = "json"
+
+    def answer(self, response: Message) -> None:
+        """Print any response. With ``--hex``, responses about members have IDs in hexadecimal."""
+        if self.hexadecimal and isinstance(response, response_format.OF_MEMBERS):
+            self.line(json_text(response_format.with_hexadecimal_ids(response)))
+        else:
+            self.line(json_text(response_format.plain(response)))
+
+    def events(self, response: pb.WatchResponse) -> None:
+        """Print a watch response, as Go's client represents it."""
+        self.line(json_text(response_format.plain_events(response)))
+
+    def health(self, healths: Sequence[Health]) -> None:
+        """Print a list of endpoints."""
+        form = [
+            {"endpoint": item.endpoint, "health": item.healthy, "took": item.took}
+            | ({"error": item.error} if item.error else {})
+            for item in healths
+        ]
+        self._list(form)
+
+    def statuses(self, statuses: Statuses) -> None:
+        """Print a list of endpoints."""
+        self._list([{"Endpoint": name, "Status": to_plain(status)} for name, status in statuses])
+
+    def hashes(self, hashes: Hashes) -> None:
+        """Print a list of endpoints."""
+        self._list([{"Endpoint": name, "HashKV": to_plain(answer)} for name, answer in hashes])
+
+    def _list(self, items: list[dict[str, Any]]) -> None:
+        self.line(json_text(items or None))  # Go prints an empty list as null
+
+
+@final
+class ProtobufPrinter(Printer):
+    """Prints the bytes of responses."""
+
+    format = "protobuf"
+
+    def answer(self, response: Message) -> None:
+        """Print any response. For responses about leases, Go's client keeps only the header."""
+        if isinstance(response, response_format.HEADER_ONLY):
+            response = response.header
+        self.writer.out(response.SerializeToString())
+
+    def events(self, response: pb.WatchResponse) -> None:
+        """Print a watch response."""
+        kept = pb.WatchResponse(header=response.header, events=response.events)
+        self.answer(kept)
+
+
+@final
+class TablePrinter(Printer):
+    """Prints lists as tables, and supports nothing else."""
+
+    format = "table"
+
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print the members."""
+        self._table(
+            ("ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"), _member_rows(response)
+        )
+
+    def health(self, healths: Sequence[Health]) -> None:
+        """Print the endpoints."""
+        rows = [
+            [item.endpoint, "true" if item.healthy else "false", item.took, item.error] for item in healths
+        ]
+        self._table(("endpoint", "health", "took", "error"), rows)
+
+    def statuses(self, statuses: Statuses) -> None:
+        """Print the endpoints."""
+        self._table(_STATUS_HEADER, _status_rows(statuses))
+
+    def hashes(self, hashes: Hashes) -> None:
+        """Print the endpoints."""
+        self._table(("endpoint", "hash", "hash_revision"), _hash_rows(hashes))
+
+    def _table(self, header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+        self.writer.out(render(header, rows).encode())
+
+
+@final
+class TerminalPrinter(SimplePrinter):
+    """Prints lists as tables if the terminal is wide enough, and all else like `SimplePrinter`."""
+
+    def __init__(self, writer: OutputStreams, columns: int, *, hexadecimal: bool) -> None:
+        super().__init__(writer, hexadecimal=hexadecimal)
+        self._columns: Final = columns
+
+    def members(self, response: pb.MemberListResponse) -> None:
+        """Print the members."""
+        if not self._fits(lambda table: table.members(response)):
+            super().members(response)
+
+    def health(self, healths: Sequence[Health]) -> None:
+        """Print the endpoints."""
+        if not self._fits(lambda table: table.health(healths)):
+            super().health(healths)
+
+    def statuses(self, statuses: Statuses) -> None:
+        """Print the endpoints."""
+        if not self._fits(lambda table: table.statuses(statuses)):
+            super().statuses(statuses)
+
+    def hashes(self, hashes: Hashes) -> None:
+        """Print the endpoints."""
+        if not self._fits(lambda table: table.hashes(hashes)):
+            super().hashes(hashes)
+
+    def _fits(self, show: Callable[[TablePrinter], None]) -> bool:
+        """Print a table, and return whether its lines are short enough. Otherwise nothing is printed."""
+        text = _Buffer()
+        show(TablePrinter(text, hexadecimal=self.hexadecimal))
+        if max(map(len, text.data.decode().splitlines()), default=0) > self._columns:
+            return False
+        self.writer.out(text.data)
+        return True
+
+
+@final
+class _Buffer:
+    """Keeps the output of a printer."""
+
+    def __init__(self) -> None:
+        self.data = b""
+
+    def out(self, data: bytes) -> None:
+        """Keep the bytes."""
+        self.data += data
+
+    def error(self, text: str) -> None:
+        """Keep the text, too."""
+        self.data += text.encode()
+
+    def flush(self) -> None:
+        """Do nothing."""
+
+
+_PRINTERS: Final[dict[str, type[Printer]]] = {
+    printer.format: printer
+    for printer in (SimplePrinter, FieldsPrinter, JsonPrinter, ProtobufPrinter, TablePrinter)
+}
+
+
+def printer_of(name: str, writer: OutputStreams, *, hexadecimal: bool) -> Printer:
+    """Return the printer for ``--write-out``. Raises CtlError for an unknown format."""
+    printer = _PRINTERS.get(name)
+    if printer is None:
+        raise CtlError(EXIT_BAD_FEATURE, "unsupported output format")
+    return printer(writer, hexadecimal=hexadecimal)
+
+
+def operations(response: pb.TxnResponse) -> list[Message]:
+    """Return the responses to a transaction's operations."""
+    parts: list[Message] = []
+    for item in response.responses:
+        which = item.WhichOneof("response")
+        if which is not None:
+            parts.append(getattr(item, which))
+    return parts
+
+
+_STATUS_HEADER: Final = (
+    "endpoint",
+    "ID",
+    "version",
+    "storage version",
+    "db size",
+    "in use",
+    "percentage not in use",
+    "quota",
+    "is leader",
+    "is learner",
+    "raft term",
+    "raft index",
+    "raft applied index",
+    "errors",
+    "downgrade target version",
+    "downgrade enabled",
+)
+
+
+def _hexadecimal(data: bytes) -> bytes:
+    return "".join(f"\\x{byte:02x}" for byte in data).encode()
+
+
+def _true(value: bool) -> str:
+    return "true" if value else "false"
+
+
+def _member_rows(response: pb.MemberListResponse) -> list[list[str]]:
+    return [
+        [
+            f"{member.ID:x}",
+            "started" if member.name else "unstarted",
+            member.name,
+            ",".join(member.peerURLs),
+            ",".join(member.clientURLs),
+            _true(member.isLearner),
+        ]
+        for member in response.members
+    ]
+
+
+def _status_rows(statuses: Statuses) -> list[list[str]]:
+    return [
+        [
+            endpoint,
+            f"{status.header.member_id:x}",
+            status.version,
+            status.storageVersion,
+            human_bytes(status.dbSize),
+            human_bytes(status.dbSizeInUse),
+            f"{100 - status.dbSizeInUse * 100 // max(1, status.dbSize)}%",
+            human_bytes(status.dbSizeQuota),
+            _true(status.leader == status.header.member_id),
+            _true(status.isLearner),
+            str(status.raftTerm),
+            str(status.raftIndex),
+            str(status.raftAppliedIndex),
+            ", ".join(status.errors),
+            status.downgradeInfo.targetVersion,
+            _true(status.downgradeInfo.enabled),
+        ]
+        for endpoint, status in statuses
+    ]
+
+
+def _hash_rows(hashes: Hashes) -> list[list[str]]:
+    return [[endpoint, str(answer.hash), str(answer.hash_revision)] for endpoint, answer in hashes]

@@ -1,0 +1,125 @@
+"""One run of a command: settings, and the client and printer, which are created on first use.
+
+etcdctl checks a command's words before the output format and the endpoints, and errors are reported in that
+order.
+"""
+
+import sys
+from collections.abc import Iterable
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, TypeVar, final
+
+from kvorum.tools.cli.terminal import harmless, harmless_text, is_terminal
+from kvorum.tools.ctl.settings import Settings
+
+if TYPE_CHECKING:  # ``version`` and the help need neither messages nor connections, so they start sooner
+    from google.protobuf.message import Message
+
+    from kvorum.proto import rpc_pb2 as pb
+    from kvorum.tools.ctl.client import Client, ResponseStream
+    from kvorum.tools.ctl.printers import Printer
+
+R = TypeVar("R", bound="Message")
+
+
+@final
+class StandardStreams:
+    """The process's stdin, stdout and stderr."""
+
+    def out(self, data: bytes) -> None:
+        """Write to stdout."""
+        sys.stdout.buffer.write(harmless(data, sys.stdout))
+
+    def error(self, text: str) -> None:
+        """Write to stderr, after everything written to stdout so far."""
+        sys.stdout.flush()
+        sys.stderr.write(harmless_text(text, sys.stderr))
+
+    def flush(self) -> None:
+        """Flush stdout."""
+        sys.stdout.flush()
+
+    def columns(self) -> int:
+        """Return the width of the terminal, or 0 if stdout is a file or a pipe."""
+        if not is_terminal(sys.stdout):
+            return 0
+        from shutil import get_terminal_size  # imported late, because scripts do not need it
+
+        return get_terminal_size().columns
+
+    def read(self) -> bytes:
+        """Read stdin to its end."""
+        return sys.stdin.buffer.read()
+
+    def read_line(self) -> bytes:
+        """Read a line of stdin, including its newline if there is one."""
+        return sys.stdin.buffer.readline()
+
+
+@final
+class Session:
+    """The context in which a command runs. ``close`` closes the connections."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        streams: StandardStreams,
+        before_dashes: int | None = None,
+        *,
+        has_format: bool = True,
+    ) -> None:
+        self.settings: Final = settings
+        self.before_dashes: Final = before_dashes
+        """Number of words before ``--``, or None without ``--``."""
+        self.streams: Final = streams
+        self._has_format: Final = has_format
+        """Whether ``--write-out`` was given. Otherwise a terminal gets tables."""
+        self._client: Client | None = None
+
+    @cached_property
+    def printer(self) -> "Printer":
+        """Return the printer for ``--write-out``. Raises CtlError for an unknown format."""
+        from kvorum.tools.ctl.printers import TerminalPrinter, printer_of
+
+        settings, streams = self.settings, self.streams
+        if not self._has_format and streams.columns():
+            return TerminalPrinter(streams, streams.columns(), hexadecimal=settings.hex)
+        return printer_of(settings.write_out, streams, hexadecimal=settings.hex)
+
+    def call(self, method: str, request: "Message", response: type[R], endpoint: str | None = None) -> R:
+        """Make a unary call; see `Client.call`."""
+        _ = self.printer  # report an unknown format before making the call
+        return self.client.call(method, request, response, endpoint)
+
+    def range(self, request: "pb.RangeRequest") -> "pb.RangeResponse":
+        """Read keys."""
+        from kvorum.proto import rpc_pb2 as pb
+
+        return self.call("KV/Range", request, pb.RangeResponse)
+
+    def stream(self, method: str, request: "Message", response: type[R]) -> "ResponseStream[R]":
+        """Send one request for a stream that must end within ``--command-timeout``."""
+        _ = self.printer
+        seconds = self.settings.command_timeout.seconds
+        return self.client.stream(method, request, response, timeout_seconds=seconds)
+
+    def show(self, response: "Message", lines: Iterable[str]) -> None:
+        """Print the lines in the format ``simple``, and the response in others."""
+        if self.printer.format != "simple":
+            self.printer.answer(response)
+            return
+        for line in lines:
+            self.printer.line(line)
+
+    @cached_property
+    def client(self) -> "Client":
+        """The client, for streams and other direct uses."""
+        from kvorum.tools.ctl.client import Client
+
+        self._client = Client(self.settings)
+        return self._client
+
+    def close(self) -> None:
+        """Close the connections, if there are any."""
+        if self._client is not None:
+            self._client.close()

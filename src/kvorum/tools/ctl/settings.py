@@ -1,0 +1,160 @@
+"""The flags that all commands share, and the settings that result from them."""
+
+import os
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from kvorum.base.duration import SECOND, Duration
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import BOOL, DURATION, INT64, TEXT, Option, option
+
+NAMES: Final = ("kvorumctl", "etcdctl")
+"""The names of the program."""
+FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")
+
+
+_TWO_SECONDS: Final = Duration(2 * SECOND)
+_FIVE_SECONDS: Final = Duration(5 * SECOND)
+_SIX_SECONDS: Final = Duration(6 * SECOND)
+
+
+@dataclass(frozen=True)
+class Settings:
+    """Endpoints, timeouts, TLS files, user and output format."""
+
+    endpoints: tuple[str, ...] = ("127.0.0.1:2379",)
+    write_out: str = "simple"
+    hex: bool = False
+    debug: bool = False
+    dial_timeout: Duration = _TWO_SECONDS
+    command_timeout: Duration = _FIVE_SECONDS
+    keepalive_time: Duration = _TWO_SECONDS
+    keepalive_timeout: Duration = _SIX_SECONDS
+    insecure_transport: bool = True
+    insecure_skip_tls_verify: bool = False
+    cert: str = ""
+    key: str = ""
+    cacert: str = ""
+    user: str = ""
+    password: str = ""
+    auth_jwt_token: str = ""
+    """A token to use instead of a user."""
+    max_request_bytes: int = 0
+    """Largest request to send, or 0 for no limit but the server's."""
+    max_recv_bytes: int = 0
+    """Largest response to accept, or 0 for no limit."""
+    server_name: str = ""
+    """The host name that the server's certificate must have. Empty means the endpoint's host."""
+
+    @property
+    def wants_tls(self) -> bool:
+        """Whether to use TLS for endpoints without a scheme."""
+        has_flags = self.cert or self.key or self.cacert or self.server_name or self.insecure_skip_tls_verify
+        return bool(has_flags) or not self.insecure_transport
+
+
+def global_options() -> list[Option]:
+    """Return new options for etcdctl's global flags."""
+    return [
+        Option(["--endpoints"], TEXT, (), "comma-separated gRPC endpoints  [127.0.0.1:2379]", several=True),
+        option("--debug", BOOL, False, "print the flags in use"),
+        option(("-w", "--write-out"), TEXT, "simple", "output: fields, json, protobuf, simple or table"),
+        option("--hex", BOOL, False, "print byte strings in hexadecimal"),
+        option("--dial-timeout", DURATION, "2s", "longest time to connect"),
+        option("--command-timeout", DURATION, "5s", "longest time for a short command"),
+        option("--keepalive-time", DURATION, "2s", "time between pings"),
+        option("--keepalive-timeout", DURATION, "6s", "longest wait for the response to a ping"),
+        option("--max-request-bytes", INT64, 0, "largest request to send; 0 is the server's limit"),
+        option("--max-recv-bytes", INT64, 0, "largest response to accept; 0 is no limit"),
+        option("--insecure-transport", BOOL, True, "connect without TLS unless certificates are given"),
+        option("--insecure-discovery", BOOL, True, "accept endpoints without TLS from SRV records"),
+        option("--insecure-skip-tls-verify", BOOL, False, "accept any server certificate"),
+        option("--cert", TEXT, "", "certificate of this client"),
+        option("--key", TEXT, "", "key of that certificate"),
+        option("--cacert", TEXT, "", "trusted CAs"),
+        option("--user", TEXT, "", "name[:password]"),
+        option("--password", TEXT, "", "password of --user"),
+        option("--auth-jwt-token", TEXT, "", "token to use instead of --user and --password"),
+        option(("-d", "--discovery-srv"), TEXT, "", "domain whose SRV records name the endpoints"),
+        option("--discovery-srv-name", TEXT, "", "suffix of the SRV service's name"),
+    ]
+
+
+GLOBAL_NAMES: Final = frozenset(item.key for item in global_options())
+
+
+def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
+    """Return the settings for the parsed global flags.
+
+    Args:
+        params: The values of the flags.
+        given: Names of the flags that were given.
+
+    Raises:
+        CtlError: A flag is not supported, or its value is empty.
+    """
+    for name in ("cert", "key", "cacert"):
+        if not params[name] and name in given:
+            raise CtlError(EXIT_BAD_ARGUMENTS, f"empty string is passed to --{name} option")
+    domain, insecure = params["discovery_srv"], params["insecure_discovery"]
+    endpoints = discovered_endpoints(domain, params["discovery_srv_name"], insecure) if domain else []
+    if not endpoints:
+        endpoints = [part.strip() for item in params["endpoints"] for part in item.split(",")]
+    user, password = ("", "") if params["auth_jwt_token"] else login(params["user"], params["password"])
+    kept = {name: params[name] for name in Settings.__dataclass_fields__ if name in params}
+    kept |= {"user": user, "password": password}
+    kept["endpoints"] = tuple(endpoints) or Settings.endpoints
+    kept["server_name"] = "" if insecure else domain
+    return Settings(**kept)
+
+
+def login(user: str, password: str, prompt: str = "Password: ") -> tuple[str, str]:
+    """Return the name and password of ``--user`` and ``--password``. Ask for a missing password."""
+    if not user or password:
+        return user, password
+    name, colon, rest = user.partition(":")
+    return name, rest if colon else ask_password(prompt, EXIT_ERROR)
+
+
+def ask_password(prompt: str, code: int) -> str:
+    """Ask for a password, or read a line of stdin if it is no terminal. Raises CtlError at its end."""
+    try:
+        if sys.stdin.isatty():
+            import getpass  # imported late, because most commands ask for nothing
+
+            return getpass.getpass(prompt, stream=sys.stderr)
+        sys.stderr.write(prompt)
+        line = sys.stdin.buffer.readline()
+    except (EOFError, OSError):
+        line = b""
+    if not line:
+        raise CtlError(code, "failed to ask password: standard input is empty")
+    return line.rstrip(b"\r\n").decode("utf-8", "surrogateescape")
+
+
+def discovered_endpoints(domain: str, service_name: str, insecure: bool) -> list[str]:
+    """Return the endpoints in a domain's SRV records, as URLs. Those without TLS need ``insecure``.
+
+    Source: etcdctl ``command/global.go``.
+
+    Raises:
+        CtlError: There are no records.
+    """
+    import asyncio  # imported late, because other commands do not need them
+
+    from kvorum.cluster.discovery import srv
+
+    try:
+        names = srv.Resolver(os.environ)
+        found = asyncio.run(srv.client_endpoints(names, domain, service_name))
+    except srv.LookupFailedError as error:
+        raise CtlError(EXIT_ERROR, str(error)) from None
+    endpoints = []
+    for endpoint in found:
+        if endpoint.startswith("http://") and not insecure:
+            sys.stderr.write(f'ignoring discovered insecure endpoint "{endpoint}"\n')
+        else:
+            endpoints.append(endpoint.replace(".:", ":"))  # gRPC's library does not accept a trailing dot
+    return endpoints

@@ -1,0 +1,150 @@
+"""``export``, ``import``, ``history`` and ``diff``, which etcdctl does not have.
+
+Exported keys are lines of JSON, as from ``kvorumutl dump keys -w json``. So keys of a stopped member can be
+imported, too.
+"""
+
+import os
+from itertools import islice
+from typing import Final
+
+from kvorum.base.golang import MAX_INT64, quote
+from kvorum.base.key_range import prefix_end
+from kvorum.errors import ERR_COMPACTED
+from kvorum.proto import kv_pb2 as mvccpb
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import BOOL, INT64, Option, option
+from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.exported_keys import ExportedKeys, exported_line
+from kvorum.tools.ctl.keys import Params, Words, key_pages
+from kvorum.tools.ctl.mirror import MOST_OPERATIONS, Copy
+from kvorum.tools.ctl.session import Session
+from kvorum.tools.ctl.watching import LastingWatch
+
+_AT_ONCE: Final = 1000
+
+
+def export_options() -> list[Option]:
+    """Return the flags of ``export``."""
+    return [
+        option("--rev", INT64, 0, "export the keys at this revision"),
+        option("--text", BOOL, False, "print keys and values as text instead of Base64"),
+    ]
+
+
+def import_options() -> list[Option]:
+    """Return the flags of ``import``."""
+    return [option("--text", BOOL, False, "read keys and values as text instead of Base64")]
+
+
+def history_options() -> list[Option]:
+    """Return the flags of ``history``."""
+    return [option("--prefix", BOOL, False, "print the changes of all keys with this prefix")]
+
+
+def diff_options() -> list[Option]:
+    """Return the flags of ``diff``."""
+    return [
+        option("--rev", INT64, 0, "the older revision (required)"),
+        option("--to-rev", INT64, 0, "the newer revision, if not the current one"),
+    ]
+
+
+def run_export(session: Session, words: Words, params: Params) -> None:
+    """Print the keys with a prefix, all at one revision."""
+    for page in key_pages(session.range, _prefix(words), params["rev"]):
+        for pair in page.kvs:
+            session.printer.line(exported_line(pair, is_text=params["text"]))
+
+
+def run_import(session: Session, words: Words, params: Params) -> None:
+    """Check all exported keys on stdin, then put them. They get no lease."""
+    if words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "import reads stdin and takes no arguments")
+    keys = ExportedKeys(session.streams.read(), is_text=params["text"])
+    for warning, place in keys.warnings.items():
+        session.streams.error(f"Warning: {place} {warning}\n")
+    copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS)
+    events = (mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value)) for key, value in keys.values.items())
+    try:
+        with ProgressLine("Importing keys") as progress:
+            progress.total = len(keys.values)
+            while batch := list(islice(events, _AT_ONCE)):
+                copy.copy(batch)
+                progress.add(len(batch))
+    except (CtlError, KeyboardInterrupt) as error:
+        unsure = "" if isinstance(error, CtlError) else f", and perhaps up to {MOST_OPERATIONS} more"
+        session.streams.error(f"the first {copy.copied} of {len(keys.values)} keys were written{unsure}\n")
+        raise
+    session.printer.line(f"imported keys: {copy.copied}")
+
+
+def run_history(session: Session, words: Words, params: Params) -> None:
+    """Print the changes of a key that are not compacted, oldest first."""
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "history takes one key")
+    key, end = words[0], b""
+    if params["prefix"]:
+        key, end = key or b"\0", prefix_end(key) or b"\0"
+    start: int | None = 1
+    while start is not None:
+        start = _print_changes(session, pb.WatchCreateRequest(key=key, range_end=end, start_revision=start))
+
+
+def _print_changes(session: Session, request: pb.WatchCreateRequest) -> int | None:
+    """Print the changes up to now. If the first ones are compacted, return the revision to continue at."""
+    start = request.start_revision
+    watch = LastingWatch(session, request)
+    for response in watch:
+        if response.compact_revision:
+            if not start <= response.compact_revision < MAX_INT64:  # a broken member
+                raise CtlError(EXIT_ERROR, ERR_COMPACTED.message)
+            compacted = pb.RangeRequest(
+                key=request.key,
+                range_end=request.range_end,
+                revision=response.compact_revision,
+                sort_target=pb.RangeRequest.MOD,
+                sort_order=pb.RangeRequest.ASCEND,
+            )
+            for pair in session.range(compacted).kvs:
+                _print_change(session, mvccpb.Event(kv=pair))
+            return response.compact_revision + 1
+        for event in response.events:
+            _print_change(session, event)
+        if response.created:
+            watch.ask_progress()
+        elif not response.events:
+            return None  # this is the progress: there are no more changes
+    return None
+
+
+def _print_change(session: Session, event: mvccpb.Event) -> None:
+    what = f"delete\t{quote(event.kv.key)}"
+    if event.type == mvccpb.Event.PUT:
+        what = f"put\t{quote(event.kv.key)}\t{quote(event.kv.value)}"
+    session.printer.line(f"{event.kv.mod_revision}\t{what}")
+
+
+def run_diff(session: Session, words: Words, params: Params) -> None:
+    """Print which keys with a prefix differ between two revisions."""
+    if not params["rev"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, 'required flag(s) "rev" not set')
+    old, new = (
+        {
+            pair.key: pair.mod_revision
+            for page in key_pages(session.range, _prefix(words), revision, keys_only=True)
+            for pair in page.kvs
+        }
+        for revision in (params["rev"], params["to_rev"])
+    )
+    for key in sorted(old.keys() | new.keys()):
+        if old.get(key) != new.get(key):
+            what = "created" if key not in old else "deleted" if key not in new else "changed"
+            session.printer.line(f"{what}\t{quote(key)}")
+
+
+def _prefix(words: Words) -> bytes:
+    if len(words) > 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"more than one prefix: {' '.join(map(os.fsdecode, words))}")
+    return words[0] if words else b""

@@ -1,0 +1,199 @@
+"""``txn``: run a transaction that is read from standard input.
+
+The input has three blocks, each followed by an empty line: comparisons (``mod("key") > "0"``), operations to
+run if all comparisons are true, and operations to run otherwise (``put key value``, ``get key --prefix``,
+``del key``). Source of behaviour: etcdctl ``command/txn_command.go``.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from kvorum.base.golang import MAX_INT64, MIN_INT64, GoSyntaxError, quote, unquote
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.arguments import CommandNode, find_command, parse
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CtlError
+from kvorum.tools.cli.flag_types import BOOL, Option, option, values_of
+from kvorum.tools.ctl import keys
+from kvorum.tools.ctl.session import Session
+
+ReadLine = Callable[[], bytes]
+
+_WORDS: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*[^'"\s]?""", re.ASCII)
+_RESULTS: Final = {
+    "=": pb.Compare.EQUAL,
+    "!=": pb.Compare.NOT_EQUAL,
+    ">": pb.Compare.GREATER,
+    "<": pb.Compare.LESS,
+}
+_NUMBERS: Final = {
+    "ver": (pb.Compare.VERSION, "version"),
+    "version": (pb.Compare.VERSION, "version"),
+    "c": (pb.Compare.CREATE, "create_revision"),
+    "create": (pb.Compare.CREATE, "create_revision"),
+    "m": (pb.Compare.MOD, "mod_revision"),
+    "mod": (pb.Compare.MOD, "mod_revision"),
+}
+
+
+def txn_options() -> list[Option]:
+    """Return the flags of ``txn``."""
+    return [option(("-i", "--interactive"), BOOL, False, "prompt for each block")]
+
+
+def read_transaction(read_line: ReadLine, prompt: Callable[[str], None]) -> pb.TxnRequest:
+    """Parse the lines of a transaction.
+
+    Args:
+        read_line: Returns the next line with its newline. A line without a newline is the end of the input.
+        prompt: Called before each block with its description.
+
+    Raises:
+        CtlError: A line is invalid. The text is etcdctl's.
+    """
+    request = pb.TxnRequest()
+    prompt("compares:")
+    request.compare.extend(parse_compare(line) for line in _block(read_line))
+    prompt("success requests (get, put, del):")
+    request.success.extend(parse_operation(line) for line in _block(read_line))
+    prompt("failure requests (get, put, del):")
+    request.failure.extend(parse_operation(line) for line in _block(read_line))
+    return request
+
+
+def _block(read_line: ReadLine) -> Iterator[str]:
+    while True:
+        raw = read_line()
+        if not raw.endswith(b"\n"):
+            raise CtlError(EXIT_INVALID_INPUT, "EOF")
+        line = raw.decode("utf-8", "surrogateescape").strip()
+        if not line:
+            return
+        yield line
+
+
+def parse_compare(line: str) -> pb.Compare:
+    """Parse the comparison ``target("key") op "value"``. Raises CtlError."""
+    target, bracket, rest = line.partition("(")
+    if not bracket:
+        raise CtlError(EXIT_INVALID_INPUT, f"malformed comparison: {line}")
+    key, result, value = _scan(line, target, rest)
+    compare = pb.Compare(key=_bytes(key))
+    if target in ("val", "value"):
+        compare.target, compare.value = pb.Compare.VALUE, _bytes(value)
+    elif target == "lease":
+        compare.target, compare.lease = pb.Compare.LEASE, _number(line, value, 16)
+    elif target in _NUMBERS:
+        compare.target, name = _NUMBERS[target]
+        setattr(compare, name, _number(line, value, 10))
+    else:
+        raise CtlError(EXIT_INVALID_INPUT, f"malformed comparison: {line} (unknown target {target})")
+    if result not in _RESULTS:
+        raise CtlError(EXIT_INVALID_INPUT, f"malformed comparison: {line} (unknown operator {result})")
+    compare.result = _RESULTS[result]
+    return compare
+
+
+def _scan(line: str, target: str, rest: str) -> tuple[str, str, str]:
+    """Parse ``"key") op "value"`` like Go's ``Sscanf("%q) %s %q")``."""
+    found = ["", "", ""]
+    try:
+        rest = rest.lstrip(" \t")
+        found[0], end = unquote(rest)
+        rest = rest[end:]
+        if rest[:1] != ")":
+            raise GoSyntaxError(line)
+        if rest[1:2] not in (" ", "\t"):
+            raise GoSyntaxError(line)
+        found[1], _, rest = rest[1:].lstrip(" \t").partition(" ")
+        found[2], _ = unquote(rest.lstrip(" \t"))
+    except GoSyntaxError:
+        key, result, value = found
+        got = f"{target}({quote(key)}) {result} {quote(value)}"
+        raise CtlError(EXIT_INVALID_INPUT, f"malformed comparison: {line}; got {got}") from None
+    return found[0], found[1], found[2]
+
+
+def _number(line: str, text: str, base: int) -> int:
+    digits = text[1:] if text[:1] in ("+", "-") else text
+    if digits.isascii() and digits.isalnum():
+        try:
+            number = int(text, base)
+        except ValueError:
+            number = MAX_INT64 + 1
+        if MIN_INT64 <= number <= MAX_INT64:
+            return number
+    raise CtlError(EXIT_INVALID_INPUT, f"invalid txn compare request: {line}")
+
+
+def split_words(line: str) -> list[str]:
+    """Split a line into words; quoted words may contain spaces. Raises CtlError for an invalid quotation."""
+    words = []
+    for word in _WORDS.findall(line):
+        if word[0] == "'":
+            words.append(word[1:-1])
+        elif word[0] == '"':
+            try:
+                words.append(unquote(word)[0])
+            except GoSyntaxError:
+                raise CtlError(EXIT_INVALID_INPUT, "invalid syntax") from None
+        else:
+            words.append(word)
+    return words
+
+
+def _no_value() -> bytes:
+    return b""  # standard input contains the transaction, so no value can be read from it
+
+
+_OPERATIONS: Final = CommandNode(
+    "txn",
+    list,
+    [
+        CommandNode("get", keys.get_options),
+        CommandNode("put", keys.put_options),
+        CommandNode("del", keys.del_options),
+    ],
+)
+
+
+def parse_operation(line: str) -> pb.RequestOp:
+    """Parse the operation on one line. Raises CtlError."""
+    words = split_words(line)
+    if len(words) < 2:
+        raise CtlError(EXIT_INVALID_INPUT, f"invalid txn compare request: {line}")
+    try:
+        command, path, rest = find_command(words, _OPERATIONS, "txn")
+        parsed = parse(rest, command)
+        params = values_of(parsed.flags, command.options)
+    except CtlError:
+        raise CtlError(EXIT_INVALID_INPUT, f"invalid txn request: {line}") from None
+    raw = [_bytes(word) for word in parsed.words]
+    if parsed.help:
+        path = []
+    if path == ["get"]:
+        return pb.RequestOp(request_range=keys.range_request(raw, params))
+    if path == ["put"]:
+        return pb.RequestOp(request_put=keys.put_request(raw, params, _no_value))
+    if path == ["del"]:
+        return pb.RequestOp(request_delete_range=keys.delete_request(raw, params))
+    raise CtlError(EXIT_INVALID_INPUT, f"invalid txn request: {line}")
+
+
+def run_txn(session: Session, words: keys.Words, params: keys.Params) -> None:
+    """Read a transaction, commit it and print the result."""
+    if words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "txn command does not accept argument")
+    printer = session.printer
+
+    def prompt(text: str) -> None:
+        if params["interactive"]:
+            printer.line(text)
+            printer.writer.flush()
+
+    request = read_transaction(session.streams.read_line, prompt)
+    printer.answer(session.call("KV/Txn", request, pb.TxnResponse))
+
+
+def _bytes(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")

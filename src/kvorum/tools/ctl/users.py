@@ -1,0 +1,299 @@
+"""``user``, ``role`` and ``auth``: users, their roles, and whether permissions are checked.
+
+Source of behaviour: etcdctl ``command/user_command.go``, ``role_command.go``, ``auth_command.go``,
+``printer_simple.go``.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, TypeVar
+
+from google.protobuf.message import Message
+
+from kvorum.base.key_range import prefix_end
+from kvorum.errors import ERR_ROOT_ROLE_NOT_EXIST
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.auth_pb2 import Permission, UserAddOptions
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
+from kvorum.tools.cli.flag_types import BOOL, TEXT, Option, option
+from kvorum.tools.ctl.errors import CallError
+from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.session import Session
+from kvorum.tools.ctl.settings import ask_password
+
+R = TypeVar("R", bound=Message)
+
+_ROOT: Final = "root"
+_NO_END: Final = b"\0"
+
+
+def add_options() -> list[Option]:
+    """Return the flags of ``user add``."""
+    return [
+        option("--interactive", BOOL, True, "ask for the password; otherwise read it from stdin"),
+        option("--new-user-password", TEXT, "", "the password"),
+        option("--no-password", BOOL, False, "create a user that can only log in by certificate"),
+    ]
+
+
+def password_options() -> list[Option]:
+    """Return the flags of ``user passwd``."""
+    return [option("--interactive", BOOL, True, "ask for the password; otherwise read it from stdin")]
+
+
+def get_options() -> list[Option]:
+    """Return the flags of ``user get``."""
+    return [option("--detail", BOOL, False, "print the permissions of the user's roles")]
+
+
+def permission_options() -> list[Option]:
+    """Return the flags that choose the keys of a permission."""
+    return [
+        option("--prefix", BOOL, False, "all keys with this prefix"),
+        option("--from-key", BOOL, False, "all keys from this one on"),
+    ]
+
+
+# --- users ------------------------------------------------------------------------------------------------
+
+
+def run_user_add(session: Session, words: Words, params: Params) -> None:
+    """Add a user."""
+    (name,) = _texts(words, 1, "user add command requires user name as its argument")
+    password = ""
+    if not params["no_password"]:
+        if params["new_user_password"]:
+            password = params["new_user_password"]
+        elif ":" in name:
+            name, _, password = name.partition(":")
+            if not name:
+                raise CtlError(EXIT_BAD_ARGUMENTS, "empty user name is not allowed")
+        else:
+            password = _new_password(session, name, interactive=params["interactive"])
+    options = UserAddOptions(no_password=params["no_password"])
+    request = pb.AuthUserAddRequest(name=name, password=password, options=options)
+    _change(session, "UserAdd", request, pb.AuthUserAddResponse, f"User {name} created")
+
+
+def run_user_delete(session: Session, words: Words, params: Params) -> None:
+    """Delete a user."""
+    (name,) = _texts(words, 1, "user delete command requires user name as its argument")
+    request = pb.AuthUserDeleteRequest(name=name)
+    _change(session, "UserDelete", request, pb.AuthUserDeleteResponse, f"User {name} deleted")
+
+
+def run_user_get(session: Session, words: Words, params: Params) -> None:
+    """Print a user's roles."""
+    (name,) = _texts(words, 1, "user get command requires user name as its argument")
+    user = session.call("Auth/UserGet", pb.AuthUserGetRequest(name=name), pb.AuthUserGetResponse)
+    if params["detail"]:
+        session.printer.line(f"User: {name}")
+        for role in user.roles:
+            session.printer.line()
+            _print_role(session, role)
+    else:
+        session.show(user, [f"User: {name}", " ".join(("Roles:", *user.roles))])
+
+
+def run_user_list(session: Session, words: Words, params: Params) -> None:
+    """Print the names of all users."""
+    _texts(words, 0, "user list command requires no arguments")
+    found = session.call("Auth/UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse)
+    session.show(found, found.users)
+
+
+def run_user_password(session: Session, words: Words, params: Params) -> None:
+    """Change a user's password."""
+    (name,) = _texts(words, 1, "user passwd command requires user name as its argument")
+    password = _new_password(session, name, interactive=params["interactive"])
+    request = pb.AuthUserChangePasswordRequest(name=name, password=password)
+    _change(session, "UserChangePassword", request, pb.AuthUserChangePasswordResponse, "Password updated")
+
+
+def run_user_grant_role(session: Session, words: Words, params: Params) -> None:
+    """Give a role to a user."""
+    user, role = _texts(words, 2, "user grant command requires user name and role name as its argument")
+    request = pb.AuthUserGrantRoleRequest(user=user, role=role)
+    text = f"Role {role} is granted to user {user}"
+    _change(session, "UserGrantRole", request, pb.AuthUserGrantRoleResponse, text)
+
+
+def run_user_revoke_role(session: Session, words: Words, params: Params) -> None:
+    """Take a role from a user."""
+    user, role = _texts(words, 2, "user revoke-role requires user name and role name as its argument")
+    request = pb.AuthUserRevokeRoleRequest(name=user, role=role)
+    text = f"Role {role} is revoked from user {user}"
+    _change(session, "UserRevokeRole", request, pb.AuthUserRevokeRoleResponse, text)
+
+
+def _new_password(session: Session, name: str, *, interactive: bool) -> str:
+    """Ask for a new password twice, or read it from stdin. Raises CtlError."""
+    if not interactive:
+        words = session.streams.read_line().split()
+        return words[0].decode("utf-8", "surrogateescape") if words else ""
+    password = ask_password(f"Password of {name}: ", EXIT_BAD_ARGUMENTS)
+    if not password:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "empty password")
+    if password != ask_password(f"Type password of {name} again for confirmation: ", EXIT_BAD_ARGUMENTS):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "given passwords are different")
+    return password
+
+
+# --- roles ------------------------------------------------------------------------------------------------
+
+
+def run_role_add(session: Session, words: Words, params: Params) -> None:
+    """Add a role."""
+    (role,) = _texts(words, 1, "role add command requires role name as its argument")
+    _change(
+        session, "RoleAdd", pb.AuthRoleAddRequest(name=role), pb.AuthRoleAddResponse, f"Role {role} created"
+    )
+
+
+def run_role_delete(session: Session, words: Words, params: Params) -> None:
+    """Delete a role."""
+    (role,) = _texts(words, 1, "role delete command requires role name as its argument")
+    request = pb.AuthRoleDeleteRequest(role=role)
+    _change(session, "RoleDelete", request, pb.AuthRoleDeleteResponse, f"Role {role} deleted")
+
+
+def run_role_get(session: Session, words: Words, params: Params) -> None:
+    """Print a role's permissions."""
+    (role,) = _texts(words, 1, "role get command requires role name as its argument")
+    _print_role(session, role)
+
+
+def run_role_list(session: Session, words: Words, params: Params) -> None:
+    """Print the names of all roles."""
+    _texts(words, 0, "role list command requires no arguments")
+    found = session.call("Auth/RoleList", pb.AuthRoleListRequest(), pb.AuthRoleListResponse)
+    session.show(found, found.roles)
+
+
+def run_role_grant_permission(session: Session, words: Words, params: Params) -> None:
+    """Permit a role to read or write keys."""
+    if len(words) < 3:
+        raise CtlError(
+            EXIT_BAD_ARGUMENTS,
+            "role grant command requires role name, permission type, and key [endkey] as its argument",
+        )
+    role, kind = (_text(word) for word in words[:2])
+    if kind.upper() not in Permission.Type.keys():  # noqa: SIM118 - this is no dict
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"invalid permission type: {kind}")
+    key, end = _keys_of(words[2:], params)
+    permission = Permission(permType=kind.upper(), key=key, range_end=end)
+    request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
+    _change(
+        session, "RoleGrantPermission", request, pb.AuthRoleGrantPermissionResponse, f"Role {role} updated"
+    )
+
+
+def run_role_revoke_permission(session: Session, words: Words, params: Params) -> None:
+    """Take a permission from a role."""
+    if len(words) < 2:
+        raise CtlError(
+            EXIT_BAD_ARGUMENTS,
+            "role revoke-permission command requires role name and key [endkey] as its argument",
+        )
+    role = _text(words[0])
+    key, end = _keys_of(words[1:], params)
+    request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)
+    what = f"range {_range(words[1], end)}" if end else f"key {_text(words[1])}"
+    text = f"Permission of {what} is revoked from role {role}"
+    _change(session, "RoleRevokePermission", request, pb.AuthRoleRevokePermissionResponse, text)
+
+
+def _keys_of(words: Words, params: Params) -> tuple[bytes, bytes]:
+    """Return first key and end of a permission. Raises CtlError if words and flags contradict each other."""
+    key, prefix, from_key = words[0], params["prefix"], params["from_key"]
+    if prefix and from_key and (len(words) == 1 or not key):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--from-key and --prefix flags are mutually exclusive")
+    if not key:  # permissions have no empty key
+        return b"\0", _NO_END if prefix or from_key else b""
+    if len(words) == 1:
+        return key, _prefix_end(key) if prefix else _NO_END if from_key else b""
+    if prefix or from_key:
+        flag = "--prefix" if prefix else "--from-key"
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"unexpected endkey argument with {flag} flag")
+    return key, words[1]
+
+
+def _print_role(session: Session, role: str) -> None:
+    found = session.call("Auth/RoleGet", pb.AuthRoleGetRequest(role=role), pb.AuthRoleGetResponse)
+    session.show(found, _role_lines(role, found.perm))
+
+
+def _role_lines(role: str, permissions: Sequence[Permission]) -> Iterator[str]:
+    """Yield the lines that describe a role."""
+    yield f"Role {role}"
+    for title, kind in (("KV Read:", Permission.READ), ("KV Write:", Permission.WRITE)):
+        yield title
+        if role == _ROOT and not permissions:
+            yield "\t[, <open ended>"
+        for one in permissions:
+            if one.permType not in (kind, Permission.READWRITE):
+                continue
+            if not one.range_end:
+                yield f"\t{_text(one.key)}"
+            elif one.key and _prefix_end(one.key) == one.range_end:
+                yield f"\t{_range(one.key, one.range_end)} (prefix {_text(one.key)})"
+            else:
+                yield f"\t{_range(one.key, one.range_end)}"
+
+
+def _prefix_end(prefix: bytes) -> bytes:
+    return prefix_end(prefix) or _NO_END
+
+
+def _range(key: bytes, end: bytes) -> str:
+    return f"[{_text(key)}, <open ended>" if end == _NO_END else f"[{_text(key)}, {_text(end)})"
+
+
+# --- authentication ---------------------------------------------------------------------------------------
+
+
+def run_auth_enable(session: Session, words: Words, params: Params) -> None:
+    """Enable the check of permissions. Create the role of the user ``root`` if it is missing."""
+    _texts(words, 0, "auth enable command does not accept any arguments")
+    try:
+        session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
+    except CallError as error:
+        if error.message != ERR_ROOT_ROLE_NOT_EXIST.message:
+            raise
+        session.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=_ROOT), pb.AuthRoleAddResponse)
+        request = pb.AuthUserGrantRoleRequest(user=_ROOT, role=_ROOT)
+        session.call("Auth/UserGrantRole", request, pb.AuthUserGrantRoleResponse)
+        session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
+    session.printer.line("Authentication Enabled")
+
+
+def run_auth_disable(session: Session, words: Words, params: Params) -> None:
+    """Disable the check of permissions."""
+    _texts(words, 0, "auth disable command does not accept any arguments")
+    session.call("Auth/AuthDisable", pb.AuthDisableRequest(), pb.AuthDisableResponse)
+    session.printer.line("Authentication Disabled")
+
+
+def run_auth_status(session: Session, words: Words, params: Params) -> None:
+    """Print whether permissions are checked."""
+    _texts(words, 0, "auth status command does not accept any arguments")
+    found = session.call("Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
+    enabled = "true" if found.enabled else "false"
+    session.show(found, [f"Authentication Status: {enabled}", f"AuthRevision: {found.authRevision}"])
+
+
+# --- common -----------------------------------------------------------------------------------------------
+
+
+def _text(word: bytes) -> str:
+    return word.decode("utf-8", "surrogateescape")
+
+
+def _texts(words: Words, count: int, problem: str) -> list[str]:
+    """Return the words as text. Raises CtlError unless there are ``count``."""
+    if len(words) != count:
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    return [_text(word) for word in words]
+
+
+def _change(session: Session, method: str, request: Message, response: type[R], text: str) -> None:
+    session.show(session.call(f"Auth/{method}", request, response), [text])

@@ -1,0 +1,110 @@
+"""``convert``: create a Kvorum member's directory from an etcd member's, or the reverse.
+
+A member converts an etcd directory when it starts on it (``member/migrate/import_etcd_member.py``). In that
+direction, this command is for another disk or machine.
+"""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvorum.cluster.membership import Cluster
+from kvorum.member.migrate.export_etcd_member import hand_to_etcd, write_etcd_files
+from kvorum.member.migrate.import_etcd_member import (
+    Converted,
+    convert,
+    is_etcd_member,
+)
+from kvorum.member.migrate.member_folders import MemberFolders, TakeoverError, creating
+from kvorum.member.migrate.old_layout import check_unchanged
+from kvorum.server.checks.log_check import find_mismatch
+from kvorum.storage import layout
+from kvorum.storage.wal.disk import OsDisk
+from kvorum.tools.utl.datadir import DataDir
+
+
+def convert_directory(data_dir: Path, wal_dir: str, out: Path, out_wal_dir: str) -> Converted:
+    """Convert an etcd member. If that fails, ``out`` is removed.
+
+    Raises:
+        TakeoverError: The source has no stopped etcd member, or the target exists.
+        BackendError, WalError, OSError: A file is damaged, or the disk failed.
+    """
+    original = MemberFolders.of(data_dir, wal_dir)
+    if layout.converted_folder(data_dir).is_dir():
+        raise TakeoverError(f"Kvorum has taken over {data_dir}, and has newer data: copy the whole directory")
+    if not is_etcd_member(original):
+        raise TakeoverError(f"{data_dir} is not a data directory of etcd")
+    with new_directory(out, out_wal_dir) as target:
+        return convert(original, target)
+
+
+@dataclass(frozen=True)
+class Exported:
+    """The result of a conversion for etcd."""
+
+    member_id: int
+    cluster_id: int
+    last_index: int
+    cluster_version: str | None
+    """etcd starts on the directory only if it is this release or the next one."""
+
+
+def convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> Exported:
+    """Convert a stopped Kvorum member, in place without ``out``. If that fails, ``out`` is removed.
+
+    Raises:
+        TakeoverError, DataDirError: The source has no Kvorum member, or the target exists.
+        BackendError, WalError, OSError: The member is running, a file is damaged, or the disk failed.
+    """
+    check_is_kvorum(data)
+    with data.locked():
+        source = MemberFolders(data.member, data.wal)
+        if out is None and layout.database_file(data.snap) != MemberFolders.of(data.root, "").database:
+            raise TakeoverError(f"{data.root} has an older format: start Kvorum on it first, or use --out")
+        log = source.read_log()
+        ids = log.metadata
+        with data.store() as store:
+            if mismatch := find_mismatch(store, ids.NodeID, log.snapshot.metadata, log.entries):
+                raise TakeoverError(f"the database does not belong to the log: {mismatch}; check --wal-dir")
+            version = Cluster(ids.ClusterID, ids.NodeID, store).version
+        if out is None:
+            hand_to_etcd(source, log)
+        else:
+            with new_directory(out, out_wal_dir) as target, creating(target) as folders:
+                write_etcd_files(folders, data.database, ids, log.state, log.entries)
+    return Exported(ids.NodeID, ids.ClusterID, log.last_index, version)
+
+
+def check_is_kvorum(data: DataDir) -> None:
+    """Raise TakeoverError if etcd has used a directory last."""
+    original = MemberFolders.of(data.root, data.wal_dir)
+    if data.member != original.member:
+        check_unchanged(original, data.member)
+    elif is_etcd_member(original):
+        raise TakeoverError(f"{data.root} is a data directory of etcd, not of Kvorum")
+
+
+@contextmanager
+def new_directory(root: Path, wal_dir: str) -> Iterator[MemberFolders]:
+    """Create an empty data directory, and yield the paths of its folders. An error removes it again.
+
+    Raises:
+        TakeoverError: The directory has other content than that of an interrupted call.
+    """
+    target = MemberFolders.of(Path(os.path.realpath(root)), wal_dir and os.path.realpath(wal_dir))
+    if root.exists() and (not root.is_dir() or {*os.listdir(root)} - {layout.unfinished(target.member).name}):
+        raise TakeoverError(f"{root} exists and is not empty")
+    if target.wal.exists():
+        raise TakeoverError(f"{target.wal} exists")
+    fresh = not root.exists()
+    OsDisk().make_dirs(str(root))
+    try:
+        yield target
+    except BaseException:
+        if fresh:
+            with suppress(OSError):
+                root.rmdir()
+        raise

@@ -1,0 +1,166 @@
+"""``backup``: copy a member, which may be running, into the directory of a new cluster of one member.
+
+Unlike ``snapshot save``, this backup contains the v2 keys. It has etcd's format, so Kvorum and etcd can start
+on it. The command has three steps:
+
+1. It reads the log, and then copies the database. Together they contain every write that the member had
+   stored when the command began.
+2. It applies the rest of the log to the copy. The commit index on disk may be older than the last answers, so
+   no entry is left out, as with ``--force-new-cluster`` (``member/migrate/force_new_cluster.py``).
+3. It replaces the members by one with a new ID. So the old cluster refuses a member that starts on the
+   backup.
+
+Source: etcd 3.5 ``etcdutl/backup_command.go``, for the flags.
+"""
+
+import asyncio
+import os
+import secrets
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.cluster import request_ids
+from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.v2 import V2Members
+from kvorum.member.migrate.export_etcd_member import write_etcd_files
+from kvorum.member.migrate.force_new_cluster import keep_vote
+from kvorum.member.migrate.member_folders import MemberFolders, MemberLog, creating
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.codec import encode_conf_state
+from kvorum.raft.types import NONE, ConfState, Entry, HardState
+from kvorum.server.checks.replay import Replica
+from kvorum.storage.mvcc.backend import lock_path
+from kvorum.storage.mvcc.lmdb_files import CommittedReader, FileIdentity
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot import process
+from kvorum.storage.snapshot.schema import META, SnapshotPosition, own_position
+from kvorum.storage.wal.errors import WalError, WalLockedError
+from kvorum.telemetry.logging import Logger
+from kvorum.tools.utl.backup import BackupError
+from kvorum.tools.utl.convert import check_is_kvorum, new_directory
+from kvorum.tools.utl.datadir import DataDir
+
+_ATTEMPTS: Final = 5
+"""A running member may replace or remove a file while it is read, but not five times in a row."""
+_RETRY_SECONDS: Final = 0.5
+
+
+class _DisturbedError(BackupError):
+    """The files of a running member could not be read. Another attempt may succeed."""
+
+
+def back_up_directory(data: DataDir, out: Path, out_wal_dir: str, *, with_v3: bool) -> int:
+    """Write a backup, and return its log index. If that fails, ``out`` is removed.
+
+    Raises:
+        BackupError, TakeoverError, DataDirError: The source has no complete member, or the target exists.
+        BackendError, WalError, OSError: A file is damaged, or the disk failed.
+    """
+    check_is_kvorum(data)
+    with new_directory(out, out_wal_dir) as target, creating(target) as folders:
+        copy = folders.snap / "copy"
+        old, entries = _copy_member(data, copy)
+        store = Store.open(str(copy), clock=time.monotonic, synced=False)
+        try:
+            metadata = _make_new_cluster(store, old, entries)
+            state = HardState(store.term, NONE, store.consistent_index)
+        finally:
+            store.close()
+        write_etcd_files(folders, copy, metadata, state, (), with_v3=with_v3)
+        copy.unlink()
+        os.unlink(lock_path(str(copy)))
+    return state.commit
+
+
+def _copy_member(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
+    """Copy a member's database. Returns its IDs, and the log entries that the copy lacks."""
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            return _copy_once(data, copy)
+        except _DisturbedError:
+            copy.unlink(missing_ok=True)
+            time.sleep(_RETRY_SECONDS)
+    return _copy_once(data, copy)
+
+
+def _copy_once(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
+    """Make one attempt. The log comes first, because the member removes entries that its database has."""
+    folders = MemberFolders(data.member, data.wal)
+    with suppress(WalLockedError), data.locked():
+        log = folders.read_log()
+        with CommittedReader(str(data.database), INITIAL_MAP_BYTES, None) as view:
+            view.copy_to(str(copy))
+        return log.metadata, _entries_after(_position_of(copy), log)
+    try:
+        log = folders.read_log()
+        _copy_beside_member(str(data.database), copy)
+        position = _position_of(copy)
+        # The member has gone on since. It may have applied later entries, or those of a new leader.
+        is_newer = position.index > log.last_index or position.term > log.state.term
+        if is_newer and folders.read_log().last_index >= position.index:
+            return log.metadata, []
+        return log.metadata, _entries_after(position, log)
+    except (BackupError, WalError, FileNotFoundError) as error:
+        raise _DisturbedError(str(error)) from error
+
+
+def _position_of(database: Path) -> SnapshotPosition:
+    with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view:
+        return own_position(lambda key: view.get(META, key))
+
+
+def _entries_after(position: SnapshotPosition, log: MemberLog) -> list[Entry]:
+    """Return the entries that a database lacks. Raises BackupError if the log does not have its last one."""
+    start = log.snapshot.metadata
+    known = {(start.index, start.term), *((entry.index, entry.term) for entry in log.entries)}
+    if (position.index, position.term) not in known:
+        raise BackupError(
+            f"the database does not belong to the log, which lacks its entry {position.index} of term"
+            f" {position.term}: check --wal-dir"
+        )
+    entries = log.entries[position.index - start.index :]
+    return keep_vote(entries, log.state.commit, log.metadata.NodeID)
+
+
+def _copy_beside_member(path: str, copy: Path) -> None:
+    """Copy the database of a running member.
+
+    A member that restarts makes a new lock file, and then overwrites the pages of the reader. That can crash
+    the reader, so it is a separate process.
+    """
+    identity = FileIdentity.of(path)
+    numbers = (INITIAL_MAP_BYTES + 2 * os.path.getsize(path), *identity)
+    done = asyncio.run(
+        process.run("kvorum.storage.snapshot.compact_copy", [path, *map(str, numbers), str(copy)])
+    )
+    if FileIdentity.of(path) != identity:
+        raise BackupError(f"the member has restarted, or has replaced {path}: try again")
+    if done.code:
+        raise BackupError(done.error)
+
+
+def _make_new_cluster(store: Store, old: Metadata, entries: Sequence[Entry]) -> Metadata:
+    """Apply the rest of the log, and replace the members by a new one. Returns the new IDs."""
+    replica = Replica(
+        store, Logger([]), cluster_id=old.ClusterID, member_id=old.NodeID, max_learners=sys.maxsize
+    )
+    for entry in entries:
+        replica.apply((entry,))
+        store.commit_if_due(time.monotonic())
+    cluster, local = replica.cluster, replica.cluster.local
+    if local is None:
+        raise BackupError("the member has not joined its cluster yet, or was removed: back up another one")
+    for member_id in list(cluster.members):
+        cluster.remove(member_id)
+    new_id = request_ids.member_id(local.peer_urls, secrets.token_hex())
+    cluster.add(MemberInfo(new_id, local.peer_urls))
+    # The new cluster has no version yet, so that every release of etcd accepts it.
+    cluster.clear_version()
+    V2Members(replica.v2).clear_version()
+    store.conf_state = encode_conf_state(ConfState((new_id,)))
+    return Metadata(NodeID=new_id, ClusterID=request_ids.cluster_id([new_id]))

@@ -1,0 +1,453 @@
+"""The ``kvorumutl`` command. Exit codes are those of etcdutl; damage found by ``verify`` is 1."""
+
+import json
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, Final
+
+from kvorum import ETCD_VERSION, __version__
+from kvorum.base.golang import human_bytes, json_text
+from kvorum.member.migrate.member_folders import TakeoverError
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
+from kvorum.storage.wal.errors import WalError
+from kvorum.telemetry.log_outputs import FdOutput
+from kvorum.telemetry.logging import CONSOLE, Logger, capture_standard_logging
+from kvorum.tools.cli.arguments import ParsedCommand
+from kvorum.tools.cli.completion import script
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.flag_types import BOOL, DURATION, INT64, TEXT, UINT64, Option, option
+from kvorum.tools.cli.terminal import ProgressLine, coloured
+from kvorum.tools.cli.text_table import render
+from kvorum.tools.cli.tool import Command, Group, Tool, program_name
+from kvorum.tools.utl.backup import BackupError, Restore, read_backup
+from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
+from kvorum.tools.utl.datadir import DataDir, DataDirError, LogScan
+from kvorum.tools.utl.directory_backup import back_up_directory
+from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
+from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
+from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
+from kvorum.tools.utl.status import read_status
+from kvorum.tools.utl.verify import verify_data_dir
+
+Words = Sequence[str]
+Params = Mapping[str, Any]
+
+_TROUBLE: Final = (DataDirError, BackupError, TakeoverError, BackendError, WalError)
+_COMPACTED: Final = "mvcc: required revision has been compacted"
+_FUTURE: Final = "mvcc: required revision is a future revision"
+
+
+def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int | None:
+    """Run a command with its words and flags. Its errors get the texts of etcdutl where it has them."""
+    if params["write_out"] not in ("fields", "json", "protobuf", "simple", "table"):
+        raise CtlError(EXIT_BAD_FEATURE, "unsupported output format")
+    restore = capture_standard_logging(Logger([FdOutput(2)], format=CONSOLE))
+    try:
+        return command.run(line.words, params)
+    except CompactedError:
+        raise CtlError(EXIT_ERROR, _COMPACTED) from None
+    except FutureRevisionError:
+        raise CtlError(EXIT_ERROR, _FUTURE) from None
+    except _TROUBLE as error:
+        raise CtlError(EXIT_ERROR, str(error)) from None
+    except OSError as error:
+        name = f"open {error.filename}: " if error.filename else ""
+        raise CtlError(EXIT_ERROR, f"{name}{(error.strerror or str(error)).lower()}") from None
+    finally:
+        restore()
+
+
+def _common_options() -> list[Option]:
+    return [
+        option(("-w", "--write-out"), TEXT, "simple", "output: fields, json, simple or table"),
+        option("--timeout", DURATION, None, "wait this long for a member to stop; 0 waits forever"),
+    ]
+
+
+def _directory_options() -> list[Option]:
+    return [option("--wal-dir", TEXT, "", "the member's --wal-dir, if it had one")]
+
+
+def _path(words: Words, problem: str = "accepts 1 arg(s), received {}", code: int = EXIT_ERROR) -> Path:
+    """Return the command's one argument. Raises CtlError for any other number of arguments."""
+    if len(words) != 1:
+        raise CtlError(code, problem.format(len(words)))
+    return Path(words[0])
+
+
+def _data_dir(path: Path, params: Params) -> DataDir:
+    timeout = params["timeout"]
+    wait_seconds = 0.0 if timeout is None else timeout.seconds or float("inf")
+    return DataDir(path, params.get("wal_dir", ""), wait_seconds)
+
+
+def _required(params: Params, *names: str) -> None:
+    missing = [f'"{name}"' for name in names if not params[name.replace("-", "_")]]
+    if missing:
+        raise CtlError(EXIT_ERROR, f"required flag(s) {', '.join(missing)} not set")
+
+
+def _show(params: Params, values: Mapping[str, object], labels: Words, header: Words, row: Words) -> None:
+    """Print one result in the format of ``--write-out``.
+
+    Args:
+        params: The command's flags.
+        values: The names and values for ``json``.
+        labels: The names of the same values for ``fields``.
+        header: The names of the columns for ``table``.
+        row: The texts of the columns for ``table`` and ``simple``.
+    """
+    form = params["write_out"]
+    if form == "json":
+        print(json_text(values))
+    elif form == "fields":
+        for label, value in zip(labels, values.values(), strict=True):
+            print(f'"{label}" : {value}')
+    elif form == "table":
+        print(render(header, [row]), end="")
+    else:
+        _only(params, "simple")
+        print(", ".join(row))
+
+
+def _write(text: str) -> None:
+    sys.stdout.write(text)
+
+
+def _only(params: Params, *formats: str) -> bool:
+    """Return whether the format is ``json``. Raises CtlError if it is not among ``formats``."""
+    form = params["write_out"]
+    if form not in formats:
+        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    return bool(form == "json")
+
+
+# --- stopped members ----------------------------------------------------------------------------------------
+
+
+def _status(words: Words, params: Params) -> None:
+    """Print revision, keys, size, hash and log indexes of a member."""
+    data = _data_dir(_path(words), params)
+    with data.locked():
+        shown = asdict(read_status(data))
+    names = [name.replace("_", " ") for name in shown]
+    if params["write_out"] == "simple":
+        width = max(map(len, names))
+        for name, value in zip(names, shown.values(), strict=True):
+            print(f"{name:{width}}  {value}")
+    else:
+        _show(params, shown, names, names, [str(value) for value in shown.values()])
+
+
+def _verify(words: Words, params: Params) -> int:
+    """Check all files. Returns the exit code."""
+    data = _data_dir(_path(words), params)
+    as_json = _only(params, "simple", "json")
+    with data.locked():
+        result = verify_data_dir(data)
+    if as_json:
+        print(json.dumps(asdict(result)))
+        return 1 if result.findings else 0
+    for finding in result.findings:
+        print(coloured(f"{finding.file}: {finding.problem}", "red", sys.stdout))
+        print(f"  what to do: {finding.remedy}")
+    if result.findings:
+        return 1
+    print(
+        f"all is well: {result.records} records of {result.keys} keys, revision {result.revision};"
+        f" log up to index {result.last_index}, of which the database has {result.consistent_index};"
+        f" {result.snapshots} snapshots"
+    )
+    return 0
+
+
+def _dump_wal_options() -> list[Option]:
+    return [
+        *_directory_options(),
+        option("--start-index", INT64, 0, "start at this entry"),
+        option(
+            "--entry-type", TEXT, "Normal,ConfigChange", f"comma-separated, from {', '.join(ENTRY_TYPES)}"
+        ),
+        option("--records", BOOL, False, "print all records with their positions, not only entries"),
+        option("--full", BOOL, False, "print long entries completely"),
+    ]
+
+
+def _dump_wal(words: Words, params: Params) -> None:
+    """Print the log."""
+    types = frozenset(filter(None, params["entry_type"].split(",")))
+    unknown = sorted(types - frozenset(ENTRY_TYPES))
+    if unknown:
+        problem = f"unknown entry type {unknown[0]}; valid types are {', '.join(ENTRY_TYPES)}"
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    data = _data_dir(_path(words), params)
+    with data.locked():
+        chosen = Filter(params["start_index"], types, params["records"], params["full"])
+        dump_wal(data.wal, chosen, _write)
+
+
+def _dump_keys_options() -> list[Option]:
+    return [
+        *_directory_options(),
+        option("--prefix", TEXT, "", "print only keys with this prefix"),
+        option("--rev", INT64, 0, "print the keys at this revision"),
+        option("--limit", INT64, 0, "print at most this many keys"),
+        option("--keys-only", BOOL, False, "omit the values"),
+        option("--history", BOOL, False, "print all changes that are not compacted"),
+    ]
+
+
+def _dump_keys(words: Words, params: Params) -> None:
+    """Print the keys."""
+    as_json = _only(params, "simple") if params["history"] else _only(params, "simple", "json")
+    prefix = os.fsencode(params["prefix"])
+    chosen = Selection(prefix, params["rev"], params["limit"], params["keys_only"], as_json)
+    data = _data_dir(_path(words), params)
+    with data.locked(), data.store() as store:
+        (dump_history if params["history"] else dump_keys)(store, chosen, _write)
+        if _has_later_entries(data, store.consistent_index):
+            advice = "start the member and stop it with SIGTERM first"
+            print(
+                f"the output may lack the last writes, which are only in the log: {advice}", file=sys.stderr
+            )
+
+
+def _has_later_entries(data: DataDir, index: int) -> bool:
+    """Return whether the log may have entries after an index. A damaged log must not prevent a dump."""
+    try:
+        return LogScan(data.wal).last_index > index
+    except (WalError, OSError):
+        return True
+
+
+def _hash_options() -> list[Option]:
+    return [*_directory_options(), option("--rev", INT64, 0, "hash up to this revision  [the current one]")]
+
+
+def _hashkv(words: Words, params: Params) -> None:
+    """Print the hash of the keys in a member's directory or in a backup."""
+    path = _path(words)
+    if path.is_dir():
+        data = _data_dir(path, params)
+        with data.locked(), data.store() as store:
+            result = store.hash_kv(params["rev"])
+    else:
+        result = hash_file(_existing(path), params["rev"])
+    numbers = (result.hash, result.hash_revision, result.compact_revision)
+    values = dict(zip(("hash", "hashRevision", "compactRevision"), numbers, strict=True))
+    if params["write_out"] == "json":  # scripts also use the names of ``endpoint hashkv``
+        values |= {"hash_revision": result.hash_revision, "compact_revision": result.compact_revision}
+    _show(
+        params,
+        values,
+        ("Hash", "Hash revision", "Compact revision"),
+        ("hash", "hash revision", "compact revision"),
+        [str(number) for number in numbers],
+    )
+
+
+def _existing(path: Path) -> Path:
+    if not path.exists():
+        raise CtlError(EXIT_ERROR, f"stat {path}: no such file or directory")
+    return path
+
+
+def _of_data_dir(help_text: str) -> Option:
+    return option("--data-dir", TEXT, "", help_text)
+
+
+def _defrag_options() -> list[Option]:
+    return [_of_data_dir("the directory of a stopped member (required)")]
+
+
+def _defrag(words: Words, params: Params) -> None:
+    """Free the disk space of deleted data."""
+    _required(params, "data-dir")
+    path = params["data_dir"]
+    try:
+        with ProgressLine(f"Defragmenting {path}"):
+            before, after = defragment(_data_dir(Path(path), params))
+    except (DataDirError, BackendError, WalError, OSError) as error:
+        raise CtlError(EXIT_ERROR, f"Failed to defragment etcd data[{path}] ({error})") from None
+    print(f"defragmented {path}: {human_bytes(before)} before, {human_bytes(after)} now")
+
+
+def _migrate_options() -> list[Option]:
+    return [
+        _of_data_dir("the directory of a stopped member (required)"),
+        option("--target-version", TEXT, "", "release of etcd, such as 3.6 (required)"),
+        option("--force", BOOL, False, "no effect"),
+    ]
+
+
+def _migrate(words: Words, params: Params) -> None:
+    """Say that the files of Kvorum are the same for every release."""
+    _required(params, "data-dir", "target-version")
+    print(check_migration(_data_dir(Path(params["data_dir"]), params), params["target_version"]))
+
+
+def _convert_options() -> list[Option]:
+    return [
+        _of_data_dir("the directory of a stopped member (required)"),
+        *_directory_options(),
+        option("--to-etcd", BOOL, False, "convert a member of Kvorum to one of etcd"),
+        option("--out", TEXT, "", "the directory to create; without it, --to-etcd converts in place"),
+        option("--out-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
+    ]
+
+
+def _convert(words: Words, params: Params) -> None:
+    """Convert the directory of a stopped etcd member for Kvorum, or the reverse."""
+    in_place = params["to_etcd"] and not params["out"] and not params["out_wal_dir"]
+    _required(params, "data-dir", *(() if in_place else ("out",)))
+    source, out = Path(params["data_dir"]), Path(params["out"])
+    if params["to_etcd"]:
+        _convert_to_etcd(_data_dir(source, params), None if in_place else out, params["out_wal_dir"])
+        return
+    done = convert_directory(source, params["wal_dir"], out, params["out_wal_dir"])
+    for bucket in done.left_out:
+        print(f"skipped the unknown bucket {bucket}", file=sys.stderr)
+    print(
+        f"converted member {done.member_id:x} of cluster {done.cluster_id:x}: {done.records} records,"
+        f" revision {done.revision}, log up to index {done.last_index}"
+    )
+
+
+def _convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> None:
+    with ProgressLine(f"Converting {data.root}"):
+        done = convert_to_etcd(data, out, out_wal_dir)
+    print(
+        f"converted member {done.member_id:x} of cluster {done.cluster_id:x}: log up to index"
+        f" {done.last_index}, cluster version {done.cluster_version or 'not decided'}"
+    )
+
+
+# --- backups ------------------------------------------------------------------------------------------------
+
+
+def _backup_options() -> list[Option]:
+    return [
+        _of_data_dir("the directory of a running or stopped member (required)"),
+        *_directory_options(),
+        option("--backup-dir", TEXT, "", "the directory to create (required)"),
+        option("--backup-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
+        option("--with-v3", BOOL, True, "include the data of the v3 API"),
+    ]
+
+
+def _backup(words: Words, params: Params) -> None:
+    """Copy a member with its v2 keys into the directory of a new cluster."""
+    _required(params, "backup-dir", "data-dir")
+    data, out = DataDir(Path(params["data_dir"]), params["wal_dir"]), Path(params["backup_dir"])
+    with ProgressLine(f"Backing up {data.root}"):
+        index = back_up_directory(data, out, params["backup_wal_dir"], with_v3=params["with_v3"])
+    print(f"backed up {data.root} to {out}: log up to index {index}")
+
+
+def _snapshot_status(words: Words, params: Params) -> None:
+    """Print a backup's hash, revision, keys and size."""
+    problem = "snapshot status requires exactly one argument"
+    shown = read_backup(_existing(_path(words, problem, EXIT_BAD_ARGUMENTS)))
+    _show(
+        params,
+        asdict(shown),
+        ("Hash", "Revision", "Keys", "Size", "Version"),
+        ("hash", "revision", "total keys", "total size", "version"),
+        (
+            f"{shown.hash:x}",
+            str(shown.revision),
+            str(shown.totalKey),
+            human_bytes(shown.totalSize),
+            shown.version,
+        ),
+    )
+
+
+def _restore_options() -> list[Option]:
+    return [
+        _of_data_dir("the directory to create  [NAME.etcd]"),
+        option("--wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
+        option("--name", TEXT, "default", "this member's name"),
+        option("--initial-cluster", TEXT, "default=http://localhost:2380", "all members of the new cluster"),
+        option("--initial-cluster-token", TEXT, "etcd-cluster", "a name for the new cluster"),
+        option("--initial-advertise-peer-urls", TEXT, "http://localhost:2380", "this member's peer URLs"),
+        option("--skip-hash-check", BOOL, False, "accept a file without a checksum, such as a member's db"),
+        option("--bump-revision", UINT64, 0, "continue this many revisions after the backup's last one"),
+        option("--mark-compacted", BOOL, False, "compact all revisions before (with --bump-revision)"),
+        option("--initial-memory-map-size", UINT64, 0, "no effect"),
+    ]
+
+
+def _restore(words: Words, params: Params) -> None:
+    """Restore a backup and print the result."""
+    source = _path(words, "snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
+    if (params["bump_revision"] > 0) != params["mark_compacted"]:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--mark-compacted required if --revision-bump > 0")
+    target = Path(params["data_dir"] or f"{params['name']}.etcd")
+    member = Restore(
+        source,
+        target,
+        params["wal_dir"],
+        params["name"],
+        params["initial_cluster"],
+        params["initial_cluster_token"],
+        params["initial_advertise_peer_urls"],
+        skip_hash_check=params["skip_hash_check"],
+        bump_revision=params["bump_revision"],
+    ).run()
+    print(f"restored {source} to {target} for member {member.id:x}")
+
+
+def _version(words: Words, params: Params) -> None:
+    """Print the versions of etcdutl, the API and this program."""
+    minor = ETCD_VERSION.rpartition(".")[0]
+    print(f"etcdutl version: {ETCD_VERSION}\nAPI version: {minor}\nkvorumutl version: {__version__}")
+
+
+def _completion(words: Words, params: Params) -> None:
+    """Print a script for a shell."""
+    print(script(words, program_name(NAMES)))
+
+
+NAMES: Final = ("kvorumutl", "etcdutl")
+_C: Final = Command
+TOOL: Final = Tool(
+    names=NAMES,
+    help="Work on the files of a stopped member, and on backups.",
+    groups={
+        "dump": Group("Print the content of the files."),
+        "snapshot": Group("Inspect and restore backups."),
+    },
+    commands=(
+        _C("status", "DIRECTORY", "Print a member's revision, keys, size, hash and log.", _status,
+           _directory_options),
+        _C("verify", "DIRECTORY", "Check all files, and say what to do about damage.", _verify,
+           _directory_options),
+        _C("dump wal", "DIRECTORY", "Print the log of a Kvorum or etcd member.", _dump_wal,
+           _dump_wal_options),
+        _C("dump keys", "DIRECTORY", "Print the keys and values.", _dump_keys, _dump_keys_options),
+        _C("hashkv", "DIRECTORY|BACKUP", "Print the hash of the keys, as endpoint hashkv does.", _hashkv,
+           _hash_options),
+        _C("defrag", "", "Free the disk space of deleted data.", _defrag, _defrag_options),
+        _C("migrate", "", "Needed only for etcd's files; see convert.", _migrate, _migrate_options),
+        _C("convert", "", "Convert a stopped etcd member's directory for Kvorum, or the reverse.", _convert,
+           _convert_options),
+        _C("backup", "", "Copy a member with its v2 keys into the directory of a new cluster.", _backup,
+           _backup_options),
+        _C("snapshot status", "BACKUP", "Print a backup's hash, revision, keys and size.", _snapshot_status),
+        _C("snapshot restore", "BACKUP", "Create a member's directory for a new cluster.", _restore,
+           _restore_options),
+        _C("version", "", "Print the version.", _version),
+        _C("completion", "bash|zsh|fish|powershell", "Print a script that completes commands.", _completion),
+    ),
+    options=_common_options,
+    call=_call,
+)  # fmt: skip
+main: Final = TOOL.main
+
+if __name__ == "__main__":
+    sys.exit(main())

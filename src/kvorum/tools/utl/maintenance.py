@@ -1,0 +1,95 @@
+"""``defrag``, ``migrate``, and ``hashkv`` of a backup."""
+
+import os
+import re
+import tempfile
+import time
+from pathlib import Path
+from typing import Final
+
+from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.member.migrate.import_etcd_member import is_etcd_member
+from kvorum.member.migrate.member_folders import MemberFolders
+from kvorum.runtime.system.file_sync import sync_path
+from kvorum.storage.mvcc.backend import lock_path
+from kvorum.storage.mvcc.hash import HashKvResult
+from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot.bbolt_format import BboltError
+from kvorum.storage.snapshot.import_bbolt import import_database
+from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
+from kvorum.storage.snapshot.schema import SchemaError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.utl.backup import BackupError, as_bbolt
+from kvorum.tools.utl.datadir import DataDir, DataDirError
+
+_OLDEST_MINOR: Final = 5
+
+
+def hash_file(path: Path, revision: int) -> HashKvResult:
+    """Return the HashKV of the keys in a backup or in a member's ``db`` file, 0 for the last revision.
+
+    The keys are first imported into a temporary database, in ``TMPDIR``.
+
+    Raises:
+        BackupError: The file is damaged.
+        CompactedError, FutureRevisionError: The revision is not available.
+        BackendError, OSError: The file cannot be read, or the disk is full.
+    """
+    with tempfile.TemporaryDirectory(prefix="kvorumutl-") as folder, as_bbolt(path) as source:
+        target = os.path.join(folder, "copy.lmdb")
+        try:
+            import_database(str(source), target, None, b"")
+        except (BboltError, SchemaError) as error:
+            raise BackupError(str(error)) from error
+        store = Store.open(target, clock=time.monotonic, read_only=True)
+        try:
+            return store.hash_kv(revision)
+        finally:
+            store.backend.abandon()
+
+
+def defragment(data: DataDir) -> tuple[int, int]:
+    """Replace a stopped member's database by a copy without free pages. Returns its size before and after.
+
+    Raises:
+        DataDirError: There is no database.
+        WalLockedError: The member is running.
+        BackendError, OSError: The disk failed or is full. The database is unchanged.
+    """
+    with data.locked():
+        path = str(data.database)
+        if not os.path.isfile(path):
+            raise DataDirError(f"there is no database {path}")
+        before = os.stat(path)
+        with tempfile.TemporaryDirectory(prefix=TEMPORARY_PREFIX, dir=data.snap) as folder:
+            copy = os.path.join(folder, "db")
+            with CommittedReader(path, INITIAL_MAP_BYTES, None) as view:
+                view.copy_to(copy)
+            if os.geteuid() == 0:  # otherwise the member's own user could not open the file
+                os.chown(copy, before.st_uid, before.st_gid)
+            os.rename(copy, path)
+        Path(lock_path(path)).unlink(missing_ok=True)
+        sync_path(data.snap)
+        return before.st_size, os.path.getsize(path)
+
+
+def check_migration(data: DataDir, version: str) -> str:
+    """Return why a directory needs no migration.
+
+    Raises:
+        CtlError: The version is invalid, or the directory is one of etcd.
+        DataDirError: It is no data directory.
+    """
+    if not re.fullmatch(r"[0-9]+\.[0-9]+", version):
+        problem = f'wrong target version format, expected "X.Y", got "{version}"'
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    major, minor = map(int, version.split("."))
+    if (major, minor) < (3, _OLDEST_MINOR):
+        problem = f'target version "{version}" not supported. Minimal "3.5"'
+        raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+    if is_etcd_member(MemberFolders.of(data.root, data.wal_dir)):
+        problem = f"{data.root} is a data directory of etcd: use etcd's own etcdutl migrate"
+        raise CtlError(EXIT_ERROR, problem)
+    with data.locked():
+        return "nothing to migrate: the files of Kvorum are the same for every release"

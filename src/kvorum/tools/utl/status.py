@@ -1,0 +1,64 @@
+"""``status``: a summary of a member's database and log."""
+
+from dataclasses import dataclass
+
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.storage.wal.disk import OsDisk
+from kvorum.storage.wal.segments import list_segments
+from kvorum.tools.utl.datadir import DataDir, LogScan
+
+
+@dataclass(frozen=True)
+class MemberStatus:
+    """State of a member's database and log. Indexes are Raft's, sizes are bytes."""
+
+    member_id: str
+    cluster_id: str
+    hash: int
+    """HashKV at the revision. It equals ``endpoint hashkv`` of every member with the same history."""
+    revision: int
+    compact_revision: int
+    keys: int
+    size: int
+    size_in_use: int
+    consistent_index: int
+    """The last entry applied to the database. The log has the later ones."""
+    raft_term: int
+    raft_commit: int
+    wal_first_index: int
+    wal_last_index: int
+    wal_segments: int
+    snapshot: str
+    """Name of the newest ``.snap`` file, or an empty string."""
+
+
+def read_status(data: DataDir) -> MemberStatus:
+    """Read database and log.
+
+    Raises:
+        DataDirError, BackendError, WalError, OSError: They cannot be read.
+    """
+    with data.store() as store:
+        statistics, digest = store.statistics(), store.hash_kv()
+        applied, compacted = store.consistent_index, store.compact_revision
+    scan = LogScan(data.wal)
+    reader = scan.reader
+    metadata = Metadata.FromString(reader.metadata or b"")
+    segments = list_segments(OsDisk(), str(data.wal))
+    return MemberStatus(
+        member_id=f"{metadata.NodeID:x}",
+        cluster_id=f"{metadata.ClusterID:x}",
+        hash=digest.hash,
+        revision=statistics.revision,
+        compact_revision=compacted,
+        keys=statistics.keys,
+        size=statistics.size,
+        size_in_use=statistics.size_in_use,
+        consistent_index=applied,
+        raft_term=reader.state.term,
+        raft_commit=reader.state.commit,
+        wal_first_index=segments[0].index,
+        wal_last_index=scan.last_index,
+        wal_segments=len(segments),
+        snapshot=(data.snap_names() or [""])[-1],
+    )

@@ -1,0 +1,142 @@
+"""``verify``: check a member's files, and name each damaged file, the problem and the remedy.
+
+It reads three parts completely: the database (``storage/mvcc/check.py``, the store's own invariants, then the
+other tables), every record of the log, and every ``.snap`` file. Then it compares them as a member does when
+it starts (``server/checks/log_check.py``).
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.types import SnapshotMetadata
+from kvorum.server.checks.log_check import find_mismatch
+from kvorum.server.checks.table_check import check_tables
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.check import Report, check_database
+from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file, snap_name
+from kvorum.storage.v2.store import V2Store
+from kvorum.storage.wal.errors import REMEDY, CorruptWalError, WalError
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.recovery import verify
+from kvorum.storage.wal.wal import Wal
+from kvorum.tools.utl.datadir import DataDir, LogScan
+
+DATABASE_REMEDY: Final = (
+    "the database cannot be trusted: restore the member from a snapshot, or, in a cluster, remove the member,"
+    " clear its data directory and add it again"
+)
+SNAP_REMEDY: Final = (
+    "move the file away: the member starts from an older one if the log still reaches back to it"
+)
+TOGETHER_REMEDY: Final = "restore the member's directory as a whole, from one moment, or from a snapshot"
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One problem in a file."""
+
+    file: str
+    problem: str
+    remedy: str
+
+
+@dataclass(frozen=True)
+class VerifyResult:
+    """What was read, and the problems found."""
+
+    records: int
+    keys: int
+    revision: int
+    consistent_index: int
+    last_index: int
+    snapshots: int
+    findings: tuple[Finding, ...]
+
+
+def verify_data_dir(data: DataDir) -> VerifyResult:
+    """Check all files. Raises DataDirError if there is no database."""
+    findings: list[Finding] = []
+    report = _database(data, findings)
+    scan = _log(data, findings)
+    names = data.snap_names()
+    findings += _snapshots(data, names)
+    if report is not None and scan is not None and not findings:
+        findings += _together(data, scan)
+    return VerifyResult(
+        records=report.records if report else 0,
+        keys=report.keys if report else 0,
+        revision=report.revision if report else 0,
+        consistent_index=report.consistent_index if report else 0,
+        last_index=scan.last_index if scan else 0,
+        snapshots=len(names),
+        findings=tuple(findings),
+    )
+
+
+def _database(data: DataDir, findings: list[Finding]) -> Report | None:
+    file = str(data.database)
+    report = None
+    try:
+        if data.database.is_file():
+            report = check_database(file)
+            findings += [Finding(file, problem, DATABASE_REMEDY) for problem in report.problems]
+        if not findings:
+            with data.store() as store:
+                store.check_invariants()
+                check_tables(store)
+                V2Store(store, lambda: 0).check_invariants()
+    except (BackendError, AssertionError) as error:
+        findings.append(Finding(file, str(error), DATABASE_REMEDY))
+    return report
+
+
+def _log(data: DataDir, findings: list[Finding]) -> LogScan | None:
+    folder = str(data.wal)
+    try:
+        scan = LogScan(data.wal)
+        scan.reader.finish(folder)
+        verify(folder, scan.newest_marker)  # after it, no committed entry may be missing
+    except CorruptWalError as error:
+        findings.append(Finding(error.path, f"{error.reason} at byte offset {error.offset}", REMEDY))
+    except WalError as error:
+        findings.append(Finding(folder, str(error), REMEDY))
+    except OSError as error:
+        findings.append(Finding(error.filename or folder, error.strerror or str(error), REMEDY))
+    else:
+        return scan
+    return None
+
+
+def _snapshots(data: DataDir, names: list[str]) -> Iterator[Finding]:
+    for name in names:
+        path = str(data.snap / name)
+        try:
+            metadata = read_snap_file(path).metadata
+        except (SnapFileError, OSError) as error:
+            yield Finding(path, str(error), SNAP_REMEDY)
+            continue
+        if snap_name(metadata.term, metadata.index) != name:
+            yield Finding(path, "its content is another snapshot than its name says", SNAP_REMEDY)
+
+
+def _together(data: DataDir, scan: LogScan) -> Iterator[Finding]:
+    start = SnapshotMetadata()
+    if newest := scan.snapshot_index:
+        path = max(data.snap.glob(f"*-{newest:016x}.snap"), default=None)
+        if path is None:
+            problem = f"the log has a marker of a snapshot at index {newest}, but there is no such file"
+            yield Finding(str(data.snap), problem, SNAP_REMEDY)
+            return
+        start = read_snap_file(str(path)).metadata
+    try:
+        metadata, _, entries = Wal.open_for_read(
+            str(data.wal), WalSnapshot(start.index, start.term)
+        ).read_all()
+    except WalError as error:
+        yield Finding(str(data.wal), str(error), TOGETHER_REMEDY)
+        return
+    with data.store() as store:
+        if mismatch := find_mismatch(store, Metadata.FromString(metadata).NodeID, start, entries):
+            yield Finding(str(data.database), mismatch, TOGETHER_REMEDY)

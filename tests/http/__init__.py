@@ -1,1 +1,0 @@
-"""HTTP/1.1, the port shared with gRPC, and the endpoints on it, over real sockets."""  # noqa: A005 - a package of ours

@@ -1,1 +1,0 @@
-"""Cluster membership: rules, members in one process, and comparisons with clusters of etcd."""

@@ -1,0 +1,43 @@
+"""The end of a connection with very many calls doesn't hold up others."""
+
+import asyncio
+import socket
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from kvorum.base import limits
+from kvorum.net.http2 import frames
+from tests.net.http2.engine_kit import REQUEST, block
+from tests.support.inside import Inside, running_inside
+from tests.support.waiting import wait_until
+
+CALLS: Final = 5 * limits.ENDED_CALLS_PER_TURN
+KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
+
+
+def tasks(inside: Inside) -> int:
+    """Return how many tasks the member has. Each streaming call is one."""
+    return inside.call(lambda: len(asyncio.all_tasks()))
+
+
+def test_the_calls_of_a_lost_connection_end_in_steps(tmp_path: Path) -> None:
+    fields = block([*REQUEST[:2], (":path", KEEP_ALIVE), *REQUEST[3:]])
+    with running_inside(tmp_path) as inside:
+        before = tasks(inside)
+        host, port = inside.endpoint.split(":")
+        with socket.create_connection((host, int(port))) as connection:
+            connection.sendall(frames.CLIENT_PREFACE + frames.settings_frame({}))
+            for stream in range(1, 2 * CALLS, 2):
+                connection.sendall(frames.frame(frames.HEADERS, frames.END_HEADERS, stream, fields))
+            wait_until(lambda: tasks(inside) >= before + CALLS, "the calls")
+            seen: list[int] = []
+
+            def look() -> None:
+                seen.append(len(asyncio.all_tasks()))
+                if seen[-1] > before:
+                    inside.loop.call_soon(look)
+
+            inside.call(look)
+        wait_until(lambda: seen[-1] <= before, "the end of the calls")
+    assert max(one - following for one, following in pairwise(seen)) <= limits.ENDED_CALLS_PER_TURN + 1

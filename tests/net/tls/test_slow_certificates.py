@@ -1,0 +1,129 @@
+"""Certificates whose keys take long to decode delay neither the event loop nor other handshakes."""
+
+import asyncio
+import socket
+import ssl
+import threading
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from kvorum.net.tls import ServerTls, TlsInfo
+from kvorum.net.tls.contexts import client_context
+from kvorum.net.tls.dial import ClientTls, HandshakeError
+from kvorum.telemetry.logging import Logger
+from tests.net.http1.serving import read_all, serving
+from tests.net.tls.test_connections import ASK, client_hello, routes, secure
+from tests.net.tls.test_parts import sized
+from tests.support.certificates import Authority
+
+pytestmark = pytest.mark.long
+
+PRIME: Final = next(p for k in range(2**15 + 1, 2**16, 2) if pow(3, (p := (k << 640) + 1) - 1, p) == 1)
+"""A square root modulo this number takes very many steps."""
+LOOP_SECONDS: Final = 0.1
+"""Processor time of the loop's thread. One such certificate took twice as much."""
+
+
+def der(tag: int, *parts: bytes) -> bytes:
+    content = b"".join(parts)
+    if len(content) < 128:
+        return bytes([tag]) + sized(1, content)
+    length_bytes = (len(content).bit_length() + 7) // 8
+    return bytes([tag, 0x80 + length_bytes]) + sized(length_bytes, content)
+
+
+def slow_certificates() -> bytes:
+    """Return a record of TLS 1.2 with certificates that have a curve of their own, and compressed points."""
+
+    def integer(number: int) -> bytes:
+        return der(2, number.to_bytes(number.bit_length() // 8 + 1, "big"))
+
+    x = next(x for x in range(2, 100) if pow(x**3 + x + 7, PRIME // 2, PRIME) == 1)
+    point = b"\2" + x.to_bytes(82, "big")
+    field = der(48, der(6, bytes.fromhex("2a8648ce3d0101")), integer(PRIME))
+    equation = der(48, der(4, b"\1"), der(4, b"\7"))
+    curve = der(48, integer(1), field, equation, der(4, point), integer(PRIME - 2), integer(1))
+    key = der(48, der(48, der(6, bytes.fromhex("2a8648ce3d0201")), curve), der(3, b"\0", point))
+    algorithm, date = der(48, der(6, bytes.fromhex("2a8648ce3d040302"))), der(23, b"250101000000Z")
+    signed = der(48, integer(1), algorithm, der(48), der(48, date, date), der(48), key)
+    certificate = der(48, signed, algorithm, der(3, b"\0"))
+    return b"\x16\3\3" + sized(2, b"\x0b" + sized(3, sized(3, sized(3, certificate) * 5)))
+
+
+def test_from_a_client(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    pair = authority.issue("server")
+    info = TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key), trusted_ca_file=str(authority.path))
+    honest, hostile = authority.context(authority.issue("client")), authority.context()
+    hostile.maximum_version = ssl.TLSVersion.TLSv1_2
+    options = {"tls": ServerTls.load(info, Logger([]))}
+    with (
+        serving(routes, url="https://127.0.0.1:0", listener_options=options) as server,
+        server.connect() as raw,
+    ):
+        before = server.thread.call(time.thread_time)
+        raw.sendall(client_hello(hostile)[0] + slow_certificates())
+        with secure(server, honest) as client:
+            client.sendall(ASK)
+            assert read_all(client).endswith(b"ok")
+        read_all(raw)
+        assert server.thread.call(time.thread_time) - before < LOOP_SECONDS
+
+
+def slow_answer() -> bytes:
+    """Return a ServerHello for ECDHE-ECDSA-AES128-GCM-SHA256, and slow certificates."""
+    hello = b"\3\3" + bytes(33) + b"\xc0\x2b\0" + sized(2, b"\xff\1" + sized(2, b"\0"))
+    return b"\x16\3\3" + sized(2, b"\2" + sized(3, hello)) + slow_certificates()
+
+
+async def connect(tls: ClientTls, own: socket.socket, address: str) -> None:
+    """Make a handshake, and close the connection."""
+    handshake = await tls.new_handshake("localhost", address)
+    transport, _ = await asyncio.get_running_loop().create_connection(lambda: handshake, sock=own)
+    try:
+        await handshake.secured(asyncio.Protocol())
+    finally:
+        transport.abort()
+
+
+def test_from_a_server(tmp_path: Path) -> None:
+    tls = ClientTls.of(Authority(tmp_path).context())
+    own, server = socket.socketpair()
+    with server:
+        server.sendall(slow_answer())
+        before = time.thread_time()
+        with pytest.raises(HandshakeError, match="x509"):
+            asyncio.run(connect(tls, own, "slow:1"))
+        assert time.thread_time() - before < LOOP_SECONDS
+
+
+def test_a_slow_server_has_one_thread_and_delays_no_other(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    pair, tls = authority.issue("server"), ClientTls.of(authority.context())
+    options = {"tls": ServerTls.load(TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key)), Logger([]))}
+
+    async def dial(honest: socket.socket, stack: ExitStack) -> None:
+        slow, before = [], time.process_time()
+        for _ in range(8):
+            own, server = socket.socketpair()
+            stack.enter_context(server).sendall(slow_answer())
+            slow.append(asyncio.create_task(connect(tls, own, "slow:1")))
+        await connect(tls, honest, "honest:2")
+        is_fast = time.process_time() - before < 0.5  # a later OpenSSL may refuse such keys at once
+        assert is_fast or sum(task.done() for task in slow) <= 2
+        assert sum(thread.name == "kvorum-handshake" for thread in threading.enumerate()) < 4
+        for task in slow:
+            task.cancel()
+        await asyncio.wait(slow)
+
+    with serving(routes, url="https://127.0.0.1:0", listener_options=options) as server, ExitStack() as stack:
+        asyncio.run(dial(server.connect(), stack))
+
+
+def test_a_server_cannot_begin_another_handshake() -> None:
+    """It would run on the event loop, between the records of data."""
+    assert client_context(TlsInfo()).options & ssl.OP_NO_RENEGOTIATION

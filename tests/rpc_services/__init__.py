@@ -1,1 +1,0 @@
-"""The gRPC services for health and reflection, called by grpcio."""

@@ -1,0 +1,50 @@
+"""Compares over ranges share their reads, and have the results that each would have alone."""
+
+from collections.abc import Iterator
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvorum.base.steps import finish
+from kvorum.proto.rpc_pb2 import Compare
+from kvorum.state.apply.compares import failing_over_ranges, holds_for_key
+from kvorum.storage.mvcc.store import Store
+from tests.support.examples import examples
+
+BOUNDS = st.sampled_from([b"\0", b"a", b"b", b"c", b"d", b"e", b"f", b"g", b"h", b"m", b"m0600", b"n", b"z"])
+OPERANDS = {0: "version", 1: "create_revision", 2: "mod_revision", 4: "lease", 9: "version"}
+
+
+@pytest.fixture(scope="module")
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
+    """A store with a few different keys, a deleted one, and more equal ones than a step reads."""
+    store = Store.open(str(tmp_path_factory.mktemp("compares") / "db"), clock=lambda: 0.0)
+    for keys, number in ((b"abcf", 1), (b"bg", 2), (b"bc", 3)):
+        with store.write() as transaction:
+            for key in keys:
+                transaction.put(bytes((key,)), b"%d" % number, number)
+    with store.write() as transaction:
+        transaction.delete_range_count(b"f")
+        for number in range(1200):
+            transaction.put(b"m%04d" % number, b"3" if number == 1100 else b"2")
+    yield store
+    store.close()
+
+
+@st.composite
+def compares(draw: st.DrawFn) -> Compare:
+    target, number = draw(st.sampled_from([3, *OPERANDS])), draw(st.integers(0, 5))
+    operand = {"value": b"%d" % number} if target == Compare.VALUE else {OPERANDS[target]: number}
+    fields = {"key": draw(BOUNDS), "range_end": draw(BOUNDS), "result": draw(st.integers(0, 4))}
+    return Compare(target=target, **fields, **operand)  # type: ignore[arg-type]
+
+
+@settings(max_examples=examples(1000), deadline=None)
+@given(st.lists(compares(), min_size=1, max_size=12))
+def test_shared_compares_equal_single_ones(store: Store, some: list[Compare]) -> None:
+    failing = finish(failing_over_ranges(store.read(), some))
+    for compare in some:
+        found = store.range(compare.key, compare.range_end).kvs
+        expected = all(holds_for_key(kv, compare) for kv in found) if found else holds_for_key(None, compare)
+        assert (compare.SerializeToString() not in failing) == expected

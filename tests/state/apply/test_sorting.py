@@ -1,0 +1,142 @@
+"""Compares sorting in parts with ``sorted``."""
+
+import gc
+import random
+from functools import cache
+
+import pytest
+
+from kvorum.storage.mvcc import sorting
+from kvorum.storage.mvcc.keyvalue import encode, key_of, value_of
+from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, PART_BYTES, RUN_BYTES, RUN_SIZE, Sorter, TopItems
+
+SIZE = 12 * RUN_SIZE + 17
+
+
+@cache
+def random_items(different: int) -> list[bytes]:
+    """Return items that end with their number, because equal items must keep their order."""
+    chance = random.Random(different)
+    return [b"%09d/%d" % (chance.randrange(different), number) for number in range(SIZE)]
+
+
+@pytest.mark.parametrize("limit", [0, 1, 500, SIZE // 2])
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize("different", [1, 3, 1000, 10**9])
+def test_parts_are_in_order_and_small(different: int, descending: bool, limit: int) -> None:
+    items = random_items(different)
+    sorter: Sorter[bytes] = Sorter(lambda item: item[:9], descending, limit)
+    for at in range(0, SIZE, 300):
+        sorter.add(items[at : at + 300])
+    parts = list(sorter.parts())
+    expected = sorted(items, key=lambda item: item[:9], reverse=descending)
+    found = [item for part in parts for item in part]
+    assert found[: limit or SIZE] == expected[: limit or SIZE]
+    assert max(map(len, parts)) <= 3 * RUN_SIZE
+
+
+@pytest.mark.parametrize("limit", [0, 100])
+@pytest.mark.parametrize("descending", [False, True])
+def test_long_values_are_returned_a_few_at_a_time(descending: bool, limit: int) -> None:
+    chance = random.Random(limit)
+    items = [b"%d/%d" % (chance.randrange(20), number) + bytes(100_000) for number in range(300)]
+    items += [b"%d/short" % number for number in range(RUN_SIZE)]
+    sorter: Sorter[bytes] = Sorter(lambda item: item[:1], descending, limit, size=len)
+    for at in range(0, len(items), 10):
+        sorter.add(items[at : at + 10])
+    parts = list(sorter.parts())
+    expected = sorted(items, key=lambda item: item[:1], reverse=descending)
+    assert [item for part in parts for item in part][: limit or len(items)] == expected[: limit or len(items)]
+    assert max(sum(map(len, part)) for part in parts) < 2 * PART_BYTES
+
+
+def test_the_garbage_collector_need_not_scan_all_items_at_once() -> None:
+    """Otherwise one collection would take 100 ms for a million items."""
+    sorter: Sorter[bytes] = Sorter(key_of, descending=False, limit=0)
+    for number in range(10):
+        sorter.add([b"%d/%d" % (number, item) for item in range(RUN_SIZE)])
+    assert not [found for found in gc.get_objects() if type(found) is tuple and len(found) == RUN_SIZE]
+
+
+@pytest.mark.parametrize("limit", [1, 100, MOST_TOP_ITEMS])
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize("different", [1, 3, 1000])
+def test_the_top_items_do_not_depend_on_the_input_order(different: int, descending: bool, limit: int) -> None:
+    chance = random.Random(limit)
+    kvs = [encode(b"%05d" % n, 1, 1, 1, b"%d" % chance.randrange(different), 0) for n in range(3 * RUN_SIZE)]
+    expected = sorted(kvs, key=value_of, reverse=descending)[:limit]
+    assert expected == sorted(sorted(kvs, key=key_of), key=value_of, reverse=descending)[:limit]
+    chance.shuffle(kvs)
+    best = TopItems(value_of, descending, limit)
+    for at in range(0, len(kvs), 500):
+        best.add(kvs[at : at + 500])
+    assert [kv for part in best.parts() for kv in part] == expected
+
+
+@pytest.mark.parametrize("descending", [False, True])
+def test_no_step_reads_the_first_items_of_all_long_runs(descending: bool) -> None:
+    """Each field may have a megabyte, and a gigabyte of items has more than a hundred runs."""
+    fields = 0
+
+    def field(item: int) -> int:
+        nonlocal fields
+        fields += 1
+        return item
+
+    sorter = Sorter(field, descending, 0, size=lambda _: RUN_BYTES)
+    for item in range(100):
+        sorter.add([item])
+    found: list[int] = []
+    fields = 0
+    for part in sorter.parts():
+        assert fields <= 2
+        found, fields = [*found, *part], 0
+    assert found == sorted(range(100), reverse=descending)
+
+
+def test_no_step_reads_all_samples() -> None:
+    """The samples of a million items lie far apart in memory, so each takes several microseconds."""
+    read: list[bytes] = []
+
+    def field(item: bytes) -> bytes:
+        read.append(item)
+        return item
+
+    sorter, items = Sorter(field, False, 0), random_items(SIZE)
+    for at in range(0, SIZE, RUN_SIZE):
+        sorter.add(items[at : at + RUN_SIZE])
+    read.clear()
+    for _ in sorter.parts():
+        assert len(read) < 2 * RUN_SIZE
+        read.clear()
+
+
+def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
+    """Long values are sorted before that."""
+    best, late = TopItems(value_of, False, 2), encode(b"c", 1, 1, 1, b"z", 0)
+    best.add([encode(b"a", 1, 1, 1, bytes(1 << 20), 0)])
+    assert best.is_candidate(late)
+    best.add([encode(b"b", 1, 1, 1, bytes(1 << 20), 0)])
+    assert not best.is_candidate(late)
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize("limit", [1, 120])
+def test_long_top_items_are_discarded_in_steps(
+    monkeypatch: pytest.MonkeyPatch, descending: bool, limit: int
+) -> None:
+    monkeypatch.setattr(sorting, "_LONG_BYTES_ADDED", 1 << 20)
+    chance = random.Random(limit)
+    values = [b"%d" % chance.randrange(20) + bytes(chance.choice([9, 100_000])) for _ in range(800)]
+    kvs = [encode(b"%05d" % number, 1, 1, 1, value, 0) for number, value in enumerate(values)]
+    expected = sorted(kvs, key=value_of, reverse=descending)[:limit]
+    chance.shuffle(kvs)
+    best = TopItems(value_of, descending, limit)
+    kept = 0
+    for at in range(0, len(kvs), 10):
+        best.add(kvs[at : at + 10])
+        for _ in best.discard():
+            pass
+        kept = max(kept, best._bytes + best._added_bytes)
+    assert [kv for part in best.parts() for kv in part][:limit] == expected
+    assert kept < 3 * max(sum(map(len, expected)), RUN_BYTES)

@@ -1,0 +1,121 @@
+"""No step of a transaction does much work, whatever operations the client puts into one request."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kvorum.base.steps import Steps, finish
+from kvorum.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
+from kvorum.state.apply import txn
+from kvorum.storage.mvcc.store import Store
+
+MEGABYTE = b"m" * 1_000_000
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[Store]:
+    """A store of 4,000 keys with short values, and 20 with a megabyte each."""
+    store = Store.open(str(tmp_path / "db"), clock=lambda: 0.0)
+    with store.write() as transaction:
+        for number in range(4000):
+            transaction.put(b"k%04d" % number, b"short")
+        for number in range(20):
+            transaction.put(b"large%02d" % number, MEGABYTE)
+    yield store
+    store.close()
+
+
+def four_hundred(number: int) -> tuple[bytes, bytes]:
+    """Return the first key and the end of a range of 400 keys."""
+    return b"k%04d" % (400 * number), b"k%04d" % (400 * number + 400)
+
+
+def number_of_steps(steps: Steps[object]) -> int:
+    """Run all steps. Returns their number."""
+    return sum(1 for _ in steps) + 1
+
+
+def test_each_of_many_short_deletes_is_a_step(store: Store) -> None:
+    deletes = [
+        RequestOp(request_delete_range=DeleteRangeRequest(key=start, range_end=end))
+        for start, end in map(four_hundred, range(9))
+    ]
+    operations = txn.parse_txn(TxnRequest(success=deletes)).success
+    with store.write() as transaction:
+        assert number_of_steps(txn.execute_write(transaction, operations)) == len(deletes)
+        assert len(transaction.changes) == 9 * 400
+
+
+@pytest.mark.parametrize("value", [b"short", b"other"])
+def test_each_of_many_short_compares_is_a_step(store: Store, value: bytes) -> None:
+    compares = [
+        Compare(key=start, range_end=end, target=Compare.VALUE, value=value)
+        for start, end in map(four_hundred, range(9))
+    ]
+    opened = txn.parse_txn(TxnRequest(compare=compares))
+    assert number_of_steps(txn.decide(store.read(), opened)) == len(compares)
+
+
+@pytest.mark.parametrize("range_end", [b"", b"large01"])
+def test_each_read_of_a_large_value_is_a_step(store: Store, range_end: bytes) -> None:
+    reads = [RequestOp(request_range=RangeRequest(key=b"large00", range_end=range_end))] * 20
+    opened = txn.parse_txn(TxnRequest(success=reads))
+    assert number_of_steps(txn.execute_read_only(store.read(), opened)) >= len(reads) / 2
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        RequestOp(request_range=RangeRequest(key=b"large00", keys_only=True)),
+        RequestOp(request_range=RangeRequest(key=b"large00", min_mod_revision=9)),
+        RequestOp(request_put=PutRequest(key=b"large00", ignore_lease=True)),
+    ],
+)
+def test_large_values_that_are_not_returned_count_as_work(store: Store, operation: RequestOp) -> None:
+    operations = txn.parse_txn(TxnRequest(success=20 * [operation])).success
+    with store.write() as transaction:
+        assert number_of_steps(txn.execute_write(transaction, operations)) >= 5
+
+
+def test_a_range_ends_when_no_call_waits_for_it(store: Store) -> None:
+    everything = RequestOp(request_range=RangeRequest(key=b"k", range_end=b"m"))
+    operations = txn.parse_txn(TxnRequest(success=[everything])).success
+    answers = iter([True, True, True, False])
+    with store.write() as transaction:
+        assert number_of_steps(txn.execute_write(transaction, operations)) > 3
+        assert number_of_steps(txn.execute_write(transaction, operations, lambda: next(answers))) == 3
+
+
+def test_each_put_that_keeps_a_large_value_is_a_step(store: Store) -> None:
+    puts = [RequestOp(request_put=PutRequest(key=b"large%02d" % i, ignore_value=True)) for i in range(20)]
+    operations = txn.parse_txn(TxnRequest(success=puts)).success
+    with store.write() as transaction:
+        assert number_of_steps(txn.execute_write(transaction, operations)) >= len(puts) / 2
+
+
+def test_small_ranges_count_towards_the_largest_response(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.base.limits.MAX_SEND_BYTES", 3 * len(MEGABYTE))
+    reads = [RequestOp(request_range=RangeRequest(key=b"large00"))] * 20
+    with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
+        finish(txn.execute_read_only(store.read(), txn.parse_txn(TxnRequest(success=reads))))
+    assert store.ranges == 3
+
+
+def test_a_response_may_be_twice_as_large_as_the_database(
+    store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So a user who may read a few megabytes cannot make the member build gigabytes."""
+    monkeypatch.setattr(txn, "_ALLOWED_RESPONSE_BYTES", len(MEGABYTE))
+    store.commit()
+
+    def read_all(times: int) -> int:
+        reads = [RequestOp(request_range=RangeRequest(key=b"\0", range_end=b"\0"))] * times
+        parsed = txn.parse_txn(TxnRequest(success=reads))
+        return sum(map(len, finish(txn.execute_read_only(store.read(), parsed, store.backend.size))[1]))
+
+    assert read_all(2) > 40 * len(MEGABYTE)
+    with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
+        read_all(3)

@@ -1,0 +1,66 @@
+"""``make screenshot``: write ``docs/images``, and pictures of all pages to ``dist/screenshots``."""
+
+import itertools
+import shutil
+from typing import Final, Literal
+
+from playwright.sync_api import Page, sync_playwright
+
+from kvorum.client import Client
+from kvorum.embed import Cluster
+from tests.system.browser import sample
+from tests.system.browser.pages import PLACES, Place, go_to
+from tests.system.browser.steps import press
+from tests.system.docs.pages import ROOT
+
+THEMES: Final[tuple[Literal["light", "dark"], ...]] = ("light", "dark")
+WIDTHS: Final = (1280, 800, 360)
+MORE_PLACES: Final = {
+    "watch": Place("watch?from=2", "main tbody a"),
+    "simulator": Place("raft?source=simulator&seed=7&bug=vote-twice", "main [role=alert]"),
+}
+SETTLE_MS: Final = 500
+
+
+def take_all(page: Page, address: str) -> None:
+    for name, place in (PLACES | MORE_PLACES).items():
+        go_to(page, address, place)
+        for theme, width in itertools.product(THEMES, WIDTHS):
+            page.emulate_media(color_scheme=theme)
+            page.set_viewport_size({"width": width, "height": 760})
+            page.wait_for_timeout(SETTLE_MS)
+            page.screenshot(path=ROOT / "dist" / "screenshots" / f"{name}-{theme}-{width}.png")
+
+
+def take_for_documents(page: Page, address: str, cluster: Cluster) -> None:
+    page.set_viewport_size({"width": 1280, "height": 820})
+    page.emulate_media(color_scheme="light")
+    go_to(page, address, PLACES["keys"])
+    page.get_by_role("button", name="Version 2").click()
+    page.locator(".diff").wait_for()
+    page.screenshot(path=ROOT / "docs" / "images" / "keys.png")
+
+    page.emulate_media(color_scheme="dark")
+    go_to(page, address, PLACES["raft"])
+    cluster.kill(cluster.leader())
+    election = page.get_by_role("button", name="wins the election").first
+    election.wait_for()
+    press(page, "Pause")
+    election.click()
+    page.keyboard.press("ArrowRight")  # the next message
+    page.wait_for_timeout(SETTLE_MS)
+    page.screenshot(path=ROOT / "docs" / "images" / "raft.png")
+
+
+def main() -> None:
+    with Cluster(5) as cluster, sync_playwright() as playwright:
+        follower = next(member for member in cluster.members if member is not cluster.leader())
+        with Client(follower.endpoint) as client:
+            sample.fill(client, follower.endpoint)
+        page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
+        take_all(page, f"{follower.endpoint}/console/")
+        take_for_documents(page, f"{follower.endpoint}/console/", cluster)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,55 @@
+"""All pages, as a member serves them."""
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from kvorum.client import Client
+from tests.client.root import enable_root
+from tests.console.operating import CHEAP_PASSWORDS, STEADY
+from tests.support import process
+from tests.support.cluster import LOOSE, forming
+from tests.support.console import console_of
+from tests.support.process import Member
+from tests.system.browser import sample
+from tests.system.browser.pages import PLACES
+from tests.system.browser.steps import check_layout, log_in, open_page, use_dark_phone, visit
+from tests.system.browser.tour import Tour
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("has_users", [False, True])
+def test_each_feature_is_used(size: int, has_users: bool, page: Page, tmp_path: Path) -> None:
+    with forming(tmp_path, [process.kvorum()] * size, (*CHEAP_PASSWORDS, *LOOSE, *STEADY)) as cluster:
+        member = (cluster.followers() or cluster.members)[0]
+        with Client(member.endpoint) as client:
+            sample.fill(client, member.url)
+        if has_users:
+            enable_root(member.endpoint)
+        page.goto(member.url)
+        if has_users:
+            log_in(page, "root", "secret")
+        expect(page.get_by_role("navigation").get_by_role("link")).to_have_count(len(PLACES))
+        with Client(member.endpoint, user="root", password="secret") as client:
+            Tour(page, cluster, member, client).run()
+
+
+def test_the_pages_explain_an_empty_store_on_a_phone(page: Page, kvorum: Member) -> None:
+    use_dark_phone(page)
+    visit(page, console_of(kvorum))
+    for name, text in (
+        ("Keys", "kvorumctl put"),
+        ("Search", "Type a text"),
+        ("Deleted keys", "No deleted keys"),
+        ("Watch", "No changes yet"),
+        ("v2 keys", "This directory is empty"),
+        ("Leases", "kvorumctl lease"),
+        ("Locks", "kvorumctl lock"),
+        ("Members", "The cluster has one member"),
+        ("Users", "No users"),
+    ):
+        open_page(page, name)
+        expect(page.get_by_text(text)).to_be_visible()
+        expect(page.get_by_role("link", name=name, exact=True)).to_be_in_viewport()
+        check_layout(page)

@@ -1,0 +1,67 @@
+"""A cluster reaches every failpoint of etcd 3.4 to 3.7 (``facts/failpoints.csv``)."""
+
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime import failpoint
+from tests.member.test_gofail import ask
+from tests.support.client import Client, op_put
+from tests.support.cluster import LOOSE, Cluster
+from tests.support.ports import free_port
+from tests.support.process import kvorum
+from tests.support.streams import KeepAliveCall, WatchCall
+from tests.support.workload import everything, many
+
+pytestmark = pytest.mark.long
+
+NAMES: Final = (Path(__file__).parents[3] / "facts" / "failpoints.csv").read_text().split()[1:]
+
+
+def test_the_names_are_those_of_etcd() -> None:
+    assert failpoint.ETCD_NAMES.keys() - {"peerUnreachable"} == set(NAMES)
+
+
+def read_long_history(client: Client) -> None:
+    """Write more than one batch of a compaction and more than a watcher's queue, and read it as streams."""
+    puts = [op_put(b"long/%d" % number, bytes(1000)) for number in range(100)]
+    revisions = [client.txn(success=puts).header.revision for _ in range(150)]
+    with WatchCall(client) as watch:
+        watch.create(b"long/", b"long0", start_revision=revisions[0])
+        watch.events(len(puts) * len(revisions))
+        watch.nothing_before_progress()
+    stream = client.channel.unary_stream("/etcdserverpb.KV/RangeStream")
+    assert list(stream(pb.RangeRequest(key=b"long/", range_end=b"long0").SerializeToString()))
+
+
+def test_every_place_is_reached(tmp_path: Path) -> None:
+    terms = ";".join(f'{name}=sleep("1ns")' for name in NAMES)
+    ports = [free_port() for _ in range(3)]
+    flags = (*LOOSE, "--snapshot-count=100", "--snapshot-catchup-entries=20")
+    with closing(Cluster(tmp_path, flags)) as cluster:
+        cluster.members.extend(cluster.make(kvorum()) for _ in ports)
+        for member, port in zip(cluster.members, ports, strict=True):
+            member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in cluster.members)
+            member.env.update(GOFAIL_HTTP=f"127.0.0.1:{port}", GOFAIL_FAILPOINTS=terms)
+        cluster.restart_all()
+        leader, (follower, late) = cluster.wait_leader(), cluster.followers()
+        everything(cluster, 1)
+        late.kill()
+        many(leader, 400)
+        late.start().wait_log("applied snapshot")
+        for member in (leader, follower):
+            client = cluster.client(member)
+            lease = client.grant(60).ID
+            with KeepAliveCall(client) as renewals:
+                renewals.send(pb.LeaseKeepAliveRequest(ID=lease))
+                renewals.take()
+            client.time_to_live(lease)
+        read_long_history(client)
+        client.compact(client.put(b"k", b"v").header.revision, physical=True)
+        client.call("etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
+        counts = {name: [ask(port, "GET", f"{name}/count") for port in ports] for name in NAMES}
+        assert not " ".join(name for name in NAMES if counts[name] == [(200, "0")] * 3)
+        assert {status for answers in counts.values() for status, _ in answers} == {200}

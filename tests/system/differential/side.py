@@ -1,0 +1,137 @@
+"""One of the two servers: runs a program's steps and makes the responses comparable."""
+
+import time
+from collections.abc import Sequence
+from typing import Any, Final, cast, final
+
+import grpc
+from google.protobuf.message import Message
+
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.v3election_pb2 import CampaignResponse, LeaderKey
+from tests.support.client import Client
+from tests.system.differential import normalize
+from tests.system.differential.responses import RESPONSES
+from tests.system.differential.transcript import MARKER
+from tests.system.differential.waiting import Waits
+from tests.system.differential.watching import Watching
+
+GIVEN_LEASES: Final = (1, 2, 3, 7, 0x1F, 1 << 40, (1 << 63) - 1, -7)
+"""Lease IDs that programs choose themselves. A server chose all others."""
+
+
+@final
+class Side:
+    """A server, the calls and streams that a program has open, and the revision at which it began."""
+
+    def __init__(self, name: str, client: Client, *, streams_ranges: bool) -> None:
+        self.name: Final = name
+        self.client: Final = client
+        self.streams_ranges: Final = streams_ranges
+        self.watching: Final = Watching(client)
+        self.waits: Final = Waits(client, self.comparable)
+        self.leaders: Final[list[LeaderKey]] = []  # of the campaigns that were won
+        self._ttls: Final[dict[int, int]] = {}  # granted, by lease
+        self.base = 0
+        self._began = time.monotonic()
+
+    # --- calls --------------------------------------------------------------------------------------------
+
+    def call(self, method: str, request: Message) -> object:
+        """Make a unary call. Returns the comparable response."""
+        return self.comparable(self.outcome(method, self.placed(request)))
+
+    def won(self, answer: object) -> object:
+        """Remember the leader key of a won campaign. Returns the response unchanged."""
+        if isinstance(answer, CampaignResponse):
+            self.leaders.append(answer.leader)
+        return answer
+
+    def placed(self, request: Message) -> Any:
+        """Return the request with its revisions shifted to this run."""
+        return normalize.shifted(request, self.base)
+
+    def outcome(self, method: str, request: Message) -> Message | grpc.RpcError:
+        """Make a unary call with the request as it is. Returns the response or the error."""
+        try:
+            return self.client.call(method, request, RESPONSES[method])
+        except grpc.RpcError as refusal:
+            return refusal
+
+    def call_raw(self, method: str, body: bytes) -> object:
+        """Make a unary call with an arbitrary body. Returns the comparable response."""
+        stub = self.client.channel.unary_unary(
+            f"/{method}",
+            request_serializer=lambda raw: raw,
+            response_deserializer=RESPONSES[method].FromString,
+        )
+        try:
+            return self.comparable(stub(body, timeout=self.client.timeout_seconds))
+        except grpc.RpcError as refusal:
+            call = cast("grpc.Call", refusal)
+            if "unmarshal" in (call.details() or ""):
+                return normalize.refusal_of_body(call.code().name)
+            return self.comparable(refusal)
+
+    def comparable(self, outcome: Message | grpc.RpcError) -> object:
+        """Return an error as code and text, and a response without the fields that may differ."""
+        if isinstance(outcome, grpc.RpcError):
+            call = cast("grpc.Call", outcome)
+            return call.code().name, call.details()
+        normalize.without_ids(outcome)
+        normalize.without_order_among_equals(outcome)
+        normalize.without_order_of_lease_keys(outcome)
+        normalize.without_hash_revision(outcome)
+        if isinstance(outcome, pb.LeaseGrantResponse):
+            self._ttls[outcome.ID] = outcome.TTL
+        normalize.without_order_among_equal_ttls(outcome, self._ttls)
+        normalize.without_chosen_leases(outcome, GIVEN_LEASES)
+        normalize.without_passing_time(outcome, time.monotonic() - self._began)
+        return outcome
+
+    # --- programs -----------------------------------------------------------------------------------------
+
+    def run(self, steps: Sequence[Any], answers: list[object]) -> None:
+        """Run all steps. Appends a response for each, and one item for the delivered watch events.
+
+        Raises:
+            StuckError: an expected response did not arrive.
+        """
+        for step in steps:
+            answer = step.perform(self)
+            answers.append((answer, *[(key, self.won(response)) for key, response in self.waits.released()]))
+        answers.append(self.watching.end(self.base))
+
+    def clean(self) -> int:
+        """Close what a program left open and empty the store. Returns the revision."""
+        self.watching.abandon()
+        self.leaders.clear()
+        self._revoke_all()
+        self.client.delete(b"\0", b"\0")
+        self.waits.drain()
+        self._revoke_all()
+        return self.client.delete(b"\0", b"\0").header.revision
+
+    def begin(self, revision: int) -> None:
+        """Bring the empty store to a revision, at least two later, and compact everything before it."""
+        at = self.client.put(MARKER, b"").header.revision
+        while at < revision - 1:
+            at = self.client.put(MARKER, b"").header.revision
+        at = self.client.delete(MARKER).header.revision
+        assert at == revision, f"{self.name} stands at {at}, not {revision}"
+        self.client.compact(at, physical=True)
+        self.base = at - 1  # programs count from 1, the revision of a fresh store
+        self._began = time.monotonic()
+
+    def close(self) -> None:
+        """Close all open calls and streams."""
+        self.waits.abandon()
+        self.watching.close()
+
+    def _revoke_all(self) -> None:
+        leases = self.client.call(
+            "etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse
+        ).leases
+        for lease in leases:
+            request = pb.LeaseRevokeRequest(ID=lease.ID)
+            self.outcome("etcdserverpb.Lease/LeaseRevoke", request)  # it may have expired meanwhile

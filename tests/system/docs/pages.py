@@ -1,0 +1,80 @@
+"""Parses Markdown documents: fenced blocks, and the commands in them with their output."""
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).parents[3]
+_FENCE: Final = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_HEADING: Final = re.compile(r"^#+ (.+)$", re.MULTILINE)
+ELLIPSIS: Final = "..."
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """A fenced block: its language, its text, the number of its first line, and the heading above it."""
+
+    language: str
+    text: str
+    line: int
+    heading: str
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A command after ``$ ``, and the output below it. A final backslash continues the command."""
+
+    text: str
+    output: str
+    line: int
+
+
+def page(name: str) -> str:
+    return (ROOT / name).read_text()
+
+
+def blocks(text: str) -> list[Block]:
+    return [
+        Block(
+            match[1],
+            match[2],
+            text.count("\n", 0, match.start(2)) + 1,
+            _HEADING.findall(text, 0, match.start())[-1],
+        )
+        for match in _FENCE.finditer(text)
+    ]
+
+
+def commands(block: Block) -> list[Command]:
+    found: list[Command] = []
+    for number, line in enumerate(block.text.splitlines(keepends=True), block.line):
+        if line.startswith("$ "):
+            found.append(Command(line[2:].rstrip("\n"), "", number))
+        elif found and found[-1].text.endswith("\\"):
+            last = found.pop()
+            found.append(Command(f"{last.text}\n{line.rstrip()}", "", last.line))
+        else:
+            assert found, f"line {number}: a console block begins with a command"
+            last = found.pop()
+            found.append(Command(last.text, last.output + line, last.line))
+    return found
+
+
+def page_commands(text: str, headings: frozenset[str] | None = None) -> list[Command]:
+    """Return the commands of all console blocks, or only of those below the given headings."""
+    return [
+        command
+        for block in blocks(text)
+        if block.language == "console" and (headings is None or block.heading in headings)
+        for command in commands(block)
+    ]
+
+
+def matches(expected: str, actual: str) -> bool:
+    """Return whether the output is as expected. ``...`` matches any text, even several lines.
+
+    Several spaces and tabs match one space, because the width of tables varies.
+    """
+    parts = (re.escape(re.sub("[ \t]+", " ", part)) for part in expected.strip().split(ELLIPSIS))
+    return re.fullmatch(".*".join(parts), re.sub("[ \t]+", " ", actual.strip()), re.DOTALL) is not None

@@ -1,0 +1,71 @@
+"""The programs in docs/embedding.md and docs/testing.md run."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support import peers
+from tests.support.process import clean_environment
+from tests.system.docs.pages import ROOT, blocks, page
+
+pytestmark = pytest.mark.long
+
+EXAMPLES = ROOT / "examples" / "ephemeral"
+
+
+def run(command: list[str], directory: Path) -> str:
+    """Run a command with our programs first in PATH. Return what it printed."""
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    done = subprocess.run(
+        command,
+        cwd=directory,
+        env=clean_environment({"PATH": path, "TMPDIR": str(directory)}),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_programs_with_a_store(tmp_path: Path) -> None:
+    """They run in one process, because each needs the server's modules."""
+    programs = [block.text for block in blocks(page("docs/embedding.md")) if block.language == "python"]
+    assert len(programs) == 4
+    printed = run([sys.executable, "-c", "\n".join(programs)], tmp_path)
+    assert re.fullmatch(r"open\nhttp://127\.0\.0\.1:[1-9]\d*\ngreen\n", printed)
+
+
+def test_the_program_in_the_readme(tmp_path: Path) -> None:
+    (program,) = (block.text for block in blocks(page("README.md")) if block.language == "python")
+    assert run([sys.executable, "-c", program], tmp_path) == "hello\n"
+
+
+def test_tests_with_pytest(tmp_path: Path) -> None:
+    tests = re.findall(r"^<!-- (\w+\.py) -->\n```python\n(.*?)^```$", page("docs/testing.md"), re.M | re.S)
+    for name, text in tests:
+        (tmp_path / name).write_text(text)
+    (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p no:cacheprovider -p no:asyncio\n")
+    assert "7 passed" in run([sys.executable, "-m", "pytest"], tmp_path)
+
+
+def test_the_page_shows_the_examples_whole() -> None:
+    shown = re.findall(r"^<!-- (examples/\S+) -->\n```\w+\n(.*?)^```$", page("docs/testing.md"), re.M | re.S)
+    assert dict(shown) == {str(path.relative_to(ROOT)): path.read_text() for path in EXAMPLES.iterdir()}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "command", [["node", "--test"], ["java"], ["go", "test"]], ids=lambda command: command[0]
+)
+def test_the_examples_in_other_languages(command: list[str], tmp_path: Path) -> None:
+    """Each leaves no data behind."""
+    peers.program(command[0])
+    suffix = {"node": ".js", "java": ".java", "go": ".go"}[command[0]]
+    (example,) = EXAMPLES.glob(f"*{suffix}")
+    run([*command, str(example)], tmp_path)
+    assert not list(tmp_path.glob("kvorum-*"))

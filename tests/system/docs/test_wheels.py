@@ -1,0 +1,124 @@
+"""The packages of ``make wheels`` and the installation of ``make install`` work in new environments.
+
+Compiling takes minutes, so ``make test`` leaves these tests out. ``make test-compiled`` runs those that
+compile or measure time, and ``make test-guides`` the others.
+"""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+import pytest
+from bench import first_minute
+
+from tests.support.client import Client
+from tests.support.process import Member, Program, clean_environment
+from tests.system.docs.pages import ROOT
+
+pytestmark = pytest.mark.slow
+compiles = pytest.mark.timeout(900)
+"""Compiling takes two minutes on two free cores, and more than five beside other tests."""
+
+MODULE: Final = "import kvorum.raft.core; print(kvorum.raft.core.__file__)"
+"""Prints a path that ends with ``.so`` if the modules are compiled."""
+BESIDE_ETCD3: Final = """
+import etcd3
+from kvorum.embed import Member
+
+with Member() as etcd, etcd.client() as client:
+    etcd3.client("127.0.0.1", int(etcd.endpoint.rpartition(":")[2])).put("colour", "green")
+    print(client.get("colour").text)
+"""
+
+
+def run(*words: str | Path, cwd: Path = ROOT, **extra: str) -> str:
+    """Run a program that must succeed, without this environment's packages. Return what it printed."""
+    environment = clean_environment(extra)
+    environment.pop("PYTHONPATH", None)
+    done = subprocess.run(words, cwd=cwd, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, (words, done.stdout, done.stderr)
+    return done.stdout
+
+
+def check_member(home: Path, directory: Path) -> None:
+    """Start the installed member, write a key and read it."""
+    directory.mkdir()
+    # Without PYTHONPATH, the member has the modules of its own environment.
+    program = Program("kvorum", ("env", "-u", "PYTHONPATH", str(home / "bin" / "kvorum")))
+    member = Member(program, directory / "data").start()
+    client = Client(member.endpoint)
+    try:
+        client.put(b"colour", b"green")
+        assert client.get(b"colour") == b"green"
+    finally:
+        client.close()
+        member.close()
+
+
+@compiles
+def test_both_packages_serve_and_pip_prefers_the_compiled_one(tmp_path: Path) -> None:
+    run("make", "wheels")
+    (pure,) = ROOT.glob("dist/*-py3-none-any.whl")
+    home = tmp_path / "environment"
+    run(sys.executable, "-m", "venv", home)
+    pip = (home / "bin" / "python", "-m", "pip", "-q", "--disable-pip-version-check", "install")
+    run(*pip, pure)
+    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".py\n")
+    check_member(home, tmp_path / "pure")
+    # As from a package index that has both
+    run(*pip, "--force-reinstall", "--no-deps", "--no-index", "--find-links", ROOT / "dist", "kvorum")
+    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".so\n")
+    check_member(home, tmp_path / "compiled")
+
+
+def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> None:
+    clone = tmp_path / "clone"
+    run("git", "clone", "-q", "--no-hardlinks", ROOT, clone)
+    for path in clone.rglob("*"):
+        os.utime(path, (0, 0))  # Make then sees that this environment is newer, and doesn't change it.
+    (clone / ".venv").symlink_to(sys.prefix)
+    compiler = tmp_path / "cc"
+    compiler.write_text('#!/bin/sh\ncase "$*" in *-E*) exit 0;; *) exit 1;; esac\n')
+    compiler.chmod(0o755)
+    home = tmp_path / "installed"
+
+    printed = run("make", "install", f"INTO={home}", cwd=clone, CC="no-such-compiler")
+    assert "without compiled modules. For a faster server, install a C compiler" in printed
+    printed = run("make", "install", f"INTO={home}", cwd=clone, CC=str(compiler))
+    assert "without compiled modules, because the compiler failed: see dist/compile.log" in printed
+    assert "command" in (clone / "dist" / "compile.log").read_text()
+
+    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".py\n")
+    check_member(home, tmp_path / "member")
+
+
+@compiles
+def test_an_installation_compiles_and_says_so(tmp_path: Path) -> None:
+    home = tmp_path / "installed"
+    assert "with compiled modules" in run("make", "install", f"INTO={home}")
+    assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".so\n")
+
+
+def test_a_new_user_needs_less_than_a_minute(tmp_path: Path) -> None:
+    results = first_minute.measure(tmp_path)
+    seconds = [float(result.removesuffix(" s")) for result in results.values() if result.endswith(" s")]
+    assert 1 < sum(seconds) < 60, results
+
+
+def test_an_installation_does_not_break_the_client_etcd3(tmp_path: Path) -> None:
+    """That client cannot be imported beside a newer protobuf."""
+    run(sys.executable, "-m", "venv", tmp_path)
+    python = tmp_path / "bin" / "python"
+    run(python, "-m", "pip", "-q", "install", "etcd3==0.12.0", "protobuf==3.20.3")
+    run(python, "-m", "pip", "-q", "install", ROOT)
+    assert run(python, "-c", BESIDE_ETCD3, cwd=tmp_path) == "green\n"
+
+
+def test_the_reference_has_the_docstrings() -> None:
+    run("make", "reference")
+    pages = "".join(path.read_text() for path in (ROOT / "dist" / "reference").rglob("*.html"))
+    assert "A lock that one client at a time can have" in pages
+    assert "An etcd cluster on this machine" in pages
+    assert all(f'id="{name}"' in pages for name in ("Served.client", "etcd_cluster"))

@@ -1,0 +1,11 @@
+"""The soak test: real members on loopback, killed and paused at random under load, with every history
+checked.
+
+Run ``make soak`` or ``python -m tests.system.soak --minutes 10``. An episode is half a minute of faults while
+several clients send requests. Afterwards all members run again and must agree. Every client's operations are
+then checked against each member's history (``tests.support.history``): no acknowledged write is lost or
+applied twice, and reads are linearizable.
+
+The test prints its seed, which selects the faults and the requests. The machine determines when a fault hits
+a process, so a seed does not repeat a run exactly.
+"""

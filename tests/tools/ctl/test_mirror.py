@@ -1,0 +1,92 @@
+"""``make-mirror`` copies as etcdctl's does, and continues after a member was away."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from kvorum.proto import rpc_pb2 as pb
+from tests.support import process
+from tests.support.client import Client
+from tests.support.process import Member, serving
+from tests.support.waiting import wait_until
+from tests.tools.ctl.conftest import Run
+from tests.tools.ctl.test_like_etcdctl_cluster import Waiting
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(scope="module")
+def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Member]]:
+    """Two clusters of one member each."""
+    folder = tmp_path_factory.mktemp("mirror")
+    with serving([Member(process.kvorum(), folder / name) for name in ("from.etcd", "to.etcd")]) as members:
+        yield members
+
+
+def put_all(client: Client, keys: list[bytes]) -> None:
+    puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"old")) for key in keys]
+    for start in range(0, len(puts), 100):
+        client.txn(success=puts[start : start + 100])
+
+
+def wait_mirrored(client: Client, expected: dict[bytes, bytes]) -> None:
+    def look() -> bool:
+        return {pair.key: pair.value for pair in client.range(b"copy/", b"copy0").kvs} == expected
+
+    wait_until(look, "the mirror equals its source")
+
+
+@pytest.mark.parametrize(("tool", "keys"), [("etcdctl", 10), ("kvorumctl", 1010)])
+def test_a_mirror(tool: str, keys: int, members: list[Member]) -> None:
+    """kvorumctl has to read more than one page."""
+    prefix = tool.encode() + b"/"
+    names = [b"%04d" % number for number in range(keys)]
+    expected = {b"copy/" + name: b"old" for name in names}
+    words = ("make-mirror", f"--prefix={tool}/", "--dest-prefix=copy/", members[1].endpoint)
+    with Client(members[0].endpoint) as source, Client(members[1].endpoint) as target:
+        put_all(source, [prefix + name for name in names])
+        with Waiting(tool, members[0], *words):
+            wait_mirrored(target, expected)
+            source.put(prefix + b"0001", b"new")
+            source.put(prefix + prefix, b"twice")
+            source.delete(prefix + b"0002", prefix + b"0004")
+            expected |= {b"copy/0001": b"new", b"copy/" + prefix: b"twice"}
+            del expected[b"copy/0002"], expected[b"copy/0003"]
+            wait_mirrored(target, expected)
+        target.delete(b"copy/", b"copy0")
+
+
+def test_a_mirror_continues_after_outages(members: list[Member]) -> None:
+    """Of the destination, and then of the source."""
+    with Client(members[0].endpoint) as source, Client(members[1].endpoint) as target:
+        revision = source.put(b"copy/1", b"1").header.revision
+        words = (
+            "make-mirror",
+            "--command-timeout=1s",
+            "--prefix=copy/",
+            f"--rev={revision}",
+            members[1].endpoint,
+        )
+        with Waiting("kvorumctl", members[0], *words) as mirror:
+            wait_mirrored(target, {b"copy/1": b"1"})
+            members[1].stop()
+            source.put(b"copy/1", b"2")
+            assert mirror.process.stderr is not None
+            assert mirror.process.stderr.readline().startswith(b"trying again: ")
+            members[1].start()
+            wait_mirrored(target, {b"copy/1": b"2"})
+            members[0].restart()
+            source.put(b"copy/2", b"3")
+            wait_mirrored(target, {b"copy/1": b"2", b"copy/2": b"3"})
+
+
+def test_a_mirror_cannot_skip_a_compaction(members: list[Member], kvorumctl: Run) -> None:
+    with Client(members[0].endpoint) as source:
+        source.put(b"x", b"1")
+        source.compact(source.put(b"x", b"2").header.revision)
+    words = ("--endpoints", members[0].endpoint, "make-mirror", "--rev=2", members[1].endpoint)
+    done = kvorumctl(*words)
+    assert (done.status, done.error) == (
+        1,
+        ["Error: etcdserver: mvcc: required revision has been compacted"],
+    )

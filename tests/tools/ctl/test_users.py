@@ -1,0 +1,147 @@
+"""``user``, ``role`` and ``auth``, compared with etcdctl's."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import pytest
+
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.auth_pb2 import Permission
+from kvorum.tools.ctl.client import Client as ToolClient
+from kvorum.tools.ctl.settings import Settings
+from tests.conftest import StartMember
+from tests.support import process
+from tests.support.client import Client
+from tests.tools.ctl.conftest import Done, Run
+from tests.tools.ctl.test_like_etcdctl import etcdctl
+from tests.tools.ctl.test_like_etcdctl_cluster import alike
+
+pytestmark = pytest.mark.long
+
+ROOT: Final = ("--user", "root:secret")
+
+SESSION: Final[Sequence[tuple[str, ...]]] = (
+    ("user", "add", "root:secret"),
+    ("user", "add", ":x"),
+    ("user", "add", "ann", "--new-user-password", "a:b"),
+    ("user", "add", "ann:again"),
+    ("user", "add", "bob", "--no-password", "-w", "json"),
+    ("user", "add", "carl", "--interactive=false"),
+    ("user", "add"),
+    ("user", "add", "a", "b"),
+    ("user", "get", "nobody"),
+    ("user", "delete", "carl"),
+    ("user", "delete", "carl"),
+    ("user", "delete"),
+    ("role", "add", "reader"),
+    ("role", "add", "reader"),
+    ("role", "add", "all", "-w", "fields"),
+    ("role", "add"),
+    ("role", "grant-permission", "reader", "read", "a"),
+    ("role", "grant-permission", "reader", "ReadWrite", "b", "d"),
+    ("role", "grant-permission", "reader", "write", "p/", "--prefix"),
+    ("role", "grant-permission", "reader", "read", "z", "--from-key"),
+    ("role", "grant-permission", "all", "readwrite", "", "--prefix"),
+    ("role", "grant-permission", "reader", "read", "a", "b", "--prefix"),
+    ("role", "grant-permission", "reader", "read", "a", "b", "--from-key"),
+    ("role", "grant-permission", "reader", "read", "a", "--from-key", "--prefix"),
+    ("role", "grant-permission", "reader", "execute", "a"),
+    ("role", "grant-permission", "reader", "read"),
+    ("role", "grant-permission", "nobody", "read", "a"),
+    ("role", "get", "reader"),
+    ("role", "get", "reader", "-w", "fields"),
+    ("role", "get", "reader", "-w", "json"),
+    ("role", "get", "reader", "-w", "table"),
+    ("role", "get", "all"),
+    ("role", "get", "nobody"),
+    ("role", "revoke-permission", "reader", "a"),
+    ("role", "revoke-permission", "reader", "b", "d"),
+    ("role", "revoke-permission", "reader", "z", "--from-key"),
+    ("role", "revoke-permission", "reader", "z"),
+    ("role", "revoke-permission", "reader"),
+    ("role", "list"),
+    ("role", "list", "-w", "fields"),
+    ("role", "list", "x"),
+    ("role", "delete", "all"),
+    ("user", "grant-role", "ann", "reader"),
+    ("user", "grant-role", "ann", "nobody"),
+    ("user", "grant-role", "ann"),
+    ("user", "get", "ann"),
+    ("user", "get", "ann", "-w", "json"),
+    ("user", "get", "ann", "-w", "fields"),
+    ("user", "get", "ann", "--detail"),
+    ("user", "get", "bob"),
+    ("user", "list"),
+    ("user", "list", "-w", "json"),
+    ("user", "passwd", "bob", "--interactive=false"),
+    ("user", "revoke-role", "ann", "reader"),
+    ("user", "revoke-role", "ann", "reader"),
+    ("auth", "status"),
+    ("auth", "enable", "x"),
+    ("auth", "enable"),
+    ("auth", "enable"),
+    ("get", "a"),
+    (*ROOT, "auth", "status"),
+    (*ROOT, "user", "get", "root"),
+    ("--user", "root:wrong", "auth", "disable"),
+    (*ROOT, "auth", "disable"),
+    (*ROOT, "get", "a"),
+)
+
+
+def test_a_session(start_member: StartMember, kvorumctl: Run) -> None:
+    theirs, ours = (start_member(process.etcd(), name=name) for name in ("one", "two"))
+    for words in SESSION:
+        stdin = b"typed words\n" if "--interactive=false" in words else b""
+        expected = etcdctl("--endpoints", theirs.endpoint, *words, stdin=stdin)
+        if "deadline exceeded" in "".join(expected.error):  # now and then, etcd 3.5.1 hangs after a login
+            expected = etcdctl("--endpoints", theirs.endpoint, *words, stdin=stdin)
+        done = kvorumctl("--endpoints", ours.endpoint, *words, stdin=stdin)
+        assert alike(done) == alike(expected), words
+
+
+def test_passwords_are_asked_for(start_member: StartMember, kvorumctl: Run) -> None:
+    """A new one twice."""
+    where = ("--endpoints", start_member(process.kvorum()).endpoint)
+    for name, typed, error in (
+        ("ann", b"x\nx\n", ""),
+        ("bob", b"x\ny\n", "Error: given passwords are different"),
+        ("carl", b"\n", "Error: empty password"),
+        ("dora", b"", "Error: failed to ask password: standard input is empty"),
+    ):
+        (said,) = kvorumctl(*where, "user", "add", name, stdin=typed).error
+        assert said.endswith(f"for confirmation: {error}" if b"x" in typed else f"of {name}: {error}")
+    assert kvorumctl(*where, "user", "list").stdout == b"ann\n"
+    assert kvorumctl(*where, "--user=ann", "get", "a", stdin=b"x\n").status == 0
+    assert kvorumctl(*where, "--user=ann", "get", "a").status == 1
+
+
+def test_tokens(start_member: StartMember, kvorumctl: Run) -> None:
+    member = start_member(process.kvorum(), flags=["--bcrypt-cost=4"])
+    where = ("--endpoints", member.endpoint)
+    for words in ("user add root:secret", "auth enable"):
+        assert kvorumctl(*where, *words.split()).status == 0
+    with Client(member.endpoint) as client:
+        request = pb.AuthenticateRequest(name="root", password="secret")
+        token = client.call("etcdserverpb.Auth/Authenticate", request, pb.AuthenticateResponse).token
+    assert kvorumctl(*where, f"--auth-jwt-token={token}", "put", "a", "1").stdout == b"OK\n"
+    settings = Settings(endpoints=(member.endpoint,), user="root", password="secret")
+    with ToolClient(settings) as tool:
+        for _ in range(2):
+            assert tool.call("KV/Range", pb.RangeRequest(key=b"a"), pb.RangeResponse).count == 1
+            member.restart()  # it has forgotten the token, so the client must log in again
+    assert kvorumctl(*where, "--auth-jwt-token=wrong", "put", "a", "1") == Done(
+        1, b"", ["Error: etcdserver: invalid auth token"]
+    )
+
+
+def test_the_role_root(start_member: StartMember, kvorumctl: Run) -> None:
+    """Members tell its permissions since 3.6. etcdctl shows what they tell."""
+    member = start_member(process.kvorum())
+    kvorumctl("--endpoints", member.endpoint, "role", "add", "root")
+    shown = kvorumctl("--endpoints", member.endpoint, "role", "get", "root").stdout
+    assert shown == b"Role root\nKV Read:\n\t[, <open ended>\nKV Write:\n\t[, <open ended>\n"
+    with Client(member.endpoint) as client:
+        request = pb.AuthRoleGetRequest(role="root")
+        (told,) = client.call("etcdserverpb.Auth/RoleGet", request, pb.AuthRoleGetResponse).perm
+    assert told == Permission(permType=Permission.Type.READWRITE, range_end=b"\0")
