@@ -130,6 +130,7 @@ slow: $(VENV)/.run $(VENV)/.dev ## the slow tests, and property tests with all t
 check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy test
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
+	$(BIN)/lint-imports --no-cache
 	$(BIN)/mypy
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin src
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/tools/ctl

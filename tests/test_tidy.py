@@ -13,18 +13,15 @@ from typing import Final
 import pytest
 
 from tests.tidy import rules, words
-from tests.tidy.rules import COMMON, PACKAGES, Long
+from tests.tidy.rules import Long
 from tests.tidy.source import (
     PACKAGE,
     ROOT,
     functions,
     imports,
     in_package,
-    is_package,
     modules,
     name_of,
-    package_named,
-    package_of,
     parsed,
     text_of,
     tree,
@@ -50,24 +47,6 @@ def matches(pattern: str, files: Iterable[Path]) -> Iterator[tuple[Path, int, st
 
 
 # --- imports -----------------------------------------------------------------------------------------------
-
-
-def test_packages_import_only_what_their_line_allows() -> None:
-    def offences() -> Iterator[str]:
-        for path in SOURCE:
-            package = package_of(path)
-            if package in COMMON or package == "__init__":
-                allowed, reason = COMMON | {"proto"}, "every package may import it, so it imports none"
-            else:
-                allowed, reason = PACKAGES[package].may_import | COMMON | {package}, PACKAGES[package].reason
-            for line, name in imports(path):
-                parts = name.split(".")
-                inside = parts[0] == "kvorum" and len(parts) > 1 and is_package(parts[1])
-                if inside and package_named(*parts[1:]) not in allowed:
-                    yield f"{name_of(path)}:{line}: imports {name} ({package}: {reason})"
-
-    assert {package_of(path) for path in SOURCE} - COMMON - {"__init__"} <= set(PACKAGES), "add a line"
-    none_of(offences())
 
 
 @pytest.mark.parametrize("core", rules.CORES, ids=lambda core: core.prefixes[0])

@@ -6,8 +6,6 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tests.tidy.rules import GROUPS
-
 ROOT: Final = Path(__file__).parents[2]
 PACKAGE: Final = ROOT / "src" / "kvorum"
 _SKIPPED: Final = frozenset(
@@ -64,26 +62,6 @@ def parsed(path: Path) -> ast.Module:
 def in_package(path: Path) -> str:
     """Return a module's path below ``src/kvorum``."""
     return path.relative_to(PACKAGE).as_posix()
-
-
-def package_of(path: Path) -> str:
-    """Return the package of a module of ``src/kvorum``: its folder, its group, or its own name."""
-    return package_named(*path.relative_to(PACKAGE).with_suffix("").parts)
-
-
-def package_named(name: str, *below: str) -> str:
-    """Return the package of a folder or module at the top of ``src/kvorum``, or of a module below it.
-
-    The store of the v2 API counts as a package of its own.
-    """
-    if name == "v2" and below[:1] == ("store",):
-        return "v2/store"
-    return next((package for prefix, package in GROUPS.items() if name.startswith(prefix)), name)
-
-
-def is_package(name: str) -> bool:
-    """Return whether a name is a folder or module of ``src/kvorum``, not a name that ``__init__`` defines."""
-    return (PACKAGE / name).is_dir() or (PACKAGE / f"{name}.py").exists()
 
 
 @cache
