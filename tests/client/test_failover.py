@@ -18,7 +18,6 @@ import pytest
 import uvloop
 
 from kvorum import embed
-from kvorum.base import limits
 from kvorum.client import (
     AsyncClient,
     AuthenticationError,
@@ -261,7 +260,7 @@ def test_a_user_logs_in_once_the_user_of_its_certificate_is_refused(
 def test_the_authority_stays_the_same_in_another_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "TLS_FILES_CHECK_SECONDS", 0.0)
+    monkeypatch.setattr("kvorum.runtime.system.changing_files.TLS_FILES_CHECK_SECONDS", 0.0)
     own, foreign = Authority(tmp_path / "own"), Authority(tmp_path / "foreign")
     monkeypatch.chdir(own.path.parent)
     latest = latest_context(Tls(ca=own.path.name), ())

@@ -11,7 +11,7 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster import conf_changes
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.cluster.reconfigure import longest_connected
+from kvorum.cluster.reconfigure import LEAVE_SECONDS, longest_connected
 from kvorum.errors import EtcdError
 from kvorum.raft.codec import encode_conf_change
 from kvorum.raft.types import (
@@ -315,7 +315,7 @@ def test_a_removed_member_stops_after_a_while() -> None:
     machine = Machine()
     assert machine.apply_steps(conf_changes.adding(member(2)), conf_changes.removing(LOCAL)) is None
     assert machine.cluster.is_removed(LOCAL)
-    machine.clock.forward(limits.LEAVE_SECONDS - 0.01)
+    machine.clock.forward(LEAVE_SECONDS - 0.01)
     assert machine.removed == 0
     machine.clock.forward(0.01)
     assert machine.removed == 1
@@ -331,11 +331,11 @@ def test_the_last_voter_cannot_be_removed() -> None:
 def test_a_member_removed_before_its_start_stops() -> None:
     machine = Machine()
     machine.reconfigure.start()
-    machine.clock.forward(limits.LEAVE_SECONDS)
+    machine.clock.forward(LEAVE_SECONDS)
     assert machine.removed == 0
     machine.cluster.remove(LOCAL)
     machine.reconfigure.start()
-    machine.clock.forward(limits.LEAVE_SECONDS)
+    machine.clock.forward(LEAVE_SECONDS)
     assert machine.removed == 1
 
 
@@ -354,7 +354,7 @@ def test_a_snapshot_replaces_the_members() -> None:
     other.apply_steps(conf_changes.removing(LOCAL))
     machine.cluster.recover(other.tables)
     machine.reconfigure.reconnect()
-    machine.clock.forward(limits.LEAVE_SECONDS)
+    machine.clock.forward(LEAVE_SECONDS)
     assert machine.removed == 1, "it was removed while it was away"
 
 

@@ -8,7 +8,6 @@ from typing import Any, Final
 import pytest
 
 from kvorum import ETCD_VERSION
-from kvorum.base import limits
 from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.membership import Cluster
@@ -19,7 +18,13 @@ from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoS
 from kvorum.server import requests
 from kvorum.server.propose import Done
 from kvorum.server.versions import cluster_version as versions
-from kvorum.server.versions.cluster_version import LOCAL_VERSION, MemberVersions, Version, VersionMonitor
+from kvorum.server.versions.cluster_version import (
+    LOCAL_VERSION,
+    VERSION_MONITOR_SECONDS,
+    MemberVersions,
+    Version,
+    VersionMonitor,
+)
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import DEBUG, Logger
 from tests.cluster.kit import LOCAL, HandClock, member, settle
@@ -200,7 +205,7 @@ class Watched:
         await settle()
 
     async def later(self) -> None:
-        self.clock.forward(limits.VERSION_MONITOR_SECONDS)
+        self.clock.forward(VERSION_MONITOR_SECONDS)
         await settle()
 
     async def apply(self) -> str:

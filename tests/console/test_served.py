@@ -17,9 +17,9 @@ from typing import Final
 import psutil
 import pytest
 
-from kvorum.base.limits import HTTP1_BUFFERED_BYTES
 from kvorum.client import Client
 from kvorum.console import limits
+from kvorum.net.http1.server import HTTP1_BUFFERED_BYTES
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority

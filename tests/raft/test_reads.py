@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.base import limits
+from kvorum.raft.core import RAFT_MAX_PENDING_READS
 from kvorum.raft.types import (
     CONF_CHANGE_ADD_LEARNER_NODE,
     MSG_APP,
@@ -144,9 +144,9 @@ def test_reads_are_dropped_when_the_leader_steps_down() -> None:
 def test_pending_reads_are_limited() -> None:
     cluster = led(3)
     cluster.isolate(1)
-    for n in range(limits.RAFT_MAX_PENDING_READS + 5):
+    for n in range(RAFT_MAX_PENDING_READS + 5):
         cluster[1].raft.read_index(b"%d" % n)
-    assert cluster[1].raft.status().pending_reads == limits.RAFT_MAX_PENDING_READS
+    assert cluster[1].raft.status().pending_reads == RAFT_MAX_PENDING_READS
 
 
 def test_read_of_an_etcd_member_is_answered_in_etcds_format() -> None:

@@ -124,7 +124,7 @@ def test_a_large_revision_for_a_watcher_causes_no_scan_of_all_objects() -> None:
 def test_most_collections_scan_few_objects(
     longest_collection: Callable[[], float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MIN_BLOCKS_TO_SCAN_AGAIN", 10_000_000)
+    monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 10_000_000)
     keep_collections_short()
     kept: list[list[list[int]]] = [[[]] for _ in range(1_500_000)]
     assert 0 < longest_collection() < fixed_work()
@@ -134,7 +134,7 @@ def test_most_collections_scan_few_objects(
 @pytest.mark.usefixtures("longest_collection")
 def test_excluded_objects_take_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """The callback after a collection blocks the event loop as well."""
-    monkeypatch.setattr(limits, "MIN_BLOCKS_TO_SCAN_AGAIN", 100_000_000)
+    monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 100_000_000)
     kept: list[list[int]] = [[] for _ in range(1_500_000)]
     keep_collections_short()
     gc.freeze()
@@ -148,8 +148,8 @@ def test_excluded_objects_take_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("longest_collection")
 def test_cycles_that_were_excluded_are_freed_in_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MIN_BLOCKS_TO_SCAN_AGAIN", 200_000)
-    monkeypatch.setattr(limits, "LONG_COLLECTION_SECONDS", 0.0)
+    monkeypatch.setattr("kvorum.runtime.garbage.MIN_BLOCKS_TO_SCAN_AGAIN", 200_000)
+    monkeypatch.setattr("kvorum.runtime.garbage.LONG_COLLECTION_SECONDS", 0.0)
     keep_collections_short()
     before = gc.get_freeze_count()
     for _ in range(40):

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvorum.base.limits import GATEWAY_STEPS_PER_TURN
+from kvorum.api.json.handlers import GATEWAY_STEPS_PER_TURN
 from kvorum.runtime.turn_steps import TurnSteps
 
 

@@ -7,13 +7,12 @@ from typing import Any, Final
 import pytest
 
 from kvorum import errors
-from kvorum.base.limits import LEASE_REVOKE_RETRY_SECONDS
 from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 from kvorum.server import requests
 from kvorum.server.leases.keeper import LeaseClock, Leases, NotPrimaryError
 from kvorum.server.propose import Done
 from kvorum.state.apply.applier import Result
-from kvorum.state.lease.lessor import Lessor
+from kvorum.state.lease.lessor import LEASE_REVOKE_RETRY_SECONDS, Lessor
 from kvorum.storage.mvcc.scan import StoreReplacedError
 from tests.support.tables import MemoryTable
 

@@ -21,7 +21,12 @@ from kvorum.base.steps import Steps
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
-from kvorum.server.reads.long_reads import LongReads
+from kvorum.server.reads.long_reads import (
+    READ_STEPS_PER_TURN,
+    READS_STARTED_PER_TURN,
+    SHORT_READ_STEPS,
+    LongReads,
+)
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.range import STEP_KEYS
 from tests.net.grpc.grpc_kit import RawClient, prefixed
@@ -68,12 +73,12 @@ def test_other_work_gets_loop_turns_between_steps(
     monkeypatch: pytest.MonkeyPatch, seconds: float, distance: int
 ) -> None:
     """The pause ends early on a member whose turns are long."""
-    monkeypatch.setattr(limits, "PAUSE_SECONDS", seconds)
+    monkeypatch.setattr("kvorum.server.step_pauses.PAUSE_SECONDS", seconds)
     turn = 0
     turns_with_steps = set()
 
     def steps() -> Steps[None]:
-        for _ in range(10 * limits.READ_STEPS_PER_TURN):
+        for _ in range(10 * READ_STEPS_PER_TURN):
             turns_with_steps.add(turn)
             yield
 
@@ -147,13 +152,13 @@ def test_a_short_read_does_not_wait_for_the_end_of_long_ones() -> None:
         reads = LongReads(asyncio.get_running_loop())
         others = [asyncio.ensure_future(reads.finish(client, partial(steps, 10_000))) for client in range(50)]
         await asyncio.sleep(0)
-        await reads.finish("client", partial(steps, limits.SHORT_READ_STEPS - 1))
+        await reads.finish("client", partial(steps, SHORT_READ_STEPS - 1))
         reads.stop()
         await asyncio.gather(*others, return_exceptions=True)
 
     asyncio.run(read())
     # Each of the others has at most as many steps before it counts as long, and the long ones have as many.
-    assert steps_run < 51 * (limits.SHORT_READ_STEPS + 1) * 2
+    assert steps_run < 51 * (SHORT_READ_STEPS + 1) * 2
 
 
 def test_a_read_does_not_wait_for_all_reads_of_another_client() -> None:
@@ -166,11 +171,11 @@ def test_a_read_does_not_wait_for_all_reads_of_another_client() -> None:
 
     async def read() -> None:
         reads = LongReads(asyncio.get_running_loop())
-        number = 10 * limits.READS_STARTED_PER_TURN
+        number = 10 * READS_STARTED_PER_TURN
         others = [asyncio.ensure_future(reads.finish("other", count)) for _ in range(number)]
         await asyncio.sleep(0)
         await reads.finish("client", count)
-        assert begun <= 3 * limits.READS_STARTED_PER_TURN
+        assert begun <= 3 * READS_STARTED_PER_TURN
         await asyncio.gather(*others)
 
     asyncio.run(read())

@@ -13,6 +13,7 @@ import grpc
 import pytest
 
 from kvorum import ETCD_VERSION, errors
+from kvorum.api.http.peers import LEASE_BODY_BYTES
 from kvorum.base import limits
 from kvorum.cluster.remote_lease_renewal import BATCH_PATH
 from kvorum.net.http2 import frames
@@ -198,7 +199,7 @@ def test_a_long_version_is_refused_quickly(inside: Inside) -> None:
 
 def test_a_member_cannot_renew_very_many_leases_at_once(inside: Inside) -> None:
     peer = inside.call(lambda: inside.node.cluster.listed()[0].peer_urls[0])
-    renewals = b"\x0a\x00" * (limits.LEASE_BODY_BYTES // 2)
+    renewals = b"\x0a\x00" * (LEASE_BODY_BYTES // 2)
     with watched_turns(inside) as turns, pytest.raises(HTTPError, match="413") as refusal:
         urlopen(f"{peer}{BATCH_PATH}", renewals, timeout=30)
     refusal.value.close()

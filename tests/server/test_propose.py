@@ -8,7 +8,7 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.server import requests
-from kvorum.server.propose import Proposals
+from kvorum.server.propose import MAX_PROPOSALS_PER_ROUND, Proposals
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 from tests.support.logs import Lines
@@ -99,14 +99,14 @@ def test_a_large_queue_reaches_raft_in_several_batches() -> None:
     c = Conversation(max_request_bytes=2_000_000)
     for _ in range(80):
         c.propose("large", 1_000_000)
-    for _ in range(limits.MAX_PROPOSALS_PER_ROUND + 1):
+    for _ in range(MAX_PROPOSALS_PER_ROUND + 1):
         c.propose("small")
     unapplied: list[bytes] = []
     proposed = []
     while c.proposals.has_queued:
         batch = c.proposals.take()
         assert sum(map(len, batch)) < 5_300_000
-        assert len(batch) <= limits.MAX_PROPOSALS_PER_ROUND
+        assert len(batch) <= MAX_PROPOSALS_PER_ROUND
         if not batch:  # Raft must apply some of them first
             assert 30_000_000 < sum(map(len, unapplied)) < 40_000_000
             data = unapplied.pop(0)
@@ -114,7 +114,7 @@ def test_a_large_queue_reaches_raft_in_several_batches() -> None:
         unapplied += batch
         proposed += batch
     assert [len(data) > 1000 for data in proposed] == 80 * [True] + (len(proposed) - 80) * [False]
-    assert len(proposed) == 80 + limits.MAX_PROPOSALS_PER_ROUND + 1
+    assert len(proposed) == 80 + MAX_PROPOSALS_PER_ROUND + 1
 
 
 def test_a_large_queue_does_not_wait_for_entries_that_an_old_leader_has_lost() -> None:

@@ -3,13 +3,18 @@
 import pytest
 from google.protobuf.message import Message
 
-from kvorum.base import limits
 from kvorum.proto import raft_internal_pb2 as raft_pb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.etcdserver_pb2 import Request
 from kvorum.proto.wire import varint
 from kvorum.server import requests
-from kvorum.server.observe.request_text import text_of, text_of_entry, type_of
+from kvorum.server.observe.request_text import (
+    LOGGED_ELEMENTS,
+    LOGGED_KEY_BYTES,
+    text_of,
+    text_of_entry,
+    type_of,
+)
 from kvorum.state.auth.identity import Identity
 
 PUT = pb.RequestOp(request_put=pb.PutRequest(key=b"n", value=b"secret2"))
@@ -69,8 +74,8 @@ def test_entries_show_no_secrets(number: int, request_: Message, text: str) -> N
 
 
 def test_long_requests_are_cut() -> None:
-    assert len(text_of(pb.RangeRequest(key=b"k" * 1_000_000))) < 2 * limits.LOGGED_KEY_BYTES
-    assert text_of(pb.TxnRequest(success=[PUT] * 1000)).count("request_put") == limits.LOGGED_ELEMENTS
+    assert len(text_of(pb.RangeRequest(key=b"k" * 1_000_000))) < 2 * LOGGED_KEY_BYTES
+    assert text_of(pb.TxnRequest(success=[PUT] * 1000)).count("request_put") == LOGGED_ELEMENTS
 
 
 def test_any_entry_has_a_text() -> None:

@@ -14,7 +14,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.base.duration import Duration
-from kvorum.base.limits import LOG_CALLERS_REMEMBERED
 from kvorum.errors import ERR_NO_SPACE
 from kvorum.telemetry.logging import (
     CONSOLE,
@@ -23,6 +22,7 @@ from kvorum.telemetry.logging import (
     FATAL,
     INFO,
     LEVEL_NAMES,
+    LOG_CALLERS_REMEMBERED,
     LONGEST_TEXT,
     WARN,
     Logger,

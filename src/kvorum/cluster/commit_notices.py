@@ -12,9 +12,14 @@ messages between members were notices and their responses.
 from collections.abc import Sequence
 from typing import Final, Protocol, final
 
-from kvorum.base import limits
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_READ_INDEX, Message
 from kvorum.runtime.timers import Timers
+
+COMMIT_NOTICE_SECONDS: Final = 0.002
+"""How long a commit notice to a follower without waiting clients may be delayed. The next append of a client
+that puts one value after another arrives within that time; a heartbeat takes far longer."""
+COMMIT_NOTICE_AWAITED_SECONDS: Final = 0.5
+"""How long after a forwarded proposal or read a follower gets commit notices without delay."""
 
 
 class MessageTransport(Protocol):
@@ -59,13 +64,13 @@ class CommitNotices:
             self._transport.send(now)
         if held and not self._timer_runs:
             self._timer_runs = True
-            self._timers.call_later(limits.COMMIT_NOTICE_SECONDS, self._flush)
+            self._timers.call_later(COMMIT_NOTICE_SECONDS, self._flush)
 
     def _is_awaited(self, member_id: int) -> bool:
         asked_at = self._asked_at.get(member_id)
         if asked_at is None:
             return False
-        if self._timers.time() - asked_at < limits.COMMIT_NOTICE_AWAITED_SECONDS:
+        if self._timers.time() - asked_at < COMMIT_NOTICE_AWAITED_SECONDS:
             return True
         del self._asked_at[member_id]
         return False

@@ -54,6 +54,12 @@ from kvorum.runtime.callbacks import call_back, settle
 from kvorum.runtime.timers import Timers
 from kvorum.telemetry.logging import Logger, hex_id
 
+LEARNER_READY_SHARE: Final = 0.9
+"""Share of the leader's log that a learner must have before it can be promoted (etcd: ``readyPercent``)."""
+LEAVE_SECONDS: Final = 1.0
+"""How long a removed member keeps running, so that the others learn of its removal (etcd:
+``stopWithDelay``)."""
+
 Done = Callable[[EtcdError | None], None]
 Confirm = Callable[[], Awaitable[None]]
 """Raises if the newest users do not allow a change. It needs a quorum, so the strict check comes before."""
@@ -279,7 +285,7 @@ class Reconfigure:
             raise errors.ERR_NOT_LEADER
         progress = self._raft.status().progress
         learner, own = progress.get(member_id), progress.get(self._cluster.local_id)
-        if learner is not None and own is not None and learner.match < own.match * limits.LEARNER_READY_SHARE:
+        if learner is not None and own is not None and learner.match < own.match * LEARNER_READY_SHARE:
             raise errors.ERR_LEARNER_NOT_READY
         self._strict.before_promote(member_id)
 
@@ -506,7 +512,7 @@ class Reconfigure:
     def start(self) -> None:
         """Start. If the member's data show that it was removed, it shuts down after a while."""
         if self._cluster.is_removed(self._cluster.local_id):
-            self._timers.call_later(limits.LEAVE_SECONDS, self._host.stop_after_removal)
+            self._timers.call_later(LEAVE_SECONDS, self._host.stop_after_removal)
 
     def _leave(self) -> None:
         """Shut down after a while, because this member was removed.
@@ -514,8 +520,8 @@ class Reconfigure:
         If it is the leader, it first needs two heartbeats to tell the others that the change is committed.
         Then it transfers leadership, so that the cluster need not wait for an election timeout.
         """
-        self._timers.call_later(limits.LEAVE_SECONDS / 2, self._transfer_leadership)
-        self._timers.call_later(limits.LEAVE_SECONDS, self._host.stop_after_removal)
+        self._timers.call_later(LEAVE_SECONDS / 2, self._transfer_leadership)
+        self._timers.call_later(LEAVE_SECONDS, self._host.stop_after_removal)
 
     def _transfer_leadership(self) -> None:
         transferee = longest_connected(self._cluster.voters(), self._transport)

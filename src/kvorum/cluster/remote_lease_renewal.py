@@ -27,6 +27,10 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.runtime.callbacks import settle
 
+LEASE_ATTEMPT_SECONDS: Final = 2.0
+"""How long a follower waits for one response of the leader about leases before it retries, perhaps with a new
+leader (etcd: the whole request timeout; its leader answers after one second, ``leasehttp.applyTimeout``)."""
+
 LEASES_PATH: Final = "/leases"
 INTERNAL_PATH: Final = "/leases/internal"
 BATCH_PATH: Final = "/leases/kvorum"
@@ -79,8 +83,8 @@ class LeaderLeases:
         """Send a request about one lease. Returns None if the answer takes too long."""
         body = request.SerializeToString()
         try:
-            async with asyncio.timeout(limits.LEASE_ATTEMPT_SECONDS):
-                return await self._to_leader.post(path, body, limits.LEASE_ATTEMPT_SECONDS)
+            async with asyncio.timeout(LEASE_ATTEMPT_SECONDS):
+                return await self._to_leader.post(path, body, LEASE_ATTEMPT_SECONDS)
         except TimeoutError:
             return None
 
@@ -149,7 +153,7 @@ class LeaderLeases:
         self._not_sent = 0
         request = LeaseCheckpointRequest(checkpoints=[LeaseCheckpoint(ID=one) for one in lease_ids])
         answer = await self._to_leader.post(
-            BATCH_PATH, request.SerializeToString(), limits.LEASE_ATTEMPT_SECONDS, optional=True
+            BATCH_PATH, request.SerializeToString(), LEASE_ATTEMPT_SECONDS, optional=True
         )
         if answer is None:
             return [None] * len(lease_ids)

@@ -9,13 +9,18 @@ not resolved. etcd resolves these, too, and doesn't start without an answer. Sou
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 
-from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.base.urls import Url, is_ip_address, join_host_port
 from kvorum.config.settings import Config, ConfigError
 from kvorum.net import host_names
 from kvorum.telemetry.logging import Logger
+
+RESOLVE_ADVERTISED_SECONDS: Final = 30.0
+"""How long a member waits for the names in its own peer URLs (etcd: ``advertiseMatchesCluster``)."""
+RESOLVE_RETRY_SECONDS: Final = 1.0
+"""Pause between two attempts (etcd ``pkg/netutil``: ``retryInterval``)."""
 
 
 class _DifferentError(Exception):
@@ -49,7 +54,7 @@ async def _compare(advertised: Sequence[Url], configured: Sequence[Url], log: Lo
     ours, theirs = (sorted(urls, key=str) for urls in (advertised, configured))
     if len(ours) != len(theirs):
         raise _DifferentError(f"len({_listed(ours)}) != len({_listed(theirs)})")
-    end = asyncio.get_running_loop().time() + limits.RESOLVE_ADVERTISED_SECONDS
+    end = asyncio.get_running_loop().time() + RESOLVE_ADVERTISED_SECONDS
     found = [[await _resolved(url, end, log) for url in urls] for urls in (ours, theirs)]
     for at, (one, other) in enumerate(zip(sorted(found[0]), sorted(found[1]), strict=True)):
         if one != other:
@@ -77,11 +82,11 @@ async def _resolved(url: Url, end: float, log: Logger) -> str:
                 {"url": str(url), "host": url.address, "retry-interval": "1s"},
                 error=error,
             )
-            if loop.time() + limits.RESOLVE_RETRY_SECONDS > end:
+            if loop.time() + RESOLVE_RETRY_SECONDS > end:
                 raise _DifferentError(
                     f"failed to resolve {quote(str(url))} (lookup {url.host}: no such host)"
                 ) from None
-            await asyncio.sleep(limits.RESOLVE_RETRY_SECONDS)
+            await asyncio.sleep(RESOLVE_RETRY_SECONDS)
         else:
             log.info(
                 "resolved URL Host", {"url": str(url), "host": url.address, "resolved-addr": found.address}

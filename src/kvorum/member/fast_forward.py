@@ -8,10 +8,15 @@ Two ticks remain, so that an existing leader can send a heartbeat. Source: etcd
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.config.settings import Config
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger
+
+TICK_ADVANCE_WAIT_SECONDS: Final = 5.0
+"""How long a starting member waits for connections to peers, in order to skip part of the first election
+timeout (etcd ``rafthttp.ConnReadTimeout``)."""
+TICK_ADVANCE_POLL_SECONDS: Final = 0.05
+"""How often it checks for them (etcd ``adjustTicks``)."""
 
 _REMAINING_TICKS: Final = 2
 
@@ -36,7 +41,7 @@ class FastForward:
             self._log.info("skipping initial election tick advance", {"election-ticks": ticks})
             return
         self._log.info("starting initial election tick advance", {"election-ticks": ticks})
-        self._deadline = self._node.timers.time() + limits.TICK_ADVANCE_WAIT_SECONDS
+        self._deadline = self._node.timers.time() + TICK_ADVANCE_WAIT_SECONDS
         self._check_connections()
 
     def _check_connections(self) -> None:
@@ -44,7 +49,7 @@ class FastForward:
         active = self._active_peers()
         if active <= 1 and node.timers.time() < self._deadline:
             node.timers.call_later(
-                limits.TICK_ADVANCE_POLL_SECONDS, lambda: node.run_or_stop_member(self._check_connections)
+                TICK_ADVANCE_POLL_SECONDS, lambda: node.run_or_stop_member(self._check_connections)
             )
         elif active > 1 and not node.leader:
             ticks = config.election_ticks - _REMAINING_TICKS

@@ -24,6 +24,10 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.server.versions import cluster_version as versions
 from kvorum.telemetry.logging import Logger, hex_id
 
+PEER_BOOTSTRAPPED_SECONDS: Final = 1.0
+"""How long a member of a new cluster waits for the others to say whether it was bootstrapped before (etcd
+``bootstrapTimeout``)."""
+
 CLUSTER_ID_HEADER: Final = "X-Etcd-Cluster-ID"
 MEMBERS_PATH: Final = "/members"
 
@@ -215,9 +219,7 @@ async def find_cluster(
             others = tuple(member for member in remote.members if member.id != local.id)
             return config, JoinedCluster(remote.id, local, others)
         local = next(member for member in members if member.name == config.name)
-        if len(members) > 1 and await is_bootstrapped(
-            members, local, client, limits.PEER_BOOTSTRAPPED_SECONDS
-        ):
+        if len(members) > 1 and await is_bootstrapped(members, local, client, PEER_BOOTSTRAPPED_SECONDS):
             raise BootstrapError(f"member {local.id:x} has already been bootstrapped")
         return await resolve_cluster.wait_for_members(config, local.id, log), None
     except JoinError as error:

@@ -19,6 +19,9 @@ from kvorum.net.listener import Listener
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.telemetry.logging import Logger
 
+METRICS_BUFFERED_BYTES: Final = 16 * 1024 * 1024
+"""The buffers of all connections to the metrics port, where no request has a body."""
+
 
 def browser_guard(config: Config) -> BrowserGuard:
     """Return the guard against requests of foreign web pages. The flags' default values allow nothing."""
@@ -39,7 +42,7 @@ class Ports:
         self._log: Final = log
         browsers = browser_guard(config)
         gate = AccessController(config.cors, config.host_whitelist, browsers)
-        self.metrics_http: Final = HttpServer(log, gate=gate, buffered_bytes=limits.METRICS_BUFFERED_BYTES)
+        self.metrics_http: Final = HttpServer(log, gate=gate, buffered_bytes=METRICS_BUFFERED_BYTES)
         """No client services on the metrics port: scrapers must not be able to read keys."""
         self.peer_http: Final = HttpServer(log, gate=refuse_browsers)
         """For other members."""

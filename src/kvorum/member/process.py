@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from kvorum.base import limits
 from kvorum.cluster.discovery.errors import DiscoveryError, FullClusterError, log_startup_failure
 from kvorum.config.settings import Config, ConfigError
 from kvorum.member.bootstrap import BootstrapError
@@ -33,6 +32,10 @@ from kvorum.storage.snapshot.pending_install import InterruptedInstallError
 from kvorum.storage.wal.errors import WalError
 from kvorum.telemetry.log_outputs import STREAMS
 from kvorum.telemetry.logging import CONSOLE, Logger
+
+SWITCH_INTERVAL_SECONDS: Final = 0.0005
+"""How long a busy loop may keep the interpreter from the WAL's thread, which is about to acknowledge a
+batch."""
 
 _UNDERSTOOD: Final = (
     BackendError, BootstrapError, ConfigError, ImportError, InterruptedInstallError, JoinCheckError,
@@ -61,7 +64,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
 
         gofail.serve(failpoints_at)
     faulthandler.enable()  # print a traceback if an unreadable page of the database kills the process
-    sys.setswitchinterval(limits.SWITCH_INTERVAL_SECONDS)
+    sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     keep_collections_short()
     with asyncio.Runner(loop_factory=factory) as runner:
         code, received = runner.run(_run(config, log, ready))

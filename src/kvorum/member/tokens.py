@@ -15,7 +15,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.base import limits
 from kvorum.net.tls.pem import blocks_of, text_of
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.state.auth.tokens import SIMPLE, NoTokens, TokenOptionsError, TokenProvider, parse_token_options
@@ -23,6 +22,9 @@ from kvorum.telemetry.logging import Logger
 
 if TYPE_CHECKING:
     from kvorum.state.auth.jwt_tokens import JwtKeys, JwtTokens
+
+JWT_KEY_CHECK_SECONDS: Final = 1.0
+"""How often the JWT key files are checked for changes (etcd: only at startup)."""
 
 _NAMES: Final = ("pub-key", "priv-key")
 
@@ -104,7 +106,7 @@ class Tokens:
         # Reading a key of 4096 bits takes half a second, and a file may be on a slow disk.
         thread = ThreadPoolExecutor(1, "kvorum-jwt")
         while True:
-            await asyncio.sleep(limits.JWT_KEY_CHECK_SECONDS)
+            await asyncio.sleep(JWT_KEY_CHECK_SECONDS)
             try:
                 keys = await asyncio.get_running_loop().run_in_executor(thread, self._changed_keys)
             except (OSError, TokenOptionsError, RuntimeError) as error:  # RuntimeError: no thread can start

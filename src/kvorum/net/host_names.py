@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Protocol, TypeVar, cast
 
-from kvorum.base import limits
+MAX_LOOKUPS: Final = 500
+"""Host names looked up at the same time, each in a thread (Go: the same)."""
 
 T = TypeVar("T")
 
@@ -150,7 +151,7 @@ async def look_up(function: Callable[..., T], *arguments: object) -> T:
     key = (loop, function, arguments)
     lookup = _running.get(key)
     if lookup is None:
-        if len(_running) >= limits.MAX_LOOKUPS:
+        if len(_running) >= MAX_LOOKUPS:
             raise OSError("too many lookups of host names")
         lookup = _running[key] = loop.create_future()
         try:

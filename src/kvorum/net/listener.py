@@ -30,6 +30,11 @@ from kvorum.net.sockets import ANY_IPV4, ListenError, ListeningSocket
 from kvorum.net.tls.handshake_queue import HandshakeQueue, PendingHandshake, ServerTls
 from kvorum.telemetry.logging import Logger
 
+ACCEPTS_PER_TURN: Final = 64
+"""Connections accepted in one turn of the loop, so that a burst of new ones does not delay existing ones."""
+HALF_OPEN_CONNECTIONS: Final = 4096
+"""Connections whose protocol, HTTP/2 or HTTP/1.1, is not known yet. Beyond it the oldest one is closed."""
+
 PREFACE: Final = b"PRI * HTTP/2.0\r\n"
 """The first line of HTTP/2's connection preface. No HTTP/1.1 request begins with it."""
 
@@ -90,7 +95,7 @@ class Listener:
         max_connections: int | None = None,
         bound: ConnectionLimit | None = None,
         for_peers: bool = False,
-        silent_connections: int = limits.HALF_OPEN_CONNECTIONS,
+        silent_connections: int = HALF_OPEN_CONNECTIONS,
         first_bytes_seconds: float = limits.FIRST_BYTES_SECONDS,
         handshakes: int = limits.MAX_TLS_HANDSHAKES,
         handshake_seconds: float = limits.TLS_HANDSHAKE_SECONDS,
@@ -249,7 +254,7 @@ class Listener:
 
     def _accept(self, one: "ListeningSocket") -> None:
         """Accept the connections that wait on one socket, within the bounds."""
-        for _ in range(limits.ACCEPTS_PER_TURN):
+        for _ in range(ACCEPTS_PER_TURN):
             if not self._bound.has_room(for_peers=self._for_peers):
                 self._pause_accepting()
                 return

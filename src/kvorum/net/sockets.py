@@ -11,8 +11,15 @@ import socket
 from collections.abc import Iterable
 from typing import Final, Protocol, final
 
-from kvorum.base import limits
 from kvorum.base.urls import Url, join_host_port
+
+LISTEN_BACKLOG: Final = 4096
+"""Connections that the kernel queues for a listener. The kernel reduces this to ``net.core.somaxconn``, which
+is what Go asks for."""
+TCP_KEEPALIVE_SECONDS: Final = 30
+"""Time without data after which TCP checks if the other side still has the connection (as etcd). A machine
+that lost power closes nothing. Without this check, a snapshot upload would wait minutes for its response, and
+a listener would keep the connections of such clients for hours or forever."""
 
 ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 - only used if a URL asks for it
 _TCP_KEEPIDLE: Final[int] = getattr(socket, "TCP_KEEPIDLE", 0x10)
@@ -89,8 +96,8 @@ def keep_alive(connection: socket.socket | None) -> None:
     """
     if connection is not None:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        connection.setsockopt(socket.IPPROTO_TCP, _TCP_KEEPIDLE, limits.TCP_KEEPALIVE_SECONDS)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, limits.TCP_KEEPALIVE_SECONDS)
+        connection.setsockopt(socket.IPPROTO_TCP, _TCP_KEEPIDLE, TCP_KEEPALIVE_SECONDS)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, TCP_KEEPALIVE_SECONDS)
 
 
 def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: bool = False) -> socket.socket:
@@ -123,7 +130,7 @@ def listen_tcp(host: str, port: str, *, reuse_port: bool = False, only_ipv4: boo
             listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0 if address[0] == "::" else 1)
         keep_alive(listening)
         listening.bind(address)
-        listening.listen(limits.LISTEN_BACKLOG)
+        listening.listen(LISTEN_BACKLOG)
     except OSError as error:
         listening.close()
         raise _listen_error("tcp", label, error) from None
@@ -140,7 +147,7 @@ def _listen_unix(path: str) -> socket.socket:
         except FileNotFoundError:
             pass
         listening.bind(path)
-        listening.listen(limits.LISTEN_BACKLOG)
+        listening.listen(LISTEN_BACKLOG)
     except OSError as error:
         listening.close()
         raise _listen_error("unix", path, error) from None

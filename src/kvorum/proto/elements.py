@@ -9,8 +9,10 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from kvorum.base.limits import UNCOUNTED_REQUEST_BYTES
 from kvorum.proto.wire import read_varint
+
+UNCOUNTED_REQUEST_BYTES: Final = 64 * 1024
+"""The fields of a request up to this size are not counted, because no such request takes long to parse."""
 
 _FIXED_BYTES: Final = {1: 8, 5: 4}
 _WHOLE: Final = (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES)

@@ -2,9 +2,16 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import final
+from typing import Final, final
 
 from kvorum.base import limits
+
+RAFT_MAX_COMMITTED_SIZE_PER_READY: Final = 1024 * 1024
+"""Committed entries applied at once, so that the loop can do other work in between (etcd:
+``maxSizePerMsg``)."""
+RAFT_MAX_INFLIGHT_MESSAGES: Final = 512
+"""MsgApps sent to a follower and not yet acknowledged (etcd ``etcdserver/raft.go``: ``maxInflightMsgs`` =
+4096 / 8)."""
 
 
 def _no_trace(_text: str) -> None:
@@ -29,9 +36,9 @@ class RaftConfig:
     pre_vote: bool = True
     check_quorum: bool = True
     max_size_per_message: int = limits.RAFT_MAX_SIZE_PER_MESSAGE
-    max_committed_size_per_ready: int = limits.RAFT_MAX_COMMITTED_SIZE_PER_READY
+    max_committed_size_per_ready: int = RAFT_MAX_COMMITTED_SIZE_PER_READY
     max_uncommitted_size: int = limits.RAFT_MAX_UNCOMMITTED_SIZE
-    max_inflight_messages: int = limits.RAFT_MAX_INFLIGHT_MESSAGES
+    max_inflight_messages: int = RAFT_MAX_INFLIGHT_MESSAGES
     max_inflight_bytes: int = limits.RAFT_MAX_INFLIGHT_BYTES
     trace: Callable[[str], None] = _no_trace
     error: Callable[[str], None] = _no_trace

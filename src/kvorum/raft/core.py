@@ -25,7 +25,6 @@ Sources: Raft (extended version) §5-§8, Ongaro's thesis §3, §4, §6.4, §9.6
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.raft import confchange, quorum
 from kvorum.raft.codec import decode_conf_change_v2, entries_size
 from kvorum.raft.confchange import ConfChangeError, Configuration
@@ -60,6 +59,9 @@ from kvorum.raft.types import (
     HardState,
     Message,
 )
+
+RAFT_MAX_PENDING_READS: Final = 10_000
+"""ReadIndex requests that wait at a leader. Further ones are dropped and retried (etcd: no bound)."""
 
 FOLLOWER: Final = 0
 CANDIDATE: Final = 1
@@ -823,10 +825,7 @@ class Raft:
     # --- reads --------------------------------------------------------------------------------------------
 
     def _read_index(self, m: Message) -> None:
-        if (
-            len(m.entries) != 1
-            or len(self.reads) + len(self._awaiting_commit) >= limits.RAFT_MAX_PENDING_READS
-        ):
+        if len(m.entries) != 1 or len(self.reads) + len(self._awaiting_commit) >= RAFT_MAX_PENDING_READS:
             return
         if self.log.term(self.log.committed) != self.term:
             # Only a commit in this term shows which earlier entries are committed (thesis §6.4, step 1).

@@ -7,7 +7,7 @@ next start. So invalid messages are ignored, as if they were lost.
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kvorum.base.limits import MAX_PLAUSIBLE_INDEX, MAX_PLAUSIBLE_TERM, RAFT_MAX_TERM_STEP
+from kvorum.base.limits import MAX_PLAUSIBLE_TERM
 from kvorum.raft.codec import CodecError, conf_change_of
 from kvorum.raft.log import RaftLog
 from kvorum.raft.types import (
@@ -30,6 +30,14 @@ from kvorum.raft.types import (
     Entry,
     Message,
 )
+
+MAX_PLAUSIBLE_INDEX: Final = 1 << 62
+"""Largest log index accepted from a snapshot. No real log is as long, and a larger index would leave no
+numbers for later entries."""
+RAFT_MAX_TERM_STEP: Final = 1 << 28
+"""A member ignores messages whose term is this much higher than its own, unless it is new and has no term. At
+one election a second, terms take eight years to get there. Terms end at MAX_PLAUSIBLE_TERM: without this
+bound, one corrupt message could use up all terms and prevent every later election."""
 
 _LOCAL: Final = frozenset((MSG_HUP, MSG_BEAT, MSG_UNREACHABLE, MSG_SNAP_STATUS, MSG_CHECK_QUORUM))
 """Message types that a member only sends to itself."""

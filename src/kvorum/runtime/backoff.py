@@ -4,8 +4,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias, final
 
-from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
+
+DISCOVERY_MAX_DOUBLINGS: Final = 8
+"""Pauses before a retry double this many times, to 256 s (etcd: ``maxExpoentialRetries``)."""
 
 Sleep: TypeAlias = Callable[[float], Awaitable[None]]
 
@@ -25,6 +27,6 @@ class Backoff:
     async def wait(self, report: Callable[[str], None]) -> None:
         """Report the length of the next pause, then wait for that time."""
         self._retries += 1
-        seconds = 1 << min(self._retries, limits.DISCOVERY_MAX_DOUBLINGS)
+        seconds = 1 << min(self._retries, DISCOVERY_MAX_DOUBLINGS)
         report(str(Duration(seconds * SECOND)))
         await self._sleep(seconds)

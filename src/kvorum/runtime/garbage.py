@@ -14,8 +14,15 @@ import sys
 import time
 from typing import Any, Final
 
-from kvorum.base import limits
 from kvorum.base.freezer import freezers
+
+COLLECTION_THRESHOLDS: Final = (700, 10, 3)
+"""Python's defaults, except that a full collection comes after 3 smaller ones, not 10. Then it has 30,000 new
+objects to scan, which takes some 20 ms."""
+LONG_COLLECTION_SECONDS: Final = 0.010
+"""After a full collection that took longer, the objects that are left are not scanned again."""
+MIN_BLOCKS_TO_SCAN_AGAIN: Final = 1_000_000
+"""Number of memory blocks in use at which excluded objects are scanned again. They use some 100 MB."""
 
 _GROWTH: Final = 2
 """Growth of the memory blocks at which excluded objects are scanned again."""
@@ -31,7 +38,7 @@ _left = 0
 
 def keep_collections_short() -> None:
     """Limit the duration of all later collections of this process."""
-    gc.set_threshold(*limits.COLLECTION_THRESHOLDS)
+    gc.set_threshold(*COLLECTION_THRESHOLDS)
     if _watch not in gc.callbacks:
         gc.callbacks.append(_watch)
 
@@ -44,12 +51,12 @@ def _watch(phase: str, info: dict[str, Any]) -> None:
     if phase == "start":
         _began = time.thread_time()
         return
-    if time.thread_time() - _began > limits.LONG_COLLECTION_SECONDS:
+    if time.thread_time() - _began > LONG_COLLECTION_SECONDS:
         gc.freeze()
     blocks = sys.getallocatedblocks()
     growth = _GROWTH_DURING_LARGE_WORK if freezers else _GROWTH
     if _scans_all:
         _scans_all, _left = False, blocks
-    elif blocks > growth * max(_left, limits.MIN_BLOCKS_TO_SCAN_AGAIN // 2):
+    elif blocks > growth * max(_left, MIN_BLOCKS_TO_SCAN_AGAIN // 2):
         gc.unfreeze()
         _scans_all = True

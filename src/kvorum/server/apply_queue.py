@@ -29,6 +29,16 @@ from kvorum.storage.mvcc.scan import STEP_KEYS
 if TYPE_CHECKING:
     from kvorum.server.node import Node
 
+JOB_GAP_SECONDS: Final = 0.025
+"""The shortest gap that long log entries in a row leave for backups, hashes and compactions that wait. It is
+longer than two of their checks (``HASH_POLL_SECONDS``)."""
+JOB_GAP_SHARE: Final = 0.25
+"""Such a gap is this share of the time of the entry before it. So these jobs get a fifth of the time."""
+LONGEST_JOB_GAP_SECONDS: Final = 1.0
+"""The longest such gap. Other writes wait during it."""
+WRITE_SECONDS_PER_TURN: Final = 0.004
+"""Time after which a turn of the loop runs no further such step. A step takes 1 to 5 ms."""
+
 _WAKE_CHECK_SECONDS: Final = 0.1
 """How often the delay of a failpoint checks whether it was ended."""
 
@@ -216,9 +226,9 @@ class ApplyQueue:
         """After a long entry, delay the next entries if a job has had no time since the last long one."""
         store, now = self._node.store, self._node.timers.time()
         if store.is_awaited:
-            share = min((now - self._long_since) * limits.JOB_GAP_SHARE, limits.LONGEST_JOB_GAP_SECONDS)
-            if self._long_since - self._long_ended < max(share, limits.JOB_GAP_SECONDS) / 2:
-                self._gap_until = now + max(share, limits.JOB_GAP_SECONDS)
+            share = min((now - self._long_since) * JOB_GAP_SHARE, LONGEST_JOB_GAP_SECONDS)
+            if self._long_since - self._long_ended < max(share, JOB_GAP_SECONDS) / 2:
+                self._gap_until = now + max(share, JOB_GAP_SECONDS)
         store.is_awaited, self._long_ended = False, now
 
     def _is_superseded(self) -> bool:
@@ -238,7 +248,7 @@ class ApplyQueue:
             return
         (entry, request, last_term), node = self._long, self._node
         time = node.timers.time
-        end = time() + limits.WRITE_SECONDS_PER_TURN
+        end = time() + WRITE_SECONDS_PER_TURN
         node.store.paused = False
         freezer = self._freezer = self._freezer or Freezer()
         for _ in range(limits.WRITE_STEPS_PER_TURN):

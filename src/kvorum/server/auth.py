@@ -21,6 +21,12 @@ from kvorum.state.auth.tokens import PREFIX_LENGTH, PREFIX_LETTERS, SimpleTokens
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
 
+TOKEN_WAIT_SECONDS: Final = 5.0
+"""How long a call waits for this member to apply the log entry that created its token (etcd: the call's
+deadline)."""
+MAX_CALLS_WAITING_FOR_TOKEN: Final = 1000
+"""Calls that may wait in this way. A client can write any index into a token (etcd: no bound)."""
+
 _POLL_SECONDS: Final = 0.005
 
 
@@ -102,7 +108,7 @@ class Auth:
         """
         self._waiting_bytes += request_bytes
         while self._waiting and (
-            len(self._waiting) >= limits.MAX_CALLS_WAITING_FOR_TOKEN
+            len(self._waiting) >= MAX_CALLS_WAITING_FOR_TOKEN
             or self._waiting_bytes > limits.MAX_UNFINISHED_BYTES
         ):
             _, _, size, oldest = self._waiting.pop(0)
@@ -110,7 +116,7 @@ class Auth:
             call_back(self._log, oldest)
         if not self._waiting:
             self._timers.call_later(_POLL_SECONDS, self._run_due)
-        self._waiting.append((index, self._timers.time() + limits.TOKEN_WAIT_SECONDS, request_bytes, work))
+        self._waiting.append((index, self._timers.time() + TOKEN_WAIT_SECONDS, request_bytes, work))
 
     def _run_due(self) -> None:
         now, applied = self._timers.time(), self._member.applied_index

@@ -3,11 +3,14 @@
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.state.auth.tokens import TokenProvider
 from kvorum.state.lease.types import minimum_ttl
+
+LEASE_CHECKPOINT_INTERVAL_SECONDS: Final = 300.0
+"""How often a lease's remaining TTL is written to the log (etcd: ``defaultLeaseCheckpointInterval``)."""
 
 
 @final
@@ -39,7 +42,7 @@ class NodeOptions:
     @property
     def lease_checkpoint_seconds(self) -> float | None:
         """The time between two checkpoints of a lease; None for no checkpoints."""
-        return limits.LEASE_CHECKPOINT_INTERVAL_SECONDS if self.lease_checkpoints else None
+        return LEASE_CHECKPOINT_INTERVAL_SECONDS if self.lease_checkpoints else None
 
     @property
     def minimum_lease_ttl_seconds(self) -> int:

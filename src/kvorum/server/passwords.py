@@ -27,6 +27,11 @@ from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.state.auth.fair_queue import FairQueue
 from kvorum.telemetry.logging import Logger
 
+PASSWORD_THREADS: Final = 1
+"""Threads that verify passwords, at low priority (etcd: one for each call)."""
+PASSWORDS_REMEMBERED: Final = 1000
+"""Verified pairs of password and hash, cached as keyed hashes so that a repeated login needs no bcrypt."""
+
 DEFAULT_COST: Final = 10
 """Go's ``bcrypt.DefaultCost``."""
 MIN_COST: Final = 4
@@ -104,14 +109,14 @@ class _Waiting:
 class PasswordHasher:
     """Hashes and checks passwords in threads.
 
-    Invariants: at most ``limits.PASSWORD_THREADS`` passwords are processed at once. At most
-    ``limits.PASSWORDS_REMEMBERED`` successful pairs are cached.
+    Invariants: at most ``PASSWORD_THREADS`` passwords are processed at once. At most
+    ``PASSWORDS_REMEMBERED`` successful pairs are cached.
     """
 
     def __init__(self, cost: int = DEFAULT_COST) -> None:
         self._cost: Final = cost
         self._threads: Final = ThreadPoolExecutor(
-            limits.PASSWORD_THREADS, "kvorum-bcrypt", initializer=_lower_priority
+            PASSWORD_THREADS, "kvorum-bcrypt", initializer=_lower_priority
         )
         self._queue: Final[FairQueue[_Waiting]] = FairQueue(
             limits.MAX_PASSWORDS_WAITING, limits.MAX_PASSWORDS_WAITING_PER_CONNECTION
@@ -141,7 +146,7 @@ class PasswordHasher:
             return True
         if not await self._take_turn(lambda: matches_now(raw, hashed), user, connection):
             return False
-        if len(self._matched) >= limits.PASSWORDS_REMEMBERED:
+        if len(self._matched) >= PASSWORDS_REMEMBERED:
             del self._matched[next(iter(self._matched))]
         self._matched[pair] = None
         return True
@@ -163,7 +168,7 @@ class PasswordHasher:
 
     def _start_next(self) -> None:
         """Start the next checks in free threads, skipping cancelled calls."""
-        while self._busy < limits.PASSWORD_THREADS and not self._closed:
+        while self._busy < PASSWORD_THREADS and not self._closed:
             waiting = self._queue.take()
             if waiting is None:
                 return

@@ -26,6 +26,9 @@ from kvorum.server.observe.durations import Arrivals, RequestTimes
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 
+MAX_PROPOSALS_PER_ROUND: Final = 10_000
+"""Proposals passed to Raft at once. A follower forwards them in one message (etcd: one)."""
+
 Done = Callable[[Result], None]
 
 _BATCH_BYTES: Final = 4 * limits.RAFT_MAX_SIZE_PER_MESSAGE
@@ -161,7 +164,7 @@ class Proposals:
         """Return the entries queued since the last call, as one batch for Raft, or the first of very many."""
         self.times.end_turn()
         queue = self._queue
-        if self._queued_bytes > _BATCH_BYTES or len(queue) > limits.MAX_PROPOSALS_PER_ROUND:
+        if self._queued_bytes > _BATCH_BYTES or len(queue) > MAX_PROPOSALS_PER_ROUND:
             return self._take_some()
         self._queue = []
         self._queued_bytes = 0
@@ -171,7 +174,7 @@ class Proposals:
         if self._pending_bytes - self._queued_bytes > _UNAPPLIED_BYTES:
             return []
         count = size = 0
-        for data in islice(self._queue, limits.MAX_PROPOSALS_PER_ROUND):
+        for data in islice(self._queue, MAX_PROPOSALS_PER_ROUND):
             count += 1
             size += len(data)
             if size >= _BATCH_BYTES:

@@ -5,6 +5,9 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.runtime.timers import Timers
 
+PAUSE_SECONDS: Final = 0.002
+"""Longest such pause. So long requests get two thirds of a busy member's time."""
+
 
 @final
 class StepPauses:
@@ -20,7 +23,7 @@ class StepPauses:
     def begin(self) -> None:
         """Begin a pause. Call it after the steps of a turn."""
         self._turns = limits.PAUSE_TURNS
-        self._end = self._timers.time() + limits.PAUSE_SECONDS
+        self._end = self._timers.time() + PAUSE_SECONDS
 
     def is_over(self) -> bool:
         """Return whether the next steps may run. Call it once in each turn."""

@@ -9,13 +9,27 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Final
 
 from kvorum.base import limits
+from kvorum.server.reads import long_reads
 from kvorum.server.snapshots import local as snapshots
 from kvorum.state.apply import applier, kv, txn
 from kvorum.state.apply import range as ranges
 from kvorum.storage.mvcc import scan, store, view, write
 from kvorum.storage.v2 import store as v2_store
 
-_MODULES: Final = (limits, applier, kv, txn, ranges, scan, snapshots, store, view, write, v2_store)
+_MODULES: Final = (
+    limits,
+    applier,
+    kv,
+    txn,
+    long_reads,
+    ranges,
+    scan,
+    snapshots,
+    store,
+    view,
+    write,
+    v2_store,
+)
 _SIZES: Final[dict[str, float]] = {
     "APPLY_SECONDS_PER_TURN": -1.0,
     "STEP_KEYS": 1,

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, final
 
-from kvorum.base import limits
+from kvorum.net.sockets import TCP_KEEPALIVE_SECONDS
 from kvorum.sim.process import Process
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ class Wires:
         for end in [end for end in self.ends if end.member is member]:
             end.drop()
             if power:
-                self.network.loop.call_later(limits.TCP_KEEPALIVE_SECONDS, end.other.schedule_probe)
+                self.network.loop.call_later(TCP_KEEPALIVE_SECONDS, end.other.schedule_probe)
             else:
                 end.other.schedule_probe()
 

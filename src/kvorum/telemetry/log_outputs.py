@@ -26,8 +26,12 @@ from pathlib import Path
 from typing import Any, Final, final
 
 from kvorum.base.golang import quote
-from kvorum.base.limits import JOURNAL_DATAGRAM_BYTES, LOG_WAIT_MILLISECONDS
 from kvorum.telemetry.logging import DEBUG, ERROR, INFO, WARN, Output
+
+JOURNAL_DATAGRAM_BYTES: Final = 128 * 1024
+"""Longest line sent to the systemd journal. A datagram socket refuses more than its send buffer."""
+LOG_WAIT_MILLISECONDS: Final = 20
+"""How long a log line may wait for the reader of a full pipe (etcd: no bound). Clients wait meanwhile."""
 
 DEFAULT: Final = "default"
 STDERR: Final = "stderr"

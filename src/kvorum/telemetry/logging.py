@@ -29,8 +29,13 @@ from typing import Final, Protocol, final
 
 from kvorum.base.duration import Duration, format_duration
 from kvorum.base.golang import quote
-from kvorum.base.limits import LOG_CALLERS_REMEMBERED, LOG_SAMPLE_FIRST, LOG_SAMPLE_THEREAFTER
+from kvorum.base.limits import LOG_SAMPLE_FIRST
 from kvorum.telemetry.redaction import without_credentials
+
+LOG_SAMPLE_THEREAFTER: Final = 100
+"""Once sampling has started, one in this many equal lines is written (etcd: ``Sampling.Thereafter``)."""
+LOG_CALLERS_REMEMBERED: Final = 4096
+"""Code locations whose formatted ``caller`` text is cached. The program has fewer."""
 
 DEBUG: Final = 0
 INFO: Final = 1

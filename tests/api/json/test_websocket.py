@@ -14,6 +14,7 @@ from websockets.frames import CloseCode
 from websockets.sync.client import ClientConnection
 from websockets.typing import Subprotocol
 
+from kvorum.api.json.handlers import GATEWAY_STREAM_BYTES
 from kvorum.base import limits
 from kvorum.net.http1.server import HttpServer
 from tests.api.json.test_gateway import ask, b64, comparable
@@ -206,7 +207,7 @@ def test_events_wait_for_a_slow_reader(inside: Inside) -> None:
             writer.put(b"w", b"%d" % number + bytes(size))
         (connection,) = inside.member._ports.http.connections
         transport = inside.call(lambda: connection._transport)  # type: ignore[attr-defined]
-        assert inside.call(transport.get_write_buffer_size) < 2 * limits.GATEWAY_STREAM_BYTES
+        assert inside.call(transport.get_write_buffer_size) < 2 * GATEWAY_STREAM_BYTES
         seen = 0
         while seen < count:
             for event in hear(client)["result"]["events"]:

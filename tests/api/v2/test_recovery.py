@@ -12,8 +12,7 @@ from typing import Final
 import grpc
 import pytest
 
-from kvorum.base import limits
-from kvorum.server.v2.recovery import STATE_PATH, TREE_PATH
+from kvorum.server.v2.recovery import STATE_PATH, TREE_PATH, V2_TREE_SECONDS
 from kvorum.storage.layout import DATABASE_FILE
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import V2Store
@@ -233,8 +232,8 @@ def test_a_member_takes_the_tree_of_another_one_if_the_source_hangs(tmp_path: Pa
             late.start()
             wait_until(asked.is_set, "the member asks for the tree")
             started = time.monotonic()
-            late.wait_log("got the v2 tree of another member", limits.V2_TREE_SECONDS * 2)
-            assert time.monotonic() - started < limits.V2_TREE_SECONDS / 2
+            late.wait_log("got the v2 tree of another member", V2_TREE_SECONDS * 2)
+            assert time.monotonic() - started < V2_TREE_SECONDS / 2
         assert read_when_complete(late, "/missed") == 200
         late.stop()  # a kill may lose the commit of the new tree
 

@@ -11,7 +11,8 @@ from urllib.parse import urlencode
 
 import pytest
 
-from kvorum.api.v2.discovery import RateLimiter
+from kvorum.api.v2.discovery import DISCOVERY_SERVICE_KEYS_PER_TOKEN, RateLimiter
+from kvorum.api.v2.install import DISCOVERY_SERVICE_BURST
 from kvorum.base import limits
 from tests.cluster.discovery.conftest import Members
 from tests.support import process
@@ -117,7 +118,7 @@ def test_sizes(web: Web) -> None:
 
 def test_the_number_of_tokens_is_limited(web: Web) -> None:
     path = web.token(3)
-    for number in range(limits.DISCOVERY_SERVICE_KEYS_PER_TOKEN):
+    for number in range(DISCOVERY_SERVICE_KEYS_PER_TOKEN):
         assert web.ask("PUT", f"{path}/{number:x}", value="a=http://a:1").status == 201
     assert web.ask("PUT", f"{path}/fff", value="a=http://a:1").status == 403
 
@@ -128,7 +129,7 @@ def test_the_number_of_tokens_is_limited(web: Web) -> None:
 
 
 def test_registrations_that_wait_for_the_log_count(web: Web) -> None:
-    path, limit = web.token(3), limits.DISCOVERY_SERVICE_KEYS_PER_TOKEN
+    path, limit = web.token(3), DISCOVERY_SERVICE_KEYS_PER_TOKEN
     with ExitStack() as stack:
         clients = [http.client.HTTPConnection(web.member.endpoint, timeout=20) for _ in range(limit + 100)]
         for client in clients:
@@ -141,7 +142,7 @@ def test_registrations_that_wait_for_the_log_count(web: Web) -> None:
 
 
 def test_the_rate_of_new_tokens_is_limited(web: Web) -> None:
-    statuses = [web.ask("GET", "/new").status for _ in range(3 * limits.DISCOVERY_SERVICE_BURST)]
+    statuses = [web.ask("GET", "/new").status for _ in range(3 * DISCOVERY_SERVICE_BURST)]
     assert statuses[0] == 200
     assert 429 in statuses
 

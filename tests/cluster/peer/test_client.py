@@ -15,13 +15,14 @@ import pytest
 
 from kvorum.base import limits
 from kvorum.base.urls import Url, parse_url
-from kvorum.cluster.peer.client import PeerClient
+from kvorum.cluster.peer.client import PEER_IDLE_CONNECTIONS, PeerClient
 from kvorum.cluster.peer.connection import NotSentError, PeerConnectionError
 from kvorum.net import host_names
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
+from kvorum.net.sockets import TCP_KEEPALIVE_SECONDS
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_hostile import STREAM, chunk, peer_that, saying
 from tests.cluster.peer.test_transport import Run, run
@@ -172,7 +173,7 @@ def test_a_link_local_address_keeps_its_interface(run: Run) -> None:
 def test_lookups_of_closed_loops_do_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
     """A program runs a loop for each of its tasks, and a name server did not answer for a while."""
     over = threading.Event()
-    monkeypatch.setattr(limits, "MAX_LOOKUPS", 3)
+    monkeypatch.setattr("kvorum.net.host_names.MAX_LOOKUPS", 3)
 
     async def give_up() -> None:
         with suppress(TimeoutError):
@@ -251,7 +252,7 @@ def test_a_peer_without_power_is_noticed(run: Run) -> None:
             with connected_to(int(url.port)) as connection:
                 assert connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
                 idle = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
-                assert idle == limits.TCP_KEEPALIVE_SECONDS
+                assert idle == TCP_KEEPALIVE_SECONDS
 
     run(talk())
 
@@ -328,7 +329,7 @@ def test_idle_connections_are_few_and_expire(run: Run, monkeypatch: pytest.Monke
     async def talk() -> None:
         async with serving() as (url, _), asking() as client:
             await asyncio.gather(*(client.get(url, "/echo") for _ in range(20)))
-            assert len(client._open) == limits.PEER_IDLE_CONNECTIONS
+            assert len(client._open) == PEER_IDLE_CONNECTIONS
         monkeypatch.setattr(limits, "PEER_IDLE_SECONDS", 0.05)
         async with serving() as (url, http), asking() as client:
             await client.get(url, "/echo")

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum.base import limits
 from kvorum.cluster.peer.codec import frame
+from kvorum.cluster.peer.metrics import PEER_LABELS
 from kvorum.raft.types import MSG_VOTE, Message
 from tests.cluster.peer.fake_member import FakeMember
 from tests.cluster.peer.test_transport import A, B, Run, run, vote
@@ -128,12 +129,12 @@ def test_messages_before_invalid_bytes_are_received(run: Run) -> None:
 def test_a_flood_of_names_creates_few_labels(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a, FakeMember(B) as b:
-            for sender in range(1, limits.PEER_LABELS + 20):
+            for sender in range(1, PEER_LABELS + 20):
                 body = frame(Message(MSG_VOTE, to=A, from_=sender, term=1))[8:]
                 answer = await b.transport.client.post(
                     a.url, "/raft", body, headers=b.transport.identity.headers
                 )
                 assert answer.status == 204
-            assert len(a.transport.metrics.received_bytes) == limits.PEER_LABELS + 1
+            assert len(a.transport.metrics.received_bytes) == PEER_LABELS + 1
 
     run(talk())

@@ -19,8 +19,8 @@ __all__ = ["run"]
 @pytest.fixture(autouse=True)
 def _often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PEER_PROBE_SECONDS", 0.01)
-    monkeypatch.setattr(limits, "PEER_PROBE_REPORT_SECONDS", 0.02)
-    monkeypatch.setattr(limits, "PEER_PROBE_TROUBLE_SECONDS", 0.02)
+    monkeypatch.setattr("kvorum.cluster.peer.probing.PEER_PROBE_REPORT_SECONDS", 0.02)
+    monkeypatch.setattr("kvorum.cluster.peer.probing.PEER_PROBE_TROUBLE_SECONDS", 0.02)
 
 
 def probing_answer(body: bytes) -> bytes:

@@ -249,7 +249,7 @@ def test_invalid_uploads(body: bytes, status: int, text: bytes) -> None:
 
 
 def test_simultaneous_uploads_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PEER_SNAPSHOT_UPLOADS", 0)
+    monkeypatch.setattr("kvorum.cluster.peer.handlers.PEER_SNAPSHOT_UPLOADS", 0)
 
     async def talk() -> None:
         async with FakeMember(B) as b:
@@ -263,7 +263,7 @@ def test_endless_uploads_do_not_block_others(run: Run, monkeypatch: pytest.Monke
     # As if each upload had begun a second earlier. uvloop's clock may stand still between two uploads.
     monkeypatch.setattr(limits, "PEER_SNAPSHOT_TRIAL_SECONDS", -1.0)
     monkeypatch.setattr(limits, "PEER_SNAPSHOT_BYTES_PER_SECOND", 1 << 50)
-    monkeypatch.setattr(limits, "PEER_SNAPSHOT_UPLOADS", 1)
+    monkeypatch.setattr("kvorum.cluster.peer.handlers.PEER_SNAPSHOT_UPLOADS", 1)
 
     async def talk() -> None:
         async with pair() as (a, b):

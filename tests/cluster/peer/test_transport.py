@@ -11,6 +11,9 @@ import uvloop
 from kvorum.base import limits
 from kvorum.base.urls import parse_url
 from kvorum.cluster.peer.codec import MessageDecoder, frame, link_heartbeat
+from kvorum.cluster.peer.pipeline import PEER_PIPELINE_CONNECTIONS, PEER_PIPELINE_QUEUE
+from kvorum.cluster.peer.transport import PEER_REMOTES
+from kvorum.cluster.peer.writer import PEER_STREAM_QUEUE
 from kvorum.raft.types import (
     MSG_APP,
     MSG_APP_RESP,
@@ -132,7 +135,7 @@ def test_without_streams_messages_go_by_post(run: Run) -> None:
             a.transport.send([vote(B, A, term) for term in range(1, 21)])
             await b.until(lambda: len(b.received) == 20)
             assert {message.term for message in b.received} == set(range(1, 21))
-            assert len(b.http.connections) <= limits.PEER_PIPELINE_CONNECTIONS
+            assert len(b.http.connections) <= PEER_PIPELINE_CONNECTIONS
             # b knows a from the headers of the requests, and can answer
             b.transport.send([vote(A, B)])
             await a.until(lambda: a.received == [vote(A, B)])
@@ -146,7 +149,7 @@ def test_a_message_is_posted_right_after_all_posts_have_ended(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a:
             a.transport.add_remote(B, [f"http://127.0.0.1:{free_port()}"])
-            count = limits.PEER_PIPELINE_CONNECTIONS
+            count = PEER_PIPELINE_CONNECTIONS
             a.transport.send([vote(B, A)] * count)
             await a.until(lambda: len(a.unsent) == count)
             a.transport.send([vote(B, A)])
@@ -159,7 +162,7 @@ def test_too_many_posts_are_dropped(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a:
             a.transport.add_remote(B, [f"http://127.0.0.1:{free_port()}"])
-            most = limits.PEER_PIPELINE_QUEUE
+            most = PEER_PIPELINE_QUEUE
             a.transport.send([vote(B, A)] * (most + 10))
             assert len(a.logged("dropped internal Raft message")) == 10
             await a.until(lambda: a.lost.count(B) == most)
@@ -229,7 +232,7 @@ def test_a_stream_without_heartbeats_is_lost(run: Run, monkeypatch: pytest.Monke
 
 def test_the_queue_for_a_stalled_peer_is_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PEER_HEARTBEAT_SECONDS", 0.05)
-    monkeypatch.setattr(limits, "PEER_WRITE_SECONDS", 0.3)
+    monkeypatch.setattr("kvorum.cluster.peer.writer.PEER_WRITE_SECONDS", 0.3)
 
     async def talk() -> None:
         async with FakeMember(A) as a:
@@ -275,7 +278,7 @@ def test_small_messages_in_a_queue_are_counted(run: Run) -> None:
             a.transport.add_peer(B, [a.url])
             await a.dial(B, buffer_bytes=4096)
             a.transport.send([append(0, 1, 8_000_000)])
-            a.transport.send([vote(B, A)] * (limits.PEER_STREAM_QUEUE + 5))
+            a.transport.send([vote(B, A)] * (PEER_STREAM_QUEUE + 5))
             assert a.lost == [B] * 5
 
     run(talk())
@@ -367,14 +370,14 @@ def test_the_number_of_remotes_is_bounded(run: Run) -> None:
     async def talk() -> None:
         async with FakeMember(A) as a:
             a.removed.add(1)
-            for member in range(1, limits.PEER_REMOTES + 5):
+            for member in range(1, PEER_REMOTES + 5):
                 async with FakeMember(B) as b:
                     headers = [*b.transport.identity.headers]
                     headers[0] = ("X-Server-From", f"{member:x}")
                     await b.transport.client.post(a.url, "/raft", b"", headers=headers)
             added = a.logged("added new remote peer")
-            assert len(added) == limits.PEER_REMOTES + 2  # all except the removed member and ourselves
-            a.transport.send([vote(2, A), vote(limits.PEER_REMOTES + 4, A)])
+            assert len(added) == PEER_REMOTES + 2  # all except the removed member and ourselves
+            a.transport.send([vote(2, A), vote(PEER_REMOTES + 4, A)])
             assert len(a.logged("unknown remote peer target")) == 1  # the first one was dropped
 
     run(talk())

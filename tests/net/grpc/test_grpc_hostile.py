@@ -503,7 +503,7 @@ class Busy:
 
 
 def test_a_client_is_not_cut_off_while_its_bytes_wait_to_be_handled(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "RECEIVE_PIECE_BYTES", 50)
+    monkeypatch.setattr("kvorum.net.grpc.protocol.RECEIVE_PIECE_BYTES", 50)
     monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
 
     options = GrpcOptions(keepalive_interval=0.1, keepalive_timeout=1.0)
@@ -517,9 +517,9 @@ def test_a_shutdown_does_not_reset_a_connection_with_unread_requests(
     server: Running, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A reset would discard answers that the client has not received yet."""
-    monkeypatch.setattr(limits, "RECEIVE_PIECE_BYTES", 4096)
+    monkeypatch.setattr("kvorum.net.grpc.protocol.RECEIVE_PIECE_BYTES", 4096)
     monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
-    monkeypatch.setattr(limits, "GOAWAY_SECONDS", 0.2)
+    monkeypatch.setattr("kvorum.net.grpc.protocol.GOAWAY_SECONDS", 0.2)
     with Bare(server) as bare:
         server.ask(lambda: server.server.receive_queue.add(Busy(60)))
         ping = frame(frames.PING, 0, 0, bytes(8))

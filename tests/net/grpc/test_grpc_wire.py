@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.base import limits
 from kvorum.net.grpc.messages import (
+    MAX_STATUS_MESSAGE_BYTES,
     StatusError,
     decompress,
     encode_status_message,
@@ -243,7 +243,9 @@ def test_goaway_when_the_server_shuts_down(monkeypatch: pytest.MonkeyPatch) -> N
 
     h2 would stop after the first one, so this client sends and reads frames itself.
     """
-    monkeypatch.setattr(limits, "GOAWAY_SECONDS", 2 * SECONDS)  # only the answer to the PING ends the wait
+    monkeypatch.setattr(
+        "kvorum.net.grpc.protocol.GOAWAY_SECONDS", 2 * SECONDS
+    )  # only the answer to the PING ends the wait
     with running() as server, socket.create_connection(("127.0.0.1", server.port), SECONDS) as bare:
         ping_ack = frames.frame(frames.SETTINGS, frames.ACK, 0)
         bare.sendall(frames.CLIENT_PREFACE + frames.settings_frame({}))
@@ -281,7 +283,7 @@ def test_status_messages_are_printable_ascii_and_decode_to_themselves(text: str)
 
 def test_status_messages_are_bounded() -> None:
     for text in ("x" * 100_000, "é" * 100_000):
-        assert len(encode_status_message(text)) <= limits.MAX_STATUS_MESSAGE_BYTES
+        assert len(encode_status_message(text)) <= MAX_STATUS_MESSAGE_BYTES
 
 
 @pytest.mark.parametrize(

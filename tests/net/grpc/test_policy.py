@@ -2,8 +2,7 @@
 
 import pytest
 
-from kvorum.base import limits
-from kvorum.net.http2.abuse_limits import Credit, PingPolicy
+from kvorum.net.http2.abuse_limits import PING_WITHOUT_STREAM_SECONDS, Credit, PingPolicy
 
 
 def test_credit_is_spent_earned_and_grows_back() -> None:
@@ -33,7 +32,7 @@ def test_slow_pings_are_strikes_without_a_stream() -> None:
     policy = PingPolicy(5.0)
     verdicts = [policy.allows(0, 0, 600.0 * number) for number in range(4)]
     assert verdicts == [True, True, True, False]
-    assert all(policy.allows(0, 1, limits.PING_WITHOUT_STREAM_SECONDS * number) for number in range(2, 50))
+    assert all(policy.allows(0, 1, PING_WITHOUT_STREAM_SECONDS * number) for number in range(2, 50))
 
 
 def test_answers_clear_the_strikes() -> None:

@@ -7,7 +7,10 @@ import pytest
 
 from kvorum.base import limits
 from kvorum.net.http2 import frames
+from kvorum.net.http2.control_frames import REMEMBERED_GAPS, USELESS_FRAME_CREDIT, USELESS_FRAMES_PER_SECOND
+from kvorum.net.http2.engine import HEADER_CACHE_FIELDS, MAX_CONTINUATION_FRAMES
 from kvorum.net.http2.frames import ENHANCE_YOUR_CALM, frame
+from kvorum.net.http2.outbound import MAX_QUEUED_CONTROL_BYTES, REMEMBERED_RESETS
 from tests.net.http2.engine_kit import END_HEADERS, END_STREAM, REQUEST_BLOCK, TRAILER_BLOCK, Peer, block
 
 pytestmark = pytest.mark.long
@@ -44,9 +47,9 @@ def test_a_flood_of_useless_frames_is_cut_off(name: str) -> None:
         if sent % 100 == 0 and not peer.engine.terminated:
             peer.received()
         sent += 1
-        assert sent <= limits.USELESS_FRAME_CREDIT + 10
+        assert sent <= USELESS_FRAME_CREDIT + 10
     assert peer.outcome() == CALM
-    assert sent > limits.USELESS_FRAME_CREDIT // 4
+    assert sent > USELESS_FRAME_CREDIT // 4
     assert largest < 64 * 1024
     assert ("aborted", 1, frames.CANCEL) in peer.recorder.events
 
@@ -54,15 +57,15 @@ def test_a_flood_of_useless_frames_is_cut_off(name: str) -> None:
 @pytest.mark.parametrize("name", ["priority", "unknown frames", "window updates"])
 def test_useless_frames_at_an_honest_pace_are_accepted(name: str) -> None:
     peer = Peer()
-    for number in range(3 * limits.USELESS_FRAME_CREDIT):
-        peer.now += 2 / limits.USELESS_FRAMES_PER_SECOND
+    for number in range(3 * USELESS_FRAME_CREDIT):
+        peer.now += 2 / USELESS_FRAMES_PER_SECOND
         peer.raw(FLOODS[name](number))
     assert peer.outcome() == ""
 
 
 def test_window_updates_of_a_busy_client_are_accepted() -> None:
     peer = Peer()
-    for number in range(2 * limits.USELESS_FRAME_CREDIT):
+    for number in range(2 * USELESS_FRAME_CREDIT):
         stream_id = 2 * number + 1
         stream = peer.open(stream_id)
         peer.send(stream_id, b"q", ended=True)
@@ -148,7 +151,7 @@ def test_continuation_flood() -> None:
         while not peer.engine.terminated:
             peer.frame(frames.CONTINUATION, 0, 1, payload)
             sent += 1
-            assert sent <= limits.MAX_CONTINUATION_FRAMES
+            assert sent <= MAX_CONTINUATION_FRAMES
             assert len(peer.engine.block or b"") <= limits.MAX_HEADER_BLOCK_BYTES
         assert peer.outcome() == CALM
 
@@ -217,7 +220,7 @@ def test_short_header_blocks_with_very_many_fields_are_not_cached() -> None:
     peer.open(1, fields=short)
     peer.open(3, fields=short)
     assert len(peer.engine.blocks) == 1
-    peer.open(5, fields=[*short, *[("a", "b")] * limits.HEADER_CACHE_FIELDS])
+    peer.open(5, fields=[*short, *[("a", "b")] * HEADER_CACHE_FIELDS])
     assert len(peer.engine.blocks) == 1
 
 
@@ -238,7 +241,7 @@ def test_a_client_that_does_not_read_is_no_longer_read() -> None:
     while not peer.engine.stop_reading:
         peer.raw(frames.settings_frame({}) * 10)
         assert not peer.engine.terminated
-        assert sum(map(len, peer.engine.out)) <= limits.MAX_QUEUED_CONTROL_BYTES + 100
+        assert sum(map(len, peer.engine.out)) <= MAX_QUEUED_CONTROL_BYTES + 100
     peer.engine.set_paused(False)
     peer.received()
     assert not peer.engine.stop_reading
@@ -246,11 +249,11 @@ def test_a_client_that_does_not_read_is_no_longer_read() -> None:
 
 def test_remembered_resets_and_gaps_are_bounded() -> None:
     peer = Peer()
-    for number in range(3 * limits.REMEMBERED_RESETS):
+    for number in range(3 * REMEMBERED_RESETS):
         peer.engine.reset(peer.open(4 * number + 1), frames.CANCEL)
         peer.engine.out.clear()
-    assert len(peer.engine.reset_ids) == limits.REMEMBERED_RESETS
-    assert len(peer.engine.gaps) == limits.REMEMBERED_GAPS
+    assert len(peer.engine.reset_ids) == REMEMBERED_RESETS
+    assert len(peer.engine.gaps) == REMEMBERED_GAPS
 
 
 def test_reset_streams_do_not_wait_for_the_window_of_the_connection() -> None:

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.net.http2 import frames
+from kvorum.net.http2.engine import CONNECTION_RECEIVE_WINDOW
 from kvorum.net.http2.frames import DEFAULT_WINDOW, FLOW_CONTROL_ERROR, MAX_WINDOW
 from kvorum.net.http2.streams import CLOSED, Stream
 from tests.net.http2.engine_kit import TEMPLATE, Frame, Peer
@@ -165,13 +166,13 @@ def test_the_connections_receive_window_never_runs_dry() -> None:
     """A connection receives twice its window, on streams that end and streams that break rules."""
     peer = Peer(max_streams=10_000)
     sent = 0
-    for stream_id in range(1, 2 * limits.CONNECTION_RECEIVE_WINDOW // 16_384 * 2, 2):
+    for stream_id in range(1, 2 * CONNECTION_RECEIVE_WINDOW // 16_384 * 2, 2):
         stream = peer.open(stream_id)
         peer.send(stream_id, bytes(16_384), ended=True)
         sent += 16_384
         peer.engine.reset(stream, frames.CANCEL)
         peer.received()
-    assert sent >= 2 * limits.CONNECTION_RECEIVE_WINDOW - 16_384
+    assert sent >= 2 * CONNECTION_RECEIVE_WINDOW - 16_384
     assert peer.outcome() == ""
 
 

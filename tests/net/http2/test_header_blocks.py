@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ConnectionFailed, encode_fields
-from kvorum.net.http2.header_blocks import STATIC_TABLE, HeaderDecoder
+from kvorum.net.http2.header_blocks import HUFFMAN_CACHE_ENTRIES, STATIC_TABLE, HeaderDecoder
 
 NAMES = st.sampled_from([":path", ":method", "content-type", "grpc-timeout", "x-a", "x-trace-bin", "te"])
 VALUES = st.one_of(
@@ -140,10 +140,10 @@ def test_decoding_stops_at_a_bomb() -> None:
 def test_cached_strings_are_bounded() -> None:
     decoder = HeaderDecoder(1 << 20)
     encoder = Encoder()
-    for number in range(3 * limits.HUFFMAN_CACHE_ENTRIES):
+    for number in range(3 * HUFFMAN_CACHE_ENTRIES):
         decoder.decode(bytes(encoder.encode([("x-number", f"value-{number}")])))
         decoder.check_invariants()
-    assert 0 < len(decoder.strings) <= limits.HUFFMAN_CACHE_ENTRIES
+    assert 0 < len(decoder.strings) <= HUFFMAN_CACHE_ENTRIES
 
 
 def test_large_integers_are_read() -> None:

@@ -28,6 +28,7 @@ from kvorum.net.listener import Listener
 from kvorum.net.tls import ServerTls, TlsInfo, common_name
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.dial import ClientTls, HandshakeError
+from kvorum.net.tls.handshake_queue import TLS_HANDSHAKES_PER_TURN
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_transport import Run, run
 from tests.net.http1.serving import HOST, Serving, read_all, serving
@@ -381,7 +382,7 @@ def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority)
 
     server.thread.call(block)
     server.wait_until(lambda: begun[0] == BOUND)
-    assert max(most) == limits.TLS_HANDSHAKES_PER_TURN
+    assert max(most) == TLS_HANDSHAKES_PER_TURN
     for client in clients:
         client.close()
 

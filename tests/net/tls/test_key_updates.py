@@ -11,10 +11,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA384
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
-from kvorum.base import limits
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpResponse
 from kvorum.net.tls import ServerTls, TlsInfo
+from kvorum.net.tls.channel import MAX_TLS_RECORDS_WITHOUT_DATA
 from kvorum.telemetry.logging import Logger
 from tests.net.http1.serving import HOST, Serving, read_until, serving
 from tests.support.certificates import Authority
@@ -90,11 +90,11 @@ def ask(client: ssl.SSLSocket, writer: Writer, updates: int) -> None:
 
 
 def test_new_keys(client: tuple[ssl.SSLSocket, Writer]) -> None:
-    ask(*client, updates=limits.MAX_TLS_RECORDS_WITHOUT_DATA)
+    ask(*client, updates=MAX_TLS_RECORDS_WITHOUT_DATA)
     assert read_until(client[0], b"ok").startswith(b"HTTP/1.1 200")
 
 
 def test_too_many_new_keys_end_the_connection(client: tuple[ssl.SSLSocket, Writer], server: Serving) -> None:
     assert server.thread.call(lambda: server.listener.connections) == 1
-    ask(*client, updates=limits.MAX_TLS_RECORDS_WITHOUT_DATA + 1)
+    ask(*client, updates=MAX_TLS_RECORDS_WITHOUT_DATA + 1)
     server.wait_until(lambda: server.listener.connections == 0)

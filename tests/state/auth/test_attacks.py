@@ -19,6 +19,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, Role
 from kvorum.proto.v3lock_pb2 import LockRequest
 from kvorum.server import requests
+from kvorum.server.auth import TOKEN_WAIT_SECONDS
 from kvorum.server.propose import Done
 from tests.state.auth.users import AuthClient, Users, http_ask, http_call
 from tests.support.client import Client, op_put, refused_with
@@ -282,7 +283,7 @@ def test_long_requests_with_invented_tokens_have_a_bound(v3: Inside, monkeypatch
         put = client.channel.unary_unary("/etcdserverpb.KV/Put")
         invented = [put.future(bytes(1_000_000), metadata=metadata) for _ in range(5)]
         wait_until(lambda: sum(call.done() for call in invented) == 3)
-        v3.skip(limits.TOKEN_WAIT_SECONDS)
+        v3.skip(TOKEN_WAIT_SECONDS)
         wait_until(lambda: all(call.done() for call in invented))
 
 
@@ -308,7 +309,7 @@ def test_a_client_without_a_user_writes_no_log_entry(v3: Inside) -> None:
 
 def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """A call waits if its token comes from a log entry that the member has not applied yet."""
-    monkeypatch.setattr(limits, "MAX_CALLS_WAITING_FOR_TOKEN", 3)
+    monkeypatch.setattr("kvorum.server.auth.MAX_CALLS_WAITING_FOR_TOKEN", 3)
     client = Client(v3.endpoint)
     put = client.channel.unary_unary("/etcdserverpb.KV/Put")
     invented = [put.future(b"\x0a\x01k", metadata=(("token", f"{'x' * 16}.{1 << 40}"),)) for _ in range(3)]

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kvorum.base import limits
 from kvorum.base.steps import finish
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, EtcdError
-from kvorum.server.passwords import PasswordHasher, hash_in_steps, hash_now, matches_now
+from kvorum.server.passwords import PASSWORD_THREADS, PasswordHasher, hash_in_steps, hash_now, matches_now
 from kvorum.state.auth.fair_queue import FairQueue
 
 # --- the queue --------------------------------------------------------------------------------------------
@@ -149,8 +149,8 @@ def test_a_flood_is_limited_and_other_logins_succeed() -> None:
         assert await attempt("other", b"right") is True
         assert sum(one.done() and one.result() is False for one in flood) <= 4, "the other one had to wait"
         answers = Counter(await asyncio.gather(*flood))
-        assert answers[ERR_REQUEST_TOO_MANY_REQUESTS()] == 3 * bound - (bound + limits.PASSWORD_THREADS)
-        assert answers[False] == bound + limits.PASSWORD_THREADS
+        assert answers[ERR_REQUEST_TOO_MANY_REQUESTS()] == 3 * bound - (bound + PASSWORD_THREADS)
+        assert answers[False] == bound + PASSWORD_THREADS
         passwords.close()
 
     asyncio.run(scenario())
@@ -178,7 +178,7 @@ def test_cancelled_logins_free_their_places_at_once() -> None:
     async def scenario() -> None:
         passwords = PasswordHasher(4)
         slow, fast = hash_now(b"right", 10), hash_now(b"right", 4)
-        connections = range(limits.MAX_PASSWORDS_WAITING + limits.PASSWORD_THREADS)
+        connections = range(limits.MAX_PASSWORDS_WAITING + PASSWORD_THREADS)
         gone = [asyncio.ensure_future(passwords.match(b"wrong", slow, "u", one)) for one in connections]
         await asyncio.sleep(0)
         for one in gone:

@@ -11,16 +11,11 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.base.keyset import group_keys, name_of, number_of
 from kvorum.base.large_dict import LargeDict
-from kvorum.base.limits import (
-    LEASE_REVOKE_BURST,
-    MAX_LEASE_CHECKPOINTS_PER_ENTRY,
-    MAX_LEASE_TTL_SECONDS,
-    MAX_RENEWED_LEASES_PER_SEARCH,
-)
+from kvorum.base.limits import MAX_LEASE_TTL_SECONDS
 from kvorum.proto.lease_pb2 import Lease
 from kvorum.state.lease.codec import encode
-from kvorum.state.lease.deadlines import Deadlines, Spread
-from kvorum.state.lease.lessor import Lessor
+from kvorum.state.lease.deadlines import MAX_RENEWED_LEASES_PER_SEARCH, Deadlines, Spread
+from kvorum.state.lease.lessor import LEASE_REVOKE_BURST, MAX_LEASE_CHECKPOINTS_PER_ENTRY, Lessor
 from kvorum.state.lease.types import LeaseExpiringError, NotPrimaryError, TimeToLive, choose_id, minimum_ttl
 from tests.support.colliding import colliding_numbers, cost_of_collisions
 from tests.support.tables import MemoryTable

@@ -10,8 +10,10 @@ from typing import Final
 import grpc
 import pytest
 
+from kvorum.api.v3.maintenance import BLOB_BYTES
 from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.server.snapshots.transfer import MAX_OUTGOING_SNAPSHOTS
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from tests.storage.snapshot.test_bbolt import status
 from tests.storage.snapshot.test_exchange import restore, use
@@ -54,7 +56,7 @@ def test_the_snapshot_stream_has_etcds_format(
     )
     *blobs, trailer = answers
     content = b"".join(answer.blob for answer in blobs)
-    assert all(len(answer.blob) == limits.BLOB_BYTES for answer in blobs[:-1])
+    assert all(len(answer.blob) == BLOB_BYTES for answer in blobs[:-1])
     sizes = [len(answer.blob) for answer in blobs]
     assert [answer.remaining_bytes for answer in blobs] == [
         len(content) - sum(sizes[: number + 1]) for number in range(len(sizes))
@@ -106,7 +108,7 @@ def test_a_backup_under_load_is_consistent(
 def test_a_client_that_does_not_read_prevents_no_backup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "MAX_OUTGOING_SNAPSHOTS", 1)
+    monkeypatch.setattr("kvorum.server.snapshots.transfer.MAX_OUTGOING_SNAPSHOTS", 1)
     monkeypatch.setattr(limits, "PEER_SNAPSHOT_TRIAL_SECONDS", -1.0)  # as if it had begun a second earlier
     monkeypatch.setattr(limits, "PEER_SNAPSHOT_BYTES_PER_SECOND", 1 << 50)
     with running_inside(tmp_path / "m.etcd") as inside, Client(inside.endpoint) as client:
@@ -124,7 +126,7 @@ def test_a_cancelled_backup_is_released(kvorum: Member, connect: Callable[[Membe
     client = connect(kvorum)
     for number in range(40):
         client.put(b"key-%d" % number, bytes(100_000))
-    for _ in range(limits.MAX_OUTGOING_SNAPSHOTS + 2):
+    for _ in range(MAX_OUTGOING_SNAPSHOTS + 2):
         stub = client.channel.unary_stream(
             "/etcdserverpb.Maintenance/Snapshot", response_deserializer=pb.SnapshotResponse.FromString
         )

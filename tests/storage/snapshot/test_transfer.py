@@ -16,12 +16,17 @@ from typing import Any, Final
 import psutil
 import pytest
 
-from kvorum.base import limits
 from kvorum.base.keyset import name_of
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import MSG_SNAP, ConfState, Message, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
-from kvorum.server.snapshots.transfer import ExportedSnapshot, SnapshotSink, SnapshotSource, TransferError
+from kvorum.server.snapshots.transfer import (
+    MAX_OUTGOING_SNAPSHOTS,
+    ExportedSnapshot,
+    SnapshotSink,
+    SnapshotSource,
+    TransferError,
+)
 from kvorum.state.lease import codec
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.backend import BackendError, lock_path
@@ -467,7 +472,7 @@ def test_concurrent_and_pending_transfers_are_limited(members: Callable[[], Snap
 def test_a_received_snapshot_older_than_the_log_is_removed(
     members: Callable[[], SnapshotMember], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "PREPARED_SNAPSHOT_CHECK_SECONDS", 0.01)
+    monkeypatch.setattr("kvorum.server.snapshots.transfer.PREPARED_SNAPSHOT_CHECK_SECONDS", 0.01)
     leader, follower = members(), members()
     leader.fill(20)
 
@@ -489,7 +494,7 @@ def test_outgoing_snapshots_are_limited(members: Callable[[], SnapshotMember]) -
     member.fill(3)
 
     async def test() -> None:
-        several = [await member.source.open() for _ in range(limits.MAX_OUTGOING_SNAPSHOTS)]
+        several = [await member.source.open() for _ in range(MAX_OUTGOING_SNAPSHOTS)]
         with pytest.raises(TransferError, match="too many snapshots are being sent"):
             await member.source.open()
         (await member.source.open_for_member()).close()  # clients cannot keep a member from catching up

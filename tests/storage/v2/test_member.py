@@ -160,7 +160,7 @@ def test_keys_expire_by_a_log_entry_that_is_proposed_only_when_one_is_due(inside
 def test_other_writes_do_not_wait_until_very_many_keys_have_expired(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "V2_EXPIRIES_PER_ENTRY", 10)
+    monkeypatch.setattr("kvorum.storage.v2.store.V2_EXPIRIES_PER_ENTRY", 10)
     v2, answered = inside.node.v2, threading.Event()
     outcomes: list[Outcome] = []
 

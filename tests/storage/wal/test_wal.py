@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.base.limits import MAX_DEFERRED_WAL_BYTES, WAL_SEGMENT_BYTES
+from kvorum.base.limits import WAL_SEGMENT_BYTES
 from kvorum.raft.types import HardState
 from kvorum.storage.wal.errors import (
     CorruptWalError,
@@ -22,7 +22,7 @@ from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.recovery import recover, valid_snapshots, verify
 from kvorum.storage.wal.segments import DirectoryLock, exists, parse_segment_name, purge, segment_name
-from kvorum.storage.wal.wal import Wal
+from kvorum.storage.wal.wal import MAX_DEFERRED_WAL_BYTES, Wal
 from tests.storage.wal.logs import (
     CONF_STATE,
     METADATA,

@@ -11,6 +11,7 @@ import grpc
 import pytest
 
 from kvorum.api import gate
+from kvorum.api.v3 import blocking_calls
 from kvorum.api.v3.local_client import put
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
@@ -356,7 +357,7 @@ def test_waiting_calls_have_a_bound_for_long_requests(
     limit: str,
     request_: CampaignRequest | ProclaimRequest | ResignRequest,
 ) -> None:
-    monkeypatch.setattr(limits, limit, 1_500_000)
+    monkeypatch.setattr(limits if hasattr(limits, limit) else blocking_calls, limit, 1_500_000)
     flags = ["--strict-reconfig-check=false"]
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         client.member_add("http://127.0.0.1:1")  # without this member there is no majority

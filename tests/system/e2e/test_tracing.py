@@ -16,8 +16,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from opentelemetry.sdk.trace import TracerProvider
 
-from kvorum.api.v3.tracing import open_traces
-from kvorum.base import limits
+from kvorum.api.v3.tracing import TRACE_TEXT_CHARACTERS, open_traces
 from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
 from tests.conftest import StartMember
@@ -167,7 +166,7 @@ def test_a_rate_traces_calls_of_clients_without_a_trace(
         "put",
         outer.name,
     )
-    assert inner.attributes["key"].count("k") == limits.TRACE_TEXT_CHARACTERS - len(r"\xff")
+    assert inner.attributes["key"].count("k") == TRACE_TEXT_CHARACTERS - len(r"\xff")
 
 
 def test_the_members_span_belongs_to_that_of_kvorums_client(

@@ -46,6 +46,12 @@ from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import Logger, hex_id
 
+LEASE_APPLY_SECONDS: Final = 1.0
+"""How long the leader may take to apply committed entries before it answers (``leasehttp``:
+``applyTimeout``)."""
+LEASE_BODY_BYTES: Final = 256 * 1024
+"""Body of such a request: at most 22 bytes for each lease."""
+
 CANNOT_READ: Final = "error unmarshalling request"
 TOO_MANY_LEASES: Final = "too many leases in one request"
 NOT_COMPARABLE: Final = "the hashes of members may differ at this revision without a fault"
@@ -88,7 +94,7 @@ class PeerApi:
             (INTERNAL_PATH, self.time_to_live),
             (BATCH_PATH, self.renew_many),
         ):
-            http.route("POST", path, handler, max_body_bytes=limits.LEASE_BODY_BYTES)
+            http.route("POST", path, handler, max_body_bytes=LEASE_BODY_BYTES)
 
     # --- members ------------------------------------------------------------------------------------------
 
@@ -246,7 +252,7 @@ class PeerApi:
         """Wait a moment until this member has applied what is committed now. Returns whether it has."""
         node = self._node
         target = node.committed_index
-        deadline = node.timers.time() + limits.LEASE_APPLY_SECONDS
+        deadline = node.timers.time() + LEASE_APPLY_SECONDS
         while node.applied_index < target:
             if node.timers.time() >= deadline:
                 return False

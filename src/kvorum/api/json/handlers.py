@@ -21,12 +21,7 @@ from kvorum.api.json.json_stream import JsonStream
 from kvorum.api.json.loopback import LoopbackConnection, Metadata
 from kvorum.api.json.websocket import METHOD_NOT_ALLOWED, converse, credentials
 from kvorum.api.json.write_steps import write_in_steps
-from kvorum.base.limits import (
-    GATEWAY_REQUESTS_REMEMBERED,
-    GATEWAY_STEPS_PER_TURN,
-    GATEWAY_STREAM_BYTES,
-    GRPC_OVERHEAD_BYTES,
-)
+from kvorum.base.limits import GRPC_OVERHEAD_BYTES
 from kvorum.net.grpc.server import GrpcServer, StatusError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
@@ -35,6 +30,14 @@ from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
 from kvorum.runtime.turn_steps import TurnSteps
+
+GATEWAY_REQUESTS_REMEMBERED: Final = 128
+"""Pairs of method and metadata that the JSON gateway has checked. One may have 64 KiB."""
+GATEWAY_STREAM_BYTES: Final = 1024 * 1024
+"""Answers of one stream that wait for a client of the JSON gateway."""
+GATEWAY_STEPS_PER_TURN: Final = 8
+"""Answers, or parts of large ones, that the JSON gateway writes in one turn of the loop. Thousands of watches
+can have an event at the same time. Objects that streams receive count as well."""
 
 Gate = Callable[[HttpRequest], HttpResponse | None]
 

@@ -18,10 +18,12 @@ from kvorum.api.json import to_json
 from kvorum.api.json.from_json import JsonError, ObjectSplitter, first_value, parse
 from kvorum.api.json.json_errors import error_body
 from kvorum.api.json.loopback import LoopbackConnection, Metadata, Received
-from kvorum.base.limits import GATEWAY_SPLIT_BYTES
 from kvorum.net.grpc.messages import PREFIX_BYTES
 from kvorum.proto.descriptors import message_class
 from kvorum.runtime.turn_steps import TurnSteps
+
+GATEWAY_SPLIT_BYTES: Final = 2048
+"""Bytes of a stream that are searched for objects in one such step, in about a millisecond at most."""
 
 
 class Body(Protocol):

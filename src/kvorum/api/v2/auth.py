@@ -22,11 +22,13 @@ from kvorum.api.v2.responses import (
     method_not_allowed,
 )
 from kvorum.api.v2.users import Role, User, auth_error, with_roles_json
-from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.server.reads.long_reads import LongReads
+
+V2_USER_LIST_BYTES: Final = 64 * 1024 * 1024
+"""A list of users or roles, as JSON. It repeats a role for each of its users (etcd: no bound)."""
 
 PREFIX: Final = "/v2/auth"
 _ONE: Final = ("GET", "PUT", "DELETE")
@@ -211,8 +213,8 @@ def _gather(texts: Iterator[str]) -> Steps[deque[bytes]]:
         piece += text.encode("utf-8", "surrogateescape")
         if len(piece) > _STEP_BYTES or not count % _STEP_TEXTS:
             size += len(piece)
-            if size > limits.V2_USER_LIST_BYTES:
-                raise auth_error(500, f"The response would have more than {limits.V2_USER_LIST_BYTES} bytes.")
+            if size > V2_USER_LIST_BYTES:
+                raise auth_error(500, f"The response would have more than {V2_USER_LIST_BYTES} bytes.")
             pieces.append(bytes(piece))
             piece.clear()
             yield

@@ -26,6 +26,9 @@ from kvorum.storage.v2.errors import KEY_NOT_FOUND, NODE_EXIST, TEST_FAILED, V2E
 from kvorum.storage.v2.request import V2Request
 from kvorum.telemetry.logging import Logger
 
+V2_PARSED_ROLES: Final = 512
+"""Roles that are kept parsed, so that a request for a key need not parse them again."""
+
 PREFIX: Final = "/2"
 """The directory of users and roles (etcd ``StorePermsPrefix``)."""
 
@@ -334,7 +337,7 @@ async def _until_no_conflict(update: Callable[[], Awaitable[T]], confirm: Confir
     raise auth_error(409, "Too many changes at the same time, try again.")
 
 
-@lru_cache(limits.V2_PARSED_ROLES)
+@lru_cache(V2_PARSED_ROLES)
 def _parse_role(text: str) -> Role:
     return Role.from_fields(json.loads(text))
 

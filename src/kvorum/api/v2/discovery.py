@@ -28,6 +28,12 @@ from kvorum.storage.v2.errors import KEY_NOT_FOUND, V2Error
 from kvorum.storage.v2.event import NodeView
 from kvorum.storage.v2.request import V2Request
 
+DISCOVERY_SERVICE_DEFAULT_SIZE: Final = 3
+"""Cluster size if the client requests none (etcd's own service: the same)."""
+DISCOVERY_SERVICE_KEYS_PER_TOKEN: Final = 200
+"""Members that may register under one token: four times the largest cluster, because some register too
+late."""
+
 _STORED: Final = STORE_PREFIX + REGISTRY
 _TOKEN: Final = re.compile(r"/([0-9a-f]{32})(/.*)?\Z")
 _MEMBER: Final = re.compile(r"/[0-9a-f]{1,16}\Z")
@@ -107,7 +113,7 @@ class DiscoveryService:
     async def new(self, request: HttpRequest) -> HttpResponse:
         """Create a token for a cluster of ``size`` members."""
         try:
-            wanted = request.form().get("size", [str(limits.DISCOVERY_SERVICE_DEFAULT_SIZE)])[0]
+            wanted = request.form().get("size", [str(DISCOVERY_SERVICE_DEFAULT_SIZE)])[0]
         except ValueError as error:
             return error_response(HTTPStatus.BAD_REQUEST, str(error))
         largest = limits.DISCOVERY_SERVICE_MAX_SIZE
@@ -184,7 +190,7 @@ class DiscoveryService:
                 missing = V2Error(KEY_NOT_FOUND, directory.removeprefix(STORE_PREFIX), self._v2.index)
                 return self._responses.outcome(request, missing)
             waiting = self._registering.get(directory, ())
-            if len(token.nodes or ()) + len(waiting) >= limits.DISCOVERY_SERVICE_KEYS_PER_TOKEN:
+            if len(token.nodes or ()) + len(waiting) >= DISCOVERY_SERVICE_KEYS_PER_TOKEN:
                 return error_response(HTTPStatus.FORBIDDEN, "too many members have registered")
             change.prev_exist = False
             change.expiration = token.expiration  # if the token expires meanwhile, the key expires, too

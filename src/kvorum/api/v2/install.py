@@ -16,11 +16,20 @@ from kvorum.api.v2.long_polls import CallSoon, LongPolls
 from kvorum.api.v2.members import MembersHandler
 from kvorum.api.v2.responses import V2Responses
 from kvorum.api.v2.stats import PeerStats, StatsHandlers
-from kvorum.base import limits
 from kvorum.net.http1.server import HttpServer
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
 from kvorum.telemetry.logging import Logger
+
+V2_FORM_FACTOR: Final = 3
+"""Bytes of a form for each byte of its value, at most: a byte may be written as ``%41``. With
+MAX_REQUEST_BYTES this bounds a v2 body (Go's form parser: 10 MiB)."""
+V2_FORM_OVERHEAD_BYTES: Final = 64 * 1024
+"""Room for the names and the other parameters in such a body."""
+DISCOVERY_SERVICE_BURST: Final = 20
+"""Tokens that the service may create at once (etcd's own service: no bound)."""
+DISCOVERY_SERVICE_SECONDS_PER_TOKEN: Final = 1.0
+"""Time until the service may create one more."""
 
 
 @final
@@ -59,8 +68,8 @@ class V2Api:
 
     def install(self, http: HttpServer, max_request_bytes: int) -> None:
         """Register all routes below ``/v2``."""
-        body_bytes = max_request_bytes * limits.V2_FORM_FACTOR + limits.V2_FORM_OVERHEAD_BYTES
-        self._keys.max_form_bytes = max_request_bytes + limits.V2_FORM_OVERHEAD_BYTES
+        body_bytes = max_request_bytes * V2_FORM_FACTOR + V2_FORM_OVERHEAD_BYTES
+        self._keys.max_form_bytes = max_request_bytes + V2_FORM_OVERHEAD_BYTES
         for path in (PREFIX, PREFIX + "/"):
             http.route(METHODS, path, self._keys, max_body_bytes=body_bytes)
         self._auth.install(http)
@@ -80,7 +89,7 @@ def discovery_service(
         ttl_ns=ttl_ns,
         wall_clock=time.time_ns,
         rate_limiter=RateLimiter(
-            limits.DISCOVERY_SERVICE_BURST, limits.DISCOVERY_SERVICE_SECONDS_PER_TOKEN, node.timers.time
+            DISCOVERY_SERVICE_BURST, DISCOVERY_SERVICE_SECONDS_PER_TOKEN, node.timers.time
         ),
         new_token=lambda: secrets.token_hex(16),
         fallback_host=fallback_host,

@@ -8,7 +8,6 @@ import posixpath
 from typing import Final
 
 from kvorum.api.v2.form_parser import Form, FormError, read_form
-from kvorum.base import limits
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, GoSyntaxError, parse_bool
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import (
@@ -22,6 +21,10 @@ from kvorum.storage.v2.errors import (
     V2Error,
 )
 from kvorum.storage.v2.request import V2Request
+
+V2_PATH_COST_BYTES: Final = 8 * 1024 * 1024
+"""Number of a path's parts times its length. A snapshot has the path of each directory, so a request of 40 kB
+could otherwise add 20,000 directories with 400 MB of paths (etcd: no bound)."""
 
 PREFIX: Final = "/v2/keys"
 STORE_PREFIX: Final = "/1"
@@ -47,7 +50,7 @@ def parse_key_request(request: HttpRequest, now_ns: int) -> tuple[V2Request, boo
     except FormError as error:
         raise V2Error(INVALID_FORM, str(error)) from None
     path = store_path(request.path)
-    if len(path) > _LONG_PATH and _cost_of(path) > limits.V2_PATH_COST_BYTES:
+    if len(path) > _LONG_PATH and _cost_of(path) > V2_PATH_COST_BYTES:
         raise V2Error(INVALID_FIELD, "the key has too many parts")
     parsed = V2Request(request.method, path, form.get("value", ""))
     if not form or form.keys() <= _ONLY_VALUE:

@@ -20,7 +20,6 @@ from collections.abc import Callable, Iterator
 from typing import Final, Protocol, final
 
 from kvorum.api.v2.responses import KEYS, V2Responses
-from kvorum.base.limits import V2_EVENTS_PER_TURN
 from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime.callbacks import call_back
 from kvorum.server.v2.store import V2Server
@@ -28,6 +27,9 @@ from kvorum.storage.v2.event import LONG_VALUE, V2Event
 from kvorum.storage.v2.hub import V2Watcher
 from kvorum.storage.v2.request import V2Request
 from kvorum.telemetry.logging import Logger
+
+V2_EVENTS_PER_TURN: Final = 500
+"""Events written to long polls in one turn of the loop, 10 µs each (etcd: a goroutine for each poll)."""
 
 _CHARACTERS_PER_EVENT: Final = 256
 """Characters of a key or value whose JSON may take as long as the rest of an event."""

@@ -9,7 +9,6 @@ from typing import Any, Final, Protocol, final
 
 from kvorum.api.v2.go_json import error_text, kind_of, valid_text
 from kvorum.api.v2.responses import NOT_AUTHORISED, MessageError, V2Responses, method_not_allowed
-from kvorum.base import limits
 from kvorum.base.golang import MAX_UINT64, json_string
 from kvorum.base.urls import parse_urls
 from kvorum.cluster.conf_changes import ERR_ID_REMOVED, MemberInfo
@@ -19,6 +18,10 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.storage.v2 import deep_json
 from kvorum.telemetry.logging import hex_id
+
+V2_MEMBER_BODY_BYTES: Final = 16 * 1024
+"""Peer URLs of one member as JSON; a hundred fit. Locating the error in invalid JSON takes half a microsecond
+a byte (etcd: no bound)."""
 
 PREFIX: Final = "/v2/members"
 _METHODS: Final = ("GET", "POST", "DELETE", "PUT")
@@ -193,7 +196,7 @@ def _urls_of(request: HttpRequest) -> list[str]:
 
 
 def _peer_urls(body: bytes) -> list[str]:
-    if len(body) > limits.V2_MEMBER_BODY_BYTES:
+    if len(body) > V2_MEMBER_BODY_BYTES:
         raise ValueError("http: request body too large")
     fault = error_text(body)
     if fault:

@@ -19,6 +19,9 @@ from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http2.streams import CLOSED
 from kvorum.runtime.turn_steps import TurnSteps
 
+WAITING_CALLS_NAME_BYTES: Final = 64 * 1024 * 1024
+"""Long names of the locks and elections for which calls wait; each call has some copies (etcd: no bound)."""
+
 _End = Callable[[EtcdError], None]
 """Ends a call with an error."""
 
@@ -71,7 +74,7 @@ class BlockingCalls:
     def _enter(self, call: UnaryCall | StreamCall, end: _End, name_bytes: int) -> None:
         if name_bytes <= _SHORT_NAME_BYTES:
             name_bytes = 0
-        elif self._long_names + name_bytes > limits.WAITING_CALLS_NAME_BYTES:
+        elif self._long_names + name_bytes > WAITING_CALLS_NAME_BYTES:
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         count = len(self._by_connection.get(call.connection, ()))
         if count >= self._max_per_connection:

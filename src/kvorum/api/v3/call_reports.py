@@ -34,6 +34,9 @@ from kvorum.server.observe.durations import Durations, log_slow_apply
 from kvorum.server.observe.request_text import text_of
 from kvorum.telemetry.logging import Logger
 
+LEAST_REPORT_PERIOD_SECONDS: Final = 0.01
+"""Shortest time between two searches for slow calls. With a lower threshold, each call is timed."""
+
 _PARSED_BYTES: Final = 64 * 1024
 """Longest answer that is parsed for its counts."""
 _KV: Final = "/etcdserverpb.KV/"
@@ -97,7 +100,7 @@ class CallReports:
         if self.durations is not None:
             for method in self._counters.methods.values():
                 self.durations.observe((method.method, method.service, method.kind), 0.0, 0)
-        if self._period_seconds < limits.LEAST_REPORT_PERIOD_SECONDS:
+        if self._period_seconds < LEAST_REPORT_PERIOD_SECONDS:
             self._counters.reported_before = math.inf
         else:
             self._tick()

@@ -41,6 +41,9 @@ from kvorum.runtime.turn_queue import TurnQueue
 from kvorum.server.node import Node
 from kvorum.state.apply.range import mod_revision_of
 
+ELECTION_OBSERVER_QUEUE_BYTES: Final = 4 * 1024 * 1024
+"""Values queued for an observer that does not read. Beyond it, only the newest is kept (etcd: no bound)."""
+
 ERR_MISSING_LEADER_KEY: Final = known_error(errors.UNKNOWN, '"leader" field must be provided')
 ERR_NOT_LEADER: Final = known_error(errors.UNKNOWN, "election: not leader")
 ERR_NO_LEADER: Final = known_error(errors.UNKNOWN, "election: no leader")
@@ -196,7 +199,7 @@ class ElectionService(V3Service):
             woken = asyncio.Event()
             leadership = Leadership(
                 partial(self._woken_observers.add, woken.set, call.connection),
-                limits.ELECTION_OBSERVER_QUEUE_BYTES,
+                ELECTION_OBSERVER_QUEUE_BYTES,
                 self._client.shared_key,
                 self._kept,
             )

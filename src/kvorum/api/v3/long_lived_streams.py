@@ -17,6 +17,10 @@ from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.timers import Timers
 from kvorum.runtime.turn_queue import TurnQueue
 
+MAX_NO_LEADER_ELECTIONS: Final = 3
+"""Election timeouts without a leader after which streams that require a leader end (etcd:
+``maxNoLeaderCnt``)."""
+
 LEADER_METADATA: Final = "hasleader"
 LEADER_REQUIRED: Final = "true"
 
@@ -91,7 +95,7 @@ class LongLivedStreams:
             callback()
 
     def _disk_hangs(self) -> bool:
-        return self._member.stalled_seconds >= limits.MAX_NO_LEADER_ELECTIONS * self._member.election_seconds
+        return self._member.stalled_seconds >= MAX_NO_LEADER_ELECTIONS * self._member.election_seconds
 
     def _schedule_leader_check(self) -> None:
         if not self._check_scheduled:
@@ -107,7 +111,7 @@ class LongLivedStreams:
         self._check_scheduled = False
         self._elections_without_leader = 0 if self._member.leader else self._elections_without_leader + 1
         calls = [call for call, needs_leader in self._open.items() if needs_leader]
-        if self._elections_without_leader >= limits.MAX_NO_LEADER_ELECTIONS or self._disk_hangs():
+        if self._elections_without_leader >= MAX_NO_LEADER_ELECTIONS or self._disk_hangs():
             for call in calls:
                 self._ending.add(partial(call.close, ERR_NO_LEADER.code, ERR_NO_LEADER.message))
             self._elections_without_leader = 0

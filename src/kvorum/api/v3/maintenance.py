@@ -42,6 +42,10 @@ from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.server.versions.downgrade import Downgrade
 from kvorum.state.apply.alarms import NONE, name_of
 
+BLOB_BYTES: Final = 32 * 1024
+"""Data in one response of ``Maintenance.Snapshot`` (etcd ``v3rpc/maintenance.go``:
+``snapshotSendBufferSize``)."""
+
 _KNOWN_ALARMS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Cluster versions with members of etcd 3.5, which panic at an alarm of an unknown type, at every start.
 
@@ -191,8 +195,8 @@ class MaintenanceService(V3Service):
             digest = hashlib.sha256()
             remaining = outgoing.size
             async for piece in outgoing.pieces():
-                for at in range(0, len(piece), limits.BLOB_BYTES):
-                    blob = piece[at : at + limits.BLOB_BYTES]
+                for at in range(0, len(piece), BLOB_BYTES):
+                    blob = piece[at : at + BLOB_BYTES]
                     digest.update(blob)
                     remaining -= len(blob)
                     part = SnapshotResponse(remaining_bytes=remaining, blob=blob, version=version)

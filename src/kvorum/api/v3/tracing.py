@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, final
 
 from google.protobuf.message import DecodeError, Message
 
-from kvorum.base import limits
 from kvorum.base.duration import SECOND
 from kvorum.errors import (
     DATA_LOSS,
@@ -35,6 +34,11 @@ from kvorum.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.trace import Tracer
+
+TRACE_TEXT_CHARACTERS: Final = 4096
+"""Longest key in a trace (etcd: no bound). Up to 2048 spans wait until they are sent."""
+TRACE_CLOSE_SECONDS: Final = 1.0
+"""How long a member that stops waits for the collector to accept the last traces."""
 
 _MAX_FIELD_CHARACTERS: Final = 512
 """Longer header fields are ignored, as W3C allows. OpenTelemetry before 1.46 takes seconds to parse some."""
@@ -98,7 +102,7 @@ def open_traces(address: str, service_name: str, instance_id: str, sampled_share
         sampler=ParentBased(TraceIdRatioBased(sampled_share) if sampled_share else ALWAYS_OFF),
         resource=Resource({name: value for name, value in names.items() if value}),
         shutdown_on_exit=False,
-        span_limits=SpanLimits(max_span_attribute_length=limits.TRACE_TEXT_CHARACTERS),
+        span_limits=SpanLimits(max_span_attribute_length=TRACE_TEXT_CHARACTERS),
     )
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(endpoint=address, insecure=True)))
     return Traces(provider, traces_others=sampled_share > 0)
@@ -162,7 +166,7 @@ class Traces:
         """Send the last spans. If the collector does not answer soon, they are lost."""
         sending = threading.Thread(target=self._provider.shutdown, daemon=True)
         sending.start()
-        sending.join(limits.TRACE_CLOSE_SECONDS)
+        sending.join(TRACE_CLOSE_SECONDS)
 
 
 def _address(sockname: object) -> dict[str, Any]:

@@ -30,6 +30,13 @@ from kvorum.server.node import Node
 from kvorum.state.watch.response import LongResponse
 from kvorum.state.watch.stream import WatchStream
 
+WATCH_WRITES_PER_TURN: Final = 4000
+"""Watch responses handed to connections in one turn of the loop, some 10 ms, before other work continues."""
+WATCH_BYTES_PER_TURN: Final = 4 * 1024 * 1024
+"""The same in bytes. The connections need 2 ms for each MiB."""
+WATCH_ENDS_PER_TURN: Final = 200
+"""Watches of closed streams that are ended in one turn of the loop, 20 µs each at most."""
+
 _WRITES_OF_A_CONNECTION: Final = 10
 """Sending the responses of one more connection takes as long as writing so many responses."""
 _READING_SECONDS: Final = 5.0
@@ -112,7 +119,7 @@ class WatchService(V3Service):
             self.node.timers.call_later(0, self._close_more)
 
     def _close_more(self) -> None:
-        left = limits.WATCH_ENDS_PER_TURN
+        left = WATCH_ENDS_PER_TURN
         while self._closing and left > 0:
             count = len(self._closing[0].watchers)
             if not self._closing[0].end_some(left):
@@ -162,7 +169,7 @@ class WatchService(V3Service):
         ready, feeds = self._ready, self._feeds
         ready.extend(self._hub.take_ready())
         writes = size = 0
-        while ready and writes < limits.WATCH_WRITES_PER_TURN and size < limits.WATCH_BYTES_PER_TURN:
+        while ready and writes < WATCH_WRITES_PER_TURN and size < WATCH_BYTES_PER_TURN:
             feed = feeds.get(ready.popleft())
             if feed is None:
                 continue
@@ -221,7 +228,7 @@ class WatchService(V3Service):
         timers = self.node.timers
         if self._hub.is_full:
             late = timers.time() - _READING_SECONDS
-            for feed, since in [*islice(self._behind.items(), limits.WATCH_WRITES_PER_TURN)]:
+            for feed, since in [*islice(self._behind.items(), WATCH_WRITES_PER_TURN)]:
                 if since <= late:
                     feed.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
         self._is_checking = bool(self._behind)

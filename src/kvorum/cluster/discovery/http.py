@@ -16,11 +16,15 @@ from urllib.parse import SplitResult, urljoin, urlsplit
 
 import httptools
 
-from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.client.security import trusting
 from kvorum.cluster.discovery.errors import UnavailableError
 from kvorum.telemetry.redaction import shown_value
+
+DISCOVERY_REDIRECTS: Final = 10
+"""Redirects that one request follows (etcd ``client/v2``: ``DefaultCheckRedirect``)."""
+DISCOVERY_ANSWER_BYTES: Final = 1024 * 1024
+"""Longest response of a discovery service: ten thousand members (etcd: no bound)."""
 
 _FORM: Final = "application/x-www-form-urlencoded"
 _PORTS: Final = {"http": 80, "https": 443}
@@ -89,7 +93,7 @@ class HttpClient:
             TimeoutError: The response was not complete in time.
         """
         async with asyncio.timeout(timeout_seconds):
-            for _ in range(limits.DISCOVERY_REDIRECTS + 1):
+            for _ in range(DISCOVERY_REDIRECTS + 1):
                 answer = await self._exchange(method, urlsplit(url), form)
                 if answer.status // 100 != _REDIRECT:
                     return answer
@@ -181,8 +185,8 @@ class _Reading:
 
     def on_body(self, piece: bytes) -> None:
         self.body.extend(piece)
-        if len(self.body) > limits.DISCOVERY_ANSWER_BYTES:
-            raise ConnectionError(f"response body is longer than {limits.DISCOVERY_ANSWER_BYTES} bytes")
+        if len(self.body) > DISCOVERY_ANSWER_BYTES:
+            raise ConnectionError(f"response body is longer than {DISCOVERY_ANSWER_BYTES} bytes")
 
     def on_message_complete(self) -> None:
         self.complete = True
@@ -201,7 +205,7 @@ async def _read(reader: asyncio.StreamReader) -> HttpAnswer:
                 raise ConnectionError("EOF" if not seen else "unexpected EOF")
             break
         seen += len(piece)
-        if seen - len(reading.body) > limits.DISCOVERY_ANSWER_BYTES:
+        if seen - len(reading.body) > DISCOVERY_ANSWER_BYTES:
             raise ConnectionError("response headers are too long")
         try:
             parser.feed_data(piece)

@@ -22,9 +22,11 @@ from dns.rdtypes.IN.A import A
 from dns.rdtypes.IN.AAAA import AAAA
 from dns.rdtypes.IN.SRV import SRV
 
-from kvorum.base import limits
 from kvorum.base.urls import Url, is_ip_address, join_host_port, split_host_port
 from kvorum.net.host_names import addresses
+
+DISCOVERY_DNS_SECONDS: Final = 10.0
+"""Longest wait for an answer of the name servers (Go's resolver: twice five seconds)."""
 
 SERVER_VARIABLE: Final = "KVORUM_DNS_SERVER"
 """Environment variable with the name server for discovery: ``address`` or ``address:port``."""
@@ -63,7 +65,7 @@ class NameService(Protocol):
 class Resolver:
     """Queries name servers like Go: with search domains, and again over TCP after a truncated response."""
 
-    def __init__(self, environment: Mapping[str, str], seconds: float = limits.DISCOVERY_DNS_SECONDS) -> None:
+    def __init__(self, environment: Mapping[str, str], seconds: float = DISCOVERY_DNS_SECONDS) -> None:
         """Create a resolver. ``seconds`` is the longest wait for a response.
 
         Raises:

@@ -21,7 +21,6 @@ from http import HTTPStatus
 from typing import Any, Final, NoReturn, final
 from urllib.parse import quote, urlencode, urlsplit
 
-from kvorum.base import limits
 from kvorum.base.golang import MAX_UINT64
 from kvorum.base.urls import check_syntax, parse_cluster
 from kvorum.cluster.discovery.errors import (
@@ -38,6 +37,12 @@ from kvorum.cluster.discovery.errors import (
 from kvorum.cluster.discovery.http import HttpAnswer, HttpClient, HttpRequester, parse_proxy
 from kvorum.runtime.backoff import Backoff
 from kvorum.telemetry.logging import Logger, hex_id
+
+DISCOVERY_REQUEST_SECONDS: Final = 5.0
+"""Longest request to a v2 discovery service (etcd ``client/v2``: ``DefaultRequestTimeout``)."""
+DISCOVERY_WATCH_SECONDS: Final = 300.0
+"""How long a member waits for a notification about others before it asks again, in case the connection is
+dead (etcd: no bound)."""
 
 _KEY_NOT_FOUND: Final = 100
 _NODE_EXIST: Final = 105
@@ -180,9 +185,7 @@ class V2Discovery:
         """Wait for an event, or for another reason to read the directory again. Raises DiscoveryError."""
         query = {"wait": "true", "waitIndex": str(index)} | ({} if path else {"recursive": "true"})
         try:
-            await self._request(
-                "GET", path or self._token, query, timeout_seconds=limits.DISCOVERY_WATCH_SECONDS
-            )
+            await self._request("GET", path or self._token, query, timeout_seconds=DISCOVERY_WATCH_SECONDS)
         except TimeoutError:
             pass  # reading the directory shows whether the server still answers
         except UnavailableError as error:
@@ -231,7 +234,7 @@ class V2Discovery:
         path: str,
         query: dict[str, str] | None = None,
         form: str = "",
-        timeout_seconds: float = limits.DISCOVERY_REQUEST_SECONDS,
+        timeout_seconds: float = DISCOVERY_REQUEST_SECONDS,
     ) -> dict[str, Any]:
         """Send a request for a key. Returns the response's JSON with the server's ``index``.
 

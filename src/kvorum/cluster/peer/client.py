@@ -35,6 +35,9 @@ from kvorum.net.sockets import keep_alive
 from kvorum.net.tls.dial import ClientHandshake, ClientTls, HandshakeError
 from kvorum.runtime import failpoint
 
+PEER_IDLE_CONNECTIONS: Final = 4
+"""Kept-alive connections to one address that wait for the next request."""
+
 Body: TypeAlias = bytes | AsyncIterator[bytes]
 
 SAFE_METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS"))
@@ -324,7 +327,7 @@ class PeerClient:
     def release(self, key: Url, connection: ClientConnection) -> None:
         """Take back a connection. It is kept for the next request if possible, else dropped."""
         idle = self._idle.setdefault(key, [])
-        if self._keep_alive and connection.usable and len(idle) < limits.PEER_IDLE_CONNECTIONS:
+        if self._keep_alive and connection.usable and len(idle) < PEER_IDLE_CONNECTIONS:
             loop = asyncio.get_running_loop()
             timer = loop.call_later(limits.PEER_IDLE_SECONDS, self._expire, key, connection)
             idle.append((connection, timer))

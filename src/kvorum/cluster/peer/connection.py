@@ -15,6 +15,9 @@ import httptools
 from kvorum.base import limits
 from kvorum.net.receive_queue import PacedReading, ReceiveQueue
 
+PEER_SNAPSHOT_PIECE_BYTES: Final = 256 * 1024
+"""Bytes of an upload written before the connection's buffer is checked again."""
+
 _PIECE_BYTES: Final = 4096
 """Bytes that are parsed at once. They can contain 500 empty messages, which take 6 ms."""
 
@@ -97,7 +100,7 @@ class ClientConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Store the transport and limit its buffer."""
         self._transport = cast("asyncio.Transport", transport)
-        self._transport.set_write_buffer_limits(high=limits.PEER_SNAPSHOT_PIECE_BYTES)
+        self._transport.set_write_buffer_limits(high=PEER_SNAPSHOT_PIECE_BYTES)
         self._reading = PacedReading(self._transport, ReceiveQueue(), self._parse_piece)
 
     def data_received(self, data: bytes) -> None:

@@ -29,6 +29,12 @@ from kvorum.raft.codec import CodecError, decode_addresses, decode_message
 from kvorum.raft.types import MESSAGE_NAMES, MSG_SNAP, Message
 from kvorum.telemetry.logging import Logger, hex_id
 
+PEER_SNAPSHOT_UPLOADS: Final = 4
+"""Uploads received at once. The leader sends one; one from a former leader may still be running (etcd: no
+bound)."""
+PEER_SNAPSHOT_SILENCE_SECONDS: Final = 1.0
+"""An upload that is silent for this long also ends then. Its leader may hang, and have a successor."""
+
 _STREAM_HEAD: Final = (
     "HTTP/1.1 200 OK\r\n"
     "X-Etcd-Cluster-Id: {cluster}\r\n"
@@ -204,7 +210,7 @@ class RaftHandlers:
             return self._error(412, fault)
         self._peers.note_sender(request)
         await self._end_slow_uploads()
-        if len(self._uploads) >= limits.PEER_SNAPSHOT_UPLOADS:
+        if len(self._uploads) >= PEER_SNAPSHOT_UPLOADS:
             return self._error(503, "too many snapshots are being received")
         body = _Body(request.read)
         # A separate task, because the connection's own task is cancelled when the connection closes.
@@ -382,10 +388,7 @@ class _Body:
     def is_slow(self) -> bool:
         """Return whether the upload may be cancelled in favour of another one."""
         now = asyncio.get_running_loop().time()
-        if (
-            self._waiting_since is not None
-            and now - self._waiting_since >= limits.PEER_SNAPSHOT_SILENCE_SECONDS
-        ):
+        if self._waiting_since is not None and now - self._waiting_since >= PEER_SNAPSHOT_SILENCE_SECONDS:
             return True
         seconds = now - self._started - limits.PEER_SNAPSHOT_TRIAL_SECONDS
         return not self._is_whole and 0 <= seconds * limits.PEER_SNAPSHOT_BYTES_PER_SECOND >= self._size

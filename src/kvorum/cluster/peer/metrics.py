@@ -7,9 +7,11 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.cluster.peer.append_stats import AppendCounter, FollowerStats
 from kvorum.telemetry.metrics import Histogram, Labels, Metrics, MetricValue, histogram
+
+PEER_LABELS: Final = 128
+"""Senders with a metrics label of their own. They choose the name; all others share one (etcd: no bound)."""
 
 _PREFIX: Final = "etcd_network_"
 
@@ -47,7 +49,7 @@ class PeerMetrics:
         Any client can send any name, so further names share the label "others" after PEER_LABELS of them.
         """
         if name not in self._known:
-            if len(self._known) >= limits.PEER_LABELS:
+            if len(self._known) >= PEER_LABELS:
                 return "others"
             self._known.add(name)
         return name

@@ -9,7 +9,6 @@ from collections import deque
 from time import perf_counter
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.cluster.peer.client import ClientResponse
 from kvorum.cluster.peer.connection import NotSentError, PeerConnectionError
 from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, PROTOBUF_CONTENT
@@ -17,6 +16,14 @@ from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_READ_INDEX, Message
 from kvorum.telemetry.logging import hex_id
+
+PEER_PIPELINE_QUEUE: Final = 64
+"""Messages queued for POSTs to a peer without streams (etcd ``pipeline.go``: ``pipelineBufSize``)."""
+PEER_PIPELINE_CONNECTIONS: Final = 4
+"""Concurrent POSTs to one peer (etcd ``pipeline.go``: ``connPerPipeline``)."""
+PEER_POST_SECONDS: Final = 10.0
+"""Longest wait for the response to such a POST (etcd: only TCP's timeout, so a worker would hang with its
+peer)."""
 
 RAFT_PATH: Final = "/raft"
 SOURCE: Final = "pipeline"
@@ -42,11 +49,11 @@ class Pipeline:
 
     def push(self, message: Message) -> bool:
         """Queue a message. Returns False if the queue is full."""
-        if self._stopped or len(self._queue) >= limits.PEER_PIPELINE_QUEUE:
+        if self._stopped or len(self._queue) >= PEER_PIPELINE_QUEUE:
             return False
         self._queue.append(message)
         # A task that has ended stays in ``_tasks`` until the next turn of the loop.
-        if sum(not task.done() for task in self._tasks) < limits.PEER_PIPELINE_CONNECTIONS:
+        if sum(not task.done() for task in self._tasks) < PEER_PIPELINE_CONNECTIONS:
             task = self._link.tasks.spawn(self._work())
             self._tasks[task] = None
             task.add_done_callback(self._tasks.pop)
@@ -75,7 +82,7 @@ class Pipeline:
                     RAFT_PATH,
                     data,
                     headers=self._headers,
-                    timeout_seconds=limits.PEER_POST_SECONDS,
+                    timeout_seconds=PEER_POST_SECONDS,
                     repeatable=message.type not in _AT_MOST_ONCE,
                 )
                 check_post(link, response, f"{url}{RAFT_PATH}")

@@ -16,6 +16,13 @@ from kvorum.base.duration import Duration
 from kvorum.cluster.peer.connection import PeerConnectionError
 from kvorum.cluster.peer.peer_context import Link
 
+PEER_PROBE_REPORT_SECONDS: Final = 30.0
+"""How often the round-trip time of a healthy peer is recorded (etcd: ``statusMonitoringInterval``)."""
+PEER_PROBE_TROUBLE_SECONDS: Final = 5.0
+"""How often an unhealthy peer is logged (etcd: ``statusErrorInterval``)."""
+PEER_CLOCK_DRIFT_SECONDS: Final = 1.0
+"""A larger difference between two members' clocks is logged (etcd ``probing_status.go``)."""
+
 PROBING_PATH: Final = "/raft/probing"
 ROUND_TRIPPER: Final = "ROUND_TRIPPER_RAFT_MESSAGE"
 
@@ -42,7 +49,7 @@ class Prober:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        report_at = loop.time() + limits.PEER_PROBE_TROUBLE_SECONDS
+        report_at = loop.time() + PEER_PROBE_TROUBLE_SECONDS
         while True:
             await self._probe()
             if loop.time() >= report_at:
@@ -77,14 +84,14 @@ class Prober:
         fields: dict[str, object] = {"round-tripper-name": ROUND_TRIPPER, "remote-peer-id": link.name}
         rtt = Duration(round(seconds * 1e9))
         link.metrics.round_trip_seconds[link.name].observe(seconds)
-        if self._drift_seconds > limits.PEER_CLOCK_DRIFT_SECONDS:
+        if self._drift_seconds > PEER_CLOCK_DRIFT_SECONDS:
             drift = Duration(round(self._drift_seconds * 1e9))
             link.log.warn("prober found high clock drift", {**fields, "clock-drift": drift, "rtt": rtt})
         if self._failure is None:
-            return limits.PEER_PROBE_REPORT_SECONDS
+            return PEER_PROBE_REPORT_SECONDS
         fields |= {"rtt": rtt, "error": self._failure}
         link.log.warn("prober detected unhealthy status", fields)
-        return limits.PEER_PROBE_TROUBLE_SECONDS
+        return PEER_PROBE_TROUBLE_SECONDS
 
 
 def _their_clock(body: bytes) -> float:

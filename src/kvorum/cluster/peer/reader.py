@@ -18,6 +18,9 @@ from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.raft.types import Message
 from kvorum.telemetry.logging import hex_id
 
+PEER_DIAL_RETRY_SECONDS: Final = 0.1
+"""Pause between two dials of one stream (etcd ``transport.go``: ``DialRetryFrequency``, ten a second)."""
+
 MakeDecoder: TypeAlias = Callable[[], Decoder]
 
 _END: Final = "EOF"
@@ -64,7 +67,7 @@ class StreamReader:
         loop = asyncio.get_running_loop()
         try:
             while True:
-                due = loop.time() + limits.PEER_DIAL_RETRY_SECONDS
+                due = loop.time() + PEER_DIAL_RETRY_SECONDS
                 try:
                     await self._read_one_stream()
                 except Exception as error:  # an internal error must not cut the peer off permanently

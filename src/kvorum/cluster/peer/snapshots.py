@@ -19,6 +19,9 @@ from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.cluster.peer.pipeline import check_post
 from kvorum.raft.types import Message, Snapshot
 
+PEER_SNAPSHOT_ANSWER_SECONDS: Final = 300.0
+"""Longest time from an upload's last byte to its response. The peer syncs the file (etcd: TCP's timeout)."""
+
 SNAPSHOT_PATH: Final = "/raft/snapshot"
 SOURCE: Final = "sendMsgSnap"
 
@@ -78,7 +81,7 @@ class SnapshotSender:
             headers=(("Content-Type", "application/octet-stream"), *link.identity.headers),
             body=_body(head, snapshot),
             size=sum(map(len, head)) + snapshot.size,
-            answer_seconds=limits.PEER_SNAPSHOT_ANSWER_SECONDS,
+            answer_seconds=PEER_SNAPSHOT_ANSWER_SECONDS,
         ) as response:
             async with asyncio.timeout(limits.PEER_READ_SECONDS):
                 body = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)

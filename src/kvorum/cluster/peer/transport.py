@@ -30,6 +30,10 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.types import MSG_SNAP, NONE, Message
 from kvorum.telemetry.logging import Logger, hex_id
 
+PEER_REMOTES: Final = 64
+"""Unknown members that contacted this one (``X-PeerURLs``). Any request may name one, so the oldest is
+evicted when there are more (etcd: no bound)."""
+
 __all__ = ["MemberIdentity", "SnapshotToSend", "PeerTransport", "LocalMember"]
 
 
@@ -128,7 +132,7 @@ class PeerTransport:
         known = member_id in self._peers or member_id in self._remotes or member_id == self.identity.member_id
         if self._stopped or known:
             return
-        while len(self._remotes) >= limits.PEER_REMOTES:
+        while len(self._remotes) >= PEER_REMOTES:
             self._remotes.pop(next(iter(self._remotes))).stop()
         self._remotes[member_id] = Remote(self._link(member_id, urls))
         self._log.info("added new remote peer", self._added(member_id, urls))

@@ -20,6 +20,11 @@ from kvorum.cluster.peer.peer_context import Link
 from kvorum.raft.codec import entries_size
 from kvorum.raft.types import Message
 
+PEER_WRITE_SECONDS: Final = 5.0
+"""A stream whose peer reads nothing for this long is closed (etcd: ``DefaultConnWriteTimeout``)."""
+PEER_STREAM_QUEUE: Final = 4096
+"""Messages queued for a stream whose peer does not read. Others are dropped (etcd: ``streamBufSize``)."""
+
 MakeEncoder: TypeAlias = Callable[[], Encoder]
 
 
@@ -93,7 +98,7 @@ class OutgoingStream(asyncio.Protocol):
         now, unsent = self._loop.time(), self._size()
         if unsent < self._unsent:
             self._progress_at, self._unsent = now, unsent
-        return now - self._progress_at > limits.PEER_WRITE_SECONDS
+        return now - self._progress_at > PEER_WRITE_SECONDS
 
     def close(self) -> None:
         """End the response normally if the peer still reads, else drop the connection.
@@ -109,7 +114,7 @@ class OutgoingStream(asyncio.Protocol):
             return
         transport.write(b"0\r\n\r\n")
         transport.close()
-        self._loop.call_later(limits.PEER_WRITE_SECONDS, self.abort)
+        self._loop.call_later(PEER_WRITE_SECONDS, self.abort)
 
     def abort(self) -> None:
         """Drop the connection."""
@@ -174,7 +179,7 @@ class StreamWriter:
 
     def push(self, message: Message) -> bool:
         """Queue a message for the next ``flush``. Returns False if the queue is full."""
-        if len(self._queue) >= limits.PEER_STREAM_QUEUE:
+        if len(self._queue) >= PEER_STREAM_QUEUE:
             return False
         stream = self._stream
         if stream is None or not stream.is_writable:

@@ -7,8 +7,11 @@ metrics of ``/metrics`` (``facts/metrics.csv``: ``grpc_server_*``, ``etcd_networ
 from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
-from kvorum.base import limits
 from kvorum.errors import CODE_NAMES
+
+CLIENT_VERSION_LABELS: Final = 32
+"""Versions of the API with a metrics label of their own. Clients choose the text; all further ones share one
+label (etcd: no bound)."""
 
 UNARY: Final = "unary"
 BIDI_STREAM: Final = "bidi_stream"
@@ -104,7 +107,7 @@ class RpcCounters:
 
     def client(self, version: str) -> ClientCounters:
         """Return the counters for a version. Clients can name any version, so long and late ones share."""
-        is_full = len(self.clients) >= limits.CLIENT_VERSION_LABELS
+        is_full = len(self.clients) >= CLIENT_VERSION_LABELS
         if version not in self.clients and (is_full or len(version) > _LONGEST_VERSION):
             version = "others"
         return self.clients.setdefault(version, ClientCounters())

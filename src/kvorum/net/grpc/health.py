@@ -8,11 +8,13 @@ never the latest one. Source of behaviour: grpc-go ``health/server.go``, etcd ``
 import asyncio
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.errors import INTERNAL, NOT_FOUND, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.server import GrpcServer, StreamCall, UnaryCall
 from kvorum.net.grpc.small_requests import parse_small
 from kvorum.proto import grpc_health_v1_pb2 as pb
+
+HEALTH_SERVICES_LISTED: Final = 100
+"""Services in one response of ``grpc.health.v1.Health/List`` (grpc-go ``health``: ``maxAllowedServices``)."""
 
 UNKNOWN: Final = 0
 SERVING: Final = 1
@@ -75,8 +77,8 @@ class HealthService:
             call.reply(_ANSWERS[status])
 
     def _list(self, call: UnaryCall, body: bytes) -> None:
-        if len(self._statuses) > limits.HEALTH_SERVICES_LISTED:
-            bound = limits.HEALTH_SERVICES_LISTED
+        if len(self._statuses) > HEALTH_SERVICES_LISTED:
+            bound = HEALTH_SERVICES_LISTED
             call.fail(RESOURCE_EXHAUSTED, f"server health list exceeds maximum capacity: {bound}")
             return
         listed = pb.HealthListResponse()

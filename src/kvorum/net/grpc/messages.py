@@ -11,9 +11,13 @@ import zlib
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, UNIMPLEMENTED
+
+MAX_GZIP_MEMBERS: Final = 1000
+"""Members of one compressed message, 2 µs each. Clients send one (Go: no bound)."""
+MAX_STATUS_MESSAGE_BYTES: Final = 4096
+"""Length of ``grpc-message`` after percent-encoding. Longer ones are cut: the trailers must fit one frame."""
 
 ACCEPTED_ENCODINGS: Final = frozenset(("", "identity", "gzip"))
 """Allowed values of ``grpc-encoding``."""
@@ -79,9 +83,9 @@ def parse_timeout(text: str) -> float:
 def encode_status_message(text: str) -> str:
     """Percent-encode a ``grpc-message``, except printable ASCII other than "%". Long texts are cut."""
     if text.isascii() and text.isprintable() and "%" not in text:
-        return text[: limits.MAX_STATUS_MESSAGE_BYTES]
+        return text[:MAX_STATUS_MESSAGE_BYTES]
     out: list[str] = []
-    left = limits.MAX_STATUS_MESSAGE_BYTES
+    left = MAX_STATUS_MESSAGE_BYTES
     for char in text:
         code = ord(char)
         if 0x20 <= code <= 0x7E and char != "%":
@@ -132,7 +136,7 @@ def decompress(data: bytes | bytearray | memoryview, max_size: int, cpu_time: Ca
                         RESOURCE_EXHAUSTED,
                         f"grpc: received message after decompression larger than max {max_size}",
                     )
-                if members > limits.MAX_GZIP_MEMBERS:
+                if members > MAX_GZIP_MEMBERS:
                     raise StatusError(RESOURCE_EXHAUSTED, "grpc: received message has too many gzip members")
                 rest = member.unused_data
     except zlib.error:

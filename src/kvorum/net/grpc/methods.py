@@ -1,7 +1,7 @@
 """The method table, and what a request asks for."""
 
 from dataclasses import dataclass
-from typing import final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.golang import quote
@@ -21,6 +21,15 @@ from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.requests import Request
 
+HANDSHAKE_SECONDS: Final = 20.0
+"""Longest wait for the connection preface and the first SETTINGS frame (grpc-go: 120 s)."""
+GRPC_KEEPALIVE_MIN_TIME_SECONDS: Final = 5.0
+"""``--grpc-keepalive-min-time``: pings that follow each other faster than this count as strikes."""
+GRPC_KEEPALIVE_INTERVAL_SECONDS: Final = 7200.0
+"""``--grpc-keepalive-interval``: the server pings a connection that was silent for this long."""
+GRPC_KEEPALIVE_TIMEOUT_SECONDS: Final = 20.0
+"""``--grpc-keepalive-timeout``: longest wait for the answer to that ping, or for any TCP acknowledgement."""
+
 
 @dataclass(frozen=True, slots=True)
 class GrpcOptions:
@@ -33,10 +42,10 @@ class GrpcOptions:
     max_message_bytes: int = limits.MAX_REQUEST_BYTES + limits.GRPC_OVERHEAD_BYTES
     max_concurrent_streams: int = 2**32 - 1
     """0 means no limit, as in grpc-go."""
-    keepalive_min_time: float = limits.GRPC_KEEPALIVE_MIN_TIME_SECONDS
-    keepalive_interval: float = limits.GRPC_KEEPALIVE_INTERVAL_SECONDS
-    keepalive_timeout: float = limits.GRPC_KEEPALIVE_TIMEOUT_SECONDS
-    handshake_seconds: float = limits.HANDSHAKE_SECONDS
+    keepalive_min_time: float = GRPC_KEEPALIVE_MIN_TIME_SECONDS
+    keepalive_interval: float = GRPC_KEEPALIVE_INTERVAL_SECONDS
+    keepalive_timeout: float = GRPC_KEEPALIVE_TIMEOUT_SECONDS
+    handshake_seconds: float = HANDSHAKE_SECONDS
     unfinished_request_seconds: float = limits.UNFINISHED_REQUEST_SECONDS
 
     def __post_init__(self) -> None:

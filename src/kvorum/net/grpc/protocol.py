@@ -43,6 +43,12 @@ from kvorum.net.sockets import end_sending
 if TYPE_CHECKING:
     from kvorum.net.grpc.server import GrpcServer
 
+RECEIVE_PIECE_BYTES: Final = 8192
+"""Bytes of a connection that are handled before another one has its turn: some hundred small requests."""
+GOAWAY_SECONDS: Final = 1.0
+"""How long a graceful close waits for the answer to the PING that follows the first GOAWAY, before the second
+GOAWAY names the last stream."""
+
 _OVERFLOW_BLOCK: Final = status_block(8, "grpc: too many unread answers on this connection", True)
 _FOREIGN_ORIGIN_BLOCK: Final = status_block(
     PERMISSION_DENIED, "the call comes from a web page whose origin is not allowed (see --cors)", True, 403
@@ -160,7 +166,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             return
         self.flush_pending = True
         self._until = self._server.receive_queue.short_reads.end(self._loop, now)
-        if len(data) <= limits.RECEIVE_PIECE_BYTES and now < self._until:
+        if len(data) <= RECEIVE_PIECE_BYTES and now < self._until:
             data = self.engine.receive(data, now, self._has_time)
         if data:
             self._unhandled = bytes(data)
@@ -195,7 +201,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         return bool(self.waiting) and not self.engine.congested
 
     def _handle_piece(self) -> None:
-        at, end = self._unhandled_at, self._unhandled_at + limits.RECEIVE_PIECE_BYTES
+        at, end = self._unhandled_at, self._unhandled_at + RECEIVE_PIECE_BYTES
         piece = self._unhandled[at:end]
         self._unhandled_at = end
         if end >= len(self._unhandled):
@@ -401,7 +407,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     def drain(self) -> None:
         """Ask the client to use another connection, and close this one when its calls have ended."""
         self.engine.goaway_begin()
-        self._goaway_at = self._loop.time() + limits.GOAWAY_SECONDS
+        self._goaway_at = self._loop.time() + GOAWAY_SECONDS
         self._arm(self._goaway_at)
         self.flush_soon()
 

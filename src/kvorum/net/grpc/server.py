@@ -23,6 +23,10 @@ from kvorum.runtime.buffer_limit import BufferLimit
 from kvorum.runtime.turn_queue import TurnQueue, TurnTime
 from kvorum.runtime.turn_steps import TurnSteps
 
+STREAM_READS_PER_TURN: Final = 250
+"""Messages that the handlers of all streams read in one turn of the loop, fewer if they take long (etcd: a
+goroutine for each stream)."""
+
 __all__ = [
     "GrpcOptions", "GrpcProtocol", "GrpcServer", "MethodCounters", "RpcCounters", "StatusError",
     "StreamCall", "UnaryCall", "unreadable_message",
@@ -80,7 +84,7 @@ class GrpcServer:
         self.open_calls: Final[BufferLimit] = BufferLimit(call_bytes) if alike is None else alike.open_calls
         self.receive_queue: Final[ReceiveQueue] = ReceiveQueue() if alike is None else alike.receive_queue
         self.stream_reads: Final[TurnSteps] = (
-            TurnSteps(limits.STREAM_READS_PER_TURN) if alike is None else alike.stream_reads
+            TurnSteps(STREAM_READS_PER_TURN) if alike is None else alike.stream_reads
         )
         self.lost_calls: Final[TurnQueue] = (
             TurnQueue(limits.ENDED_CALLS_PER_TURN) if alike is None else alike.lost_calls

@@ -33,6 +33,9 @@ from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN, Stream
 
+REPORTED_REQUEST_BYTES: Final = 16 * 1024
+"""Longest request that is kept until its call ends, to describe it in the log if the call is slow."""
+
 _ALWAYS_KEPT_BYTES: Final = 1024
 _CALLS_WITH_LONG_REQUESTS: Final = 16
 """Longer requests are kept for the log only while a connection has so few calls. No limit counts them."""
@@ -201,7 +204,7 @@ class UnaryCall(Stream):
         size = len(message)
         connection.call_counters.received_bytes += size
         is_kept = size <= _ALWAYS_KEPT_BYTES or (
-            size <= limits.REPORTED_REQUEST_BYTES and len(engine.streams) <= _CALLS_WITH_LONG_REQUESTS
+            size <= REPORTED_REQUEST_BYTES and len(engine.streams) <= _CALLS_WITH_LONG_REQUESTS
         )
         self.message = message if is_kept else b""
         try:

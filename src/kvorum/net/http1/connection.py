@@ -27,6 +27,11 @@ from kvorum.net.sockets import end_sending
 if TYPE_CHECKING:
     from kvorum.net.http1.server import HttpServer
 
+HTTP1_PIPELINED_REQUESTS: Final = 64
+"""Requests read ahead of the one being answered. Beyond it the server stops reading from the connection."""
+HTTP1_ANSWERS_PER_TURN: Final = 4
+"""Pipelined requests that are answered in one turn of the loop."""
+
 
 @final
 class HttpConnection(asyncio.Protocol):
@@ -248,7 +253,7 @@ class HttpConnection(asyncio.Protocol):
     @property
     def has_enough_queued(self) -> bool:
         """Whether enough pipelined requests are queued."""
-        is_long = len(self._queue) >= limits.HTTP1_PIPELINED_REQUESTS
+        is_long = len(self._queue) >= HTTP1_PIPELINED_REQUESTS
         return is_long or self._queued_bytes > limits.HTTP1_WRITE_BYTES
 
     @property
@@ -392,7 +397,7 @@ class HttpConnection(asyncio.Protocol):
         self._dispatching = True
         until = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
         try:
-            for _ in range(limits.HTTP1_ANSWERS_PER_TURN):
+            for _ in range(HTTP1_ANSWERS_PER_TURN):
                 if self._queue and self._is_free():
                     self._start(self._queue.popleft())
                     if self._queue and self._loop.time() > until:

@@ -19,6 +19,10 @@ from kvorum.net.http1.types import Exchange, HttpRequest, HttpResponse
 if TYPE_CHECKING:
     from kvorum.net.http1.server import HttpServer
 
+HTTP1_HEADER_OVERHEAD_BYTES: Final = 128
+"""Memory that a header needs besides its text. It counts for HTTP1_HEADER_BYTES, because a header can have 4
+bytes (Go ``net/textproto``: 100)."""
+
 _UPGRADE_HEADERS: Final = frozenset((b"upgrade", b"connection", b"http2-settings"))
 _TRAILER_BYTES: Final = 4096
 """Bytes of a chunked body without data: the trailers, or the extensions of a chunk (Go: the same)."""
@@ -190,7 +194,7 @@ class RequestParser:
             self._current().headers.append((name, value.rstrip(b" \t")))
             if name == b"host":
                 self._host_headers += 1
-            self._count_head(len(name) + len(value) + limits.HTTP1_HEADER_OVERHEAD_BYTES)
+            self._count_head(len(name) + len(value) + HTTP1_HEADER_OVERHEAD_BYTES)
 
     def on_headers_complete(self) -> None:
         """Find the route before the body comes."""

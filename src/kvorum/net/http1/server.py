@@ -35,6 +35,13 @@ from kvorum.runtime.buffer_limit import BufferLimit
 from kvorum.runtime.turn_steps import TurnSteps
 from kvorum.telemetry.logging import Logger
 
+HTTP1_BUFFERED_BYTES: Final = 256 * 1024 * 1024
+"""Requests of a port that are unfinished, or whose handlers wait. Beyond it the oldest one is dropped."""
+HTTP1_UNFINISHED_REQUESTS: Final = 4096
+"""Connections in the middle of receiving a request. Beyond it the oldest one is closed."""
+HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
+"""Longest wait for an answer after the client has closed its side. Most such clients are gone (Go: none)."""
+
 Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
 
 _SWEEP_SECONDS: Final = 1.0
@@ -75,12 +82,12 @@ class HttpServer:
         unsent: BufferLimit | None = None,
         clock: Callable[[], float] = time.time,
         header_bytes: int = limits.HTTP1_HEADER_BYTES,
-        buffered_bytes: int = limits.HTTP1_BUFFERED_BYTES,
-        unfinished_requests: int = limits.HTTP1_UNFINISHED_REQUESTS,
+        buffered_bytes: int = HTTP1_BUFFERED_BYTES,
+        unfinished_requests: int = HTTP1_UNFINISHED_REQUESTS,
         request_seconds: float = limits.HTTP1_REQUEST_SECONDS,
         idle_seconds: float = limits.HTTP1_IDLE_SECONDS,
         stall_seconds: float = limits.HTTP1_STALL_SECONDS,
-        half_closed_seconds: float = limits.HTTP1_HALF_CLOSED_SECONDS,
+        half_closed_seconds: float = HTTP1_HALF_CLOSED_SECONDS,
         linger_seconds: float = limits.HTTP1_LINGER_SECONDS,
     ) -> None:
         self.logger: Final = logger

@@ -24,6 +24,9 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import end_sending
 
+WEBSOCKET_PIECE_BYTES: Final = 1024
+"""Bytes of a WebSocket that are parsed between two looks at the clock: up to 170 frames in 2 ms."""
+
 Conversation: TypeAlias = Callable[["WebSocket"], Coroutine[Any, Any, None]]
 
 _ACCEPT_SUFFIX: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
@@ -174,8 +177,8 @@ class WebSocket(asyncio.Protocol):
         """Parse bytes for a moment. The rest waits for this connection's next turn, or for free space."""
         until = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
         while self._unparsed and not self._is_full() and self._loop.time() <= until:
-            piece = bytes(self._unparsed[: limits.WEBSOCKET_PIECE_BYTES])
-            del self._unparsed[: limits.WEBSOCKET_PIECE_BYTES]
+            piece = bytes(self._unparsed[:WEBSOCKET_PIECE_BYTES])
+            del self._unparsed[:WEBSOCKET_PIECE_BYTES]
             self._frames.receive_data(piece)
             self._frame_bytes += len(piece)
             self._messages.hold(len(piece))

@@ -10,6 +10,10 @@ from typing import Final, final
 
 from kvorum.base import limits
 
+PING_WITHOUT_STREAM_SECONDS: Final = 7200.0
+"""grpc-go ``defaultPingTimeout``: etcd allows no keepalive without a stream, so more frequent pings count as
+strikes."""
+
 
 @final
 class Credit:
@@ -68,6 +72,6 @@ class PingPolicy:
             self.seen_answers = answers
             self.strikes = 0
             return True
-        if now - last < (self.min_seconds if open_streams else limits.PING_WITHOUT_STREAM_SECONDS):
+        if now - last < (self.min_seconds if open_streams else PING_WITHOUT_STREAM_SECONDS):
             self.strikes += 1
         return self.strikes <= limits.MAX_PING_STRIKES

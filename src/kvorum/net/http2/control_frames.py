@@ -24,6 +24,21 @@ from kvorum.net.http2.frames import (
 from kvorum.net.http2.outbound import Outbound
 from kvorum.net.http2.streams import OPEN, ResponseTemplate, Stream
 
+USELESS_FRAME_CREDIT: Final = 10_000
+"""Frames that cause work but carry no data, which a client may send at once: PING, SETTINGS, PRIORITY,
+WINDOW_UPDATE, empty DATA, frames on closed streams, unknown types (CVE-2019-9511 to 9518). Beyond it the
+connection ends with GOAWAY ENHANCE_YOUR_CALM."""
+USELESS_FRAMES_PER_SECOND: Final = 1000
+"""How fast that credit is restored."""
+USELESS_FRAMES_PER_USEFUL: Final = 8
+"""Credit restored by each request received and each response frame sent: a busy client needs its
+WINDOW_UPDATEs."""
+RESETS_PER_SECOND: Final = 200
+"""How fast that credit is restored. An answered call restores one as well."""
+REMEMBERED_GAPS: Final = 64
+"""Ranges of skipped stream IDs, kept to distinguish a stream that was never opened from a closed one (RFC
+9113 5.1.1)."""
+
 _GOAWAY_PING: Final = b"drained?"
 """Payload of the PING after the first GOAWAY. Its answer shows that the client has seen the GOAWAY."""
 _KEEPALIVE_PING: Final = b"alive???"
@@ -46,10 +61,10 @@ class ConnectionControl(Outbound):
         super().__init__(template)
         self.now = now
         self.last_id = 0
-        self.gaps: Final[deque[tuple[int, int]]] = deque(maxlen=limits.REMEMBERED_GAPS)
+        self.gaps: Final[deque[tuple[int, int]]] = deque(maxlen=REMEMBERED_GAPS)
         self.requests = 0
-        self.useless: Final = Credit(limits.USELESS_FRAME_CREDIT, limits.USELESS_FRAMES_PER_SECOND, now)
-        self.resets: Final = Credit(limits.RESET_CREDIT, limits.RESETS_PER_SECOND, now)
+        self.useless: Final = Credit(USELESS_FRAME_CREDIT, USELESS_FRAMES_PER_SECOND, now)
+        self.resets: Final = Credit(limits.RESET_CREDIT, RESETS_PER_SECOND, now)
         self.seen_useful = 0
         self.seen_answers = 0
         self.pings: Final = PingPolicy(keepalive_min_seconds)
@@ -301,7 +316,7 @@ class ConnectionControl(Outbound):
 
     def _count_useless(self, amount: int = 1) -> None:
         useful = self.answers + self.requests
-        earned = (useful - self.seen_useful) * limits.USELESS_FRAMES_PER_USEFUL
+        earned = (useful - self.seen_useful) * USELESS_FRAMES_PER_USEFUL
         self.seen_useful = useful
         if not self.useless.spend(amount, earned, self.now):
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "too many useless frames")

@@ -42,6 +42,14 @@ from kvorum.net.http2.header_blocks import Field, HeaderDecoder
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Malformed, Request, build_request, check_trailers
 from kvorum.net.http2.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, Stream, StreamFactory
 
+MAX_CONTINUATION_FRAMES: Final = 32
+"""Frames of one header block. A client could otherwise cause work with small or empty CONTINUATION frames."""
+HEADER_CACHE_FIELDS: Final = 24
+"""Nor blocks with more fields: 500 fields can be 500 bytes in a block, and need 40 KB. Clients send 12."""
+CONNECTION_RECEIVE_WINDOW: Final = 16 * 1024 * 1024
+"""Bytes that a client may send on a connection before it has to wait for a WINDOW_UPDATE. The window reopens
+as bytes arrive: MAX_UNFINISHED_BYTES and the streams' own windows bound the memory."""
+
 _CACHED_LIST_BYTES: Final = 2048
 """Blocks whose fields are longer are not cached. The fields of a call with a signed token fit."""
 _FIELD_BYTES: Final = 80
@@ -87,7 +95,7 @@ class Engine(ConnectionControl):
         self.needed = len(CLIENT_PREFACE)
         self.seen_settings = False
         self.progress = 0
-        self.receive_window: int = limits.CONNECTION_RECEIVE_WINDOW
+        self.receive_window: int = CONNECTION_RECEIVE_WINDOW
         # Header blocks.
         self.decoder: Final = HeaderDecoder(limits.MAX_HEADER_LIST_BYTES)
         self.blocks: Final[dict[bytes, Request]] = {}
@@ -105,7 +113,7 @@ class Engine(ConnectionControl):
             frames.SETTINGS_MAX_HEADER_LIST_SIZE: limits.MAX_HEADER_LIST_BYTES,
         }
         self.out.append(frames.settings_frame(settings))
-        self.out.append(frames.window_update_frame(0, limits.CONNECTION_RECEIVE_WINDOW - DEFAULT_WINDOW))
+        self.out.append(frames.window_update_frame(0, CONNECTION_RECEIVE_WINDOW - DEFAULT_WINDOW))
 
     # -- the end -------------------------------------------------------------------------------------------
 
@@ -149,7 +157,7 @@ class Engine(ConnectionControl):
             pos = self._preface(data) if self.preface else 0
             if not self.preface:
                 pos, is_late = self._frames(data, pos, has_time)
-            if self.receive_window < limits.CONNECTION_RECEIVE_WINDOW // 2:
+            if self.receive_window < CONNECTION_RECEIVE_WINDOW // 2:
                 self._reopen_window()
         except ConnectionFailed as error:
             self.block = None
@@ -235,7 +243,7 @@ class Engine(ConnectionControl):
 
     def _reopen_window(self) -> None:
         """Reopen the connection's receive window with one WINDOW_UPDATE."""
-        increment = limits.CONNECTION_RECEIVE_WINDOW - self.receive_window
+        increment = CONNECTION_RECEIVE_WINDOW - self.receive_window
         self.receive_window += increment
         self._control(frames.window_update_frame(0, increment))
 
@@ -319,7 +327,7 @@ class Engine(ConnectionControl):
         self.block_frames += 1
         if (
             len(block) + stop - start > limits.MAX_HEADER_BLOCK_BYTES
-            or self.block_frames > limits.MAX_CONTINUATION_FRAMES
+            or self.block_frames > MAX_CONTINUATION_FRAMES
         ):
             raise ConnectionFailed(ENHANCE_YOUR_CALM, "header block too large")
         block += memoryview(data)[start:stop]
@@ -345,7 +353,7 @@ class Engine(ConnectionControl):
                     len(block) <= limits.HEADER_CACHE_BLOCK_BYTES
                     and self.decoder.list_size <= _CACHED_LIST_BYTES
                     and fields is not None
-                    and len(fields) <= limits.HEADER_CACHE_FIELDS
+                    and len(fields) <= HEADER_CACHE_FIELDS
                 )
         ended = bool(flags & _END_STREAM)
         if stream_id <= self.last_id:
@@ -433,5 +441,5 @@ class Engine(ConnectionControl):
         self.decoder.check_invariants()
         assert len(self.streams) <= self.max_streams
         assert len(self.blocks) <= limits.HEADER_CACHE_ENTRIES
-        assert self.receive_window <= limits.CONNECTION_RECEIVE_WINDOW
+        assert self.receive_window <= CONNECTION_RECEIVE_WINDOW
         assert all(stream_id <= self.last_id for stream_id in self.streams)

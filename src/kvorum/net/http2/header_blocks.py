@@ -22,6 +22,14 @@ from hpack.huffman_table import decode_huffman
 from kvorum.base import limits
 from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ConnectionFailed
 
+HEADER_BOMB_FACTOR: Final = 4
+"""A decompressed header list this many times larger than allowed is an attack: the connection ends with
+GOAWAY and the rest stays unread."""
+HUFFMAN_CACHE_ENTRIES: Final = 256
+"""Decoded Huffman strings cached for each connection. A full cache is cleared."""
+HUFFMAN_CACHE_STRING_BYTES: Final = 64
+"""Longer strings are not cached."""
+
 ENTRY_OVERHEAD: Final = 32
 """What an entry counts beyond its bytes (RFC 7541 4.1)."""
 
@@ -186,7 +194,7 @@ class HeaderDecoder:
             left -= field.size
             if left >= 0:
                 fields.append(field)
-            elif left < -limits.HEADER_BOMB_FACTOR * self.max_list_size:
+            elif left < -HEADER_BOMB_FACTOR * self.max_list_size:
                 raise ConnectionFailed(ENHANCE_YOUR_CALM, "header list far too large")
         self.list_size = self.max_list_size - left
         return fields if left >= 0 else None
@@ -195,7 +203,7 @@ class HeaderDecoder:
         """Assert the invariants of the class, for tests."""
         assert self.size == sum(field.size for field in self.table)
         assert self.size <= self.capacity <= limits.HEADER_TABLE_SIZE
-        assert len(self.strings) <= limits.HUFFMAN_CACHE_ENTRIES
+        assert len(self.strings) <= HUFFMAN_CACHE_ENTRIES
 
     def _entry(self, index: int) -> Field:
         if 0 < index < _FIRST_DYNAMIC:
@@ -249,8 +257,8 @@ class HeaderDecoder:
             text = decode_huffman(raw).decode("latin-1")
         except HPACKError:
             raise ConnectionFailed(COMPRESSION_ERROR, "bad Huffman code") from None
-        if len(raw) <= limits.HUFFMAN_CACHE_STRING_BYTES:
-            if len(self.strings) >= limits.HUFFMAN_CACHE_ENTRIES:
+        if len(raw) <= HUFFMAN_CACHE_STRING_BYTES:
+            if len(self.strings) >= HUFFMAN_CACHE_ENTRIES:
                 self.strings.clear()
             self.strings[raw] = text
         return text

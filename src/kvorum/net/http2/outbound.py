@@ -21,6 +21,12 @@ from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW, MAX_
 from kvorum.net.http2.streams import CLOSED, HALF_CLOSED, OPEN, ResponseTemplate, SendQueue, Stream
 from kvorum.runtime.shared_bytes import SharedBytes
 
+MAX_QUEUED_CONTROL_BYTES: Final = 64 * 1024
+"""Acks and resets queued for a client that does not read (CVE-2019-9512, -9514, -9515). Beyond it the server
+stops reading from that client."""
+REMEMBERED_RESETS: Final = 1024
+"""Streams reset by the server whose late frames are ignored instead of answered (RFC 9113 5.4.2)."""
+
 _MESSAGE_PREFIX: Final = 5
 """Bytes before the content of a message (gRPC over HTTP/2, "Length-Prefixed-Message")."""
 _PACK_DATA: Final = struct.Struct(">IBIBI").pack
@@ -286,7 +292,7 @@ class Outbound:
     @property
     def must_flush(self) -> bool:
         """Whether so many control frames are queued that the client's next frames should wait."""
-        return self.queued_control > limits.MAX_QUEUED_CONTROL_BYTES
+        return self.queued_control > MAX_QUEUED_CONTROL_BYTES
 
     @property
     def stop_reading(self) -> bool:
@@ -413,12 +419,12 @@ class Outbound:
 
     def _remember_reset(self, stream_id: int) -> None:
         self.reset_ids[stream_id] = None
-        if len(self.reset_ids) > limits.REMEMBERED_RESETS:
+        if len(self.reset_ids) > REMEMBERED_RESETS:
             del self.reset_ids[next(iter(self.reset_ids))]
 
     def check_sending(self) -> None:
         """Assert the invariants of the class, for tests."""
-        assert len(self.reset_ids) <= limits.REMEMBERED_RESETS
+        assert len(self.reset_ids) <= REMEMBERED_RESETS
         assert self.headers.keys() <= self.streams.keys()
         assert self.header_bytes == sum(self.headers.values())
         assert self.send_window >= 0

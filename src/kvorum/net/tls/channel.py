@@ -11,6 +11,9 @@ from typing import Final, final
 
 from kvorum.base import limits
 
+MAX_TLS_RECORDS_WITHOUT_DATA: Final = 16
+"""Among 1,000 records. They take 1 ms. Clients send one after millions of records (Go: 16 in a row)."""
+
 RECORD_BYTES: Final = 16 * 1024
 """The largest plain content of a record (RFC 8446 section 5.1). One read returns at most this much."""
 _HEADER_BYTES: Final = 5
@@ -195,7 +198,7 @@ class Channel:
         if self._useful >= _COUNTED_RECORDS:
             self._useful = self._useless = 0
         self._useless += 1
-        if self._useless > limits.MAX_TLS_RECORDS_WITHOUT_DATA:
+        if self._useless > MAX_TLS_RECORDS_WITHOUT_DATA:
             raise _TooManyRecordsError
 
     def encrypt(self, data: bytes | bytearray | memoryview) -> bytes:

@@ -42,6 +42,9 @@ from kvorum.net.tls.transport import TlsTransport
 from kvorum.runtime.system.changing_files import FileSource
 from kvorum.telemetry.logging import Logger
 
+TLS_HANDSHAKES_PER_TURN: Final = 4
+"""Steps of handshakes in one turn of the loop: 1 to 4 ms of signing. Steps with certificates count more."""
+
 _BYTES_PER_STEP: Final = 4096
 """A client that has sent so much more counts as another one: reading its certificates takes long."""
 _THREADS: Final = 4
@@ -187,7 +190,7 @@ class HandshakeQueue:
             return
         self._turn_is_due = False
         steps = 0
-        while self._ready and steps < limits.TLS_HANDSHAKES_PER_TURN and self._busy_threads < _THREADS:
+        while self._ready and steps < TLS_HANDSHAKES_PER_TURN and self._busy_threads < _THREADS:
             handshake = self._ready.popleft()
             if handshake in self.pending:
                 steps += 1 + handshake.received_bytes // _BYTES_PER_STEP

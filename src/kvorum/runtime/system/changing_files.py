@@ -13,8 +13,12 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Final, Generic, TypeVar, final
 
-from kvorum.base import limits
 from kvorum.runtime.system.own_thread import in_own_thread
+
+TLS_FILES_CHECK_SECONDS: Final = 1.0
+"""How old the last check of all TLS files may be when a handshake begins (etcd reads them each time)."""
+TLS_FILES_WAIT_SECONDS: Final = 0.25
+"""Longest wait for such a check. Until it ends, the previous files are used."""
 
 T = TypeVar("T")
 
@@ -48,14 +52,14 @@ class FileSource(Generic[T]):
     def is_due(self) -> bool:
         """Whether the files have to be checked before `latest` is used."""
         now = asyncio.get_running_loop().time()
-        return bool(self._files) and now - self._looked_at >= limits.TLS_FILES_CHECK_SECONDS
+        return bool(self._files) and now - self._looked_at >= TLS_FILES_CHECK_SECONDS
 
     async def fresh(self) -> T:
         """Return the newest value. It is at most a second old if the file system answers in time."""
         if self.is_due:
             if self._looking is None:
                 self._looking = asyncio.get_running_loop().create_task(self._look())
-            done, _ = await asyncio.wait((self._looking,), timeout=limits.TLS_FILES_WAIT_SECONDS)
+            done, _ = await asyncio.wait((self._looking,), timeout=TLS_FILES_WAIT_SECONDS)
             if not done:
                 self._looked_at = asyncio.get_running_loop().time()  # spare other connections the wait
         return self.latest

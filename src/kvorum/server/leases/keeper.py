@@ -45,6 +45,19 @@ from kvorum.state.lease.types import LeaseExpiringError, choose_id
 from kvorum.state.lease.types import NotPrimaryError as NotPrimaryError
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, StoreReplacedError
 
+LEASE_PAUSE_AFTER_SECONDS: Final = 0.5
+"""How long a log entry may take before leases stop ageing. A renewal can wait so long: clients send it when
+two thirds of at least two seconds are left."""
+LEASE_PAUSE_BUDGET_SECONDS: Final = 30.0
+"""The most that long entries in a row add to all leases. Revoking a lease of a million keys takes half."""
+LEASE_PAUSE_SHARE: Final = 0.1
+"""The share of the time by which that budget grows again."""
+LEASE_LEADER_RETRY_SECONDS: Final = 0.25
+"""The pause before a retry while there is no leader (etcd ``waitLeader``: once in an election timeout)."""
+LEASE_REQUESTS_TO_LEADER: Final = 4
+"""Single renewals that a follower forwards at the same time, each on a connection of its own, and as many
+TimeToLive requests. Clients take turns (etcd: no bound)."""
+
 T = TypeVar("T")
 
 _KEYS_TAG: Final = b"\x2a"
@@ -72,7 +85,7 @@ class LeaseClock:
         self._behind_seconds = 0.0
         """How far this clock is behind the loop's time, without the current pause."""
         self._entry_began: float | None = None
-        self._budget_seconds = limits.LEASE_PAUSE_BUDGET_SECONDS
+        self._budget_seconds = LEASE_PAUSE_BUDGET_SECONDS
         self._refilled_at = timers.time()
 
     def time(self) -> float:
@@ -80,19 +93,19 @@ class LeaseClock:
         now = self._timers.time()
         if self._entry_began is None:
             return now - self._behind_seconds
-        pause_began = self._entry_began + limits.LEASE_PAUSE_AFTER_SECONDS
+        pause_began = self._entry_began + LEASE_PAUSE_AFTER_SECONDS
         return max(min(now, pause_began), now - self._budget_seconds) - self._behind_seconds
 
     def pause(self) -> None:
         """Note that a long entry begins."""
         now = self._entry_began = self._timers.time()
-        refilled = self._budget_seconds + (now - self._refilled_at) * limits.LEASE_PAUSE_SHARE
-        self._budget_seconds, self._refilled_at = min(refilled, limits.LEASE_PAUSE_BUDGET_SECONDS), now
+        refilled = self._budget_seconds + (now - self._refilled_at) * LEASE_PAUSE_SHARE
+        self._budget_seconds, self._refilled_at = min(refilled, LEASE_PAUSE_BUDGET_SECONDS), now
 
     def resume(self) -> None:
         """Note that the long entry has ended."""
         if self._entry_began is not None:
-            late = self._timers.time() - self._entry_began - limits.LEASE_PAUSE_AFTER_SECONDS
+            late = self._timers.time() - self._entry_began - LEASE_PAUSE_AFTER_SECONDS
             paused = min(max(late, 0.0), self._budget_seconds)
             self._behind_seconds += paused
             self._budget_seconds -= paused
@@ -169,8 +182,8 @@ class Leases:
         """Access to the leases of another leader; None for a member without peers."""
         self.expired_total = 0
         """Leases that expired and were revoked while this member was the leader."""
-        self._single_renewals: Final = FairLock(limits.LEASE_REQUESTS_TO_LEADER)
-        self._queries: Final = FairLock(limits.LEASE_REQUESTS_TO_LEADER)
+        self._single_renewals: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
+        self._queries: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
         self._revoking: Final[set[int]] = set()
         """Leases whose revocation may be in the log, and is not applied yet."""
@@ -574,7 +587,7 @@ class Leases:
         left = deadline - self._timers.time()
         if left <= 0:
             raise errors.ERR_TIMEOUT if leader else errors.ERR_NO_LEADER
-        seconds = limits.LEASE_PRIMARY_RETRY_SECONDS if leader else limits.LEASE_LEADER_RETRY_SECONDS
+        seconds = limits.LEASE_PRIMARY_RETRY_SECONDS if leader else LEASE_LEADER_RETRY_SECONDS
         await pause(self._timers, min(seconds, left))
         await self._take_turn()
 

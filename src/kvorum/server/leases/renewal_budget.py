@@ -5,7 +5,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, final
 
-from kvorum.base import limits
+MAX_WAITING_RENEWALS: Final = 2000
+"""Renewals of all streams that wait together, and may continue in one turn of the loop. Beyond it, a stream
+renews one lease at a time (etcd: always)."""
+KEEPALIVES_PER_WRITE: Final = 300
+"""Keepalive responses gathered for one write. At fifty bytes each they fit into one frame."""
 
 
 @final
@@ -24,8 +28,8 @@ class RenewalBudget:
 
         The client's own renewals count twice, so that half of the limit is left for other clients.
         """
-        room = limits.MAX_WAITING_RENEWALS - self.waiting - self._by_client[client]
-        return max(1, min(room // 4, limits.KEEPALIVES_PER_WRITE))
+        room = MAX_WAITING_RENEWALS - self.waiting - self._by_client[client]
+        return max(1, min(room // 4, KEEPALIVES_PER_WRITE))
 
     @contextmanager
     def spend(self, client: object, renewals: int) -> Iterator[None]:

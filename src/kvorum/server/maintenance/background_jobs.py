@@ -24,6 +24,12 @@ from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, histogram
 
+COMPACTION_SECONDS_PER_PUT: Final = 0.0001
+"""A slice of a compaction takes this long for each put since the last one. Removing a revision takes a
+quarter of that, so the compaction gains on a client that writes a lot."""
+COMPACTION_SLICE_SECONDS: Final = 0.003
+"""Length of one slice of removing compacted revisions on an idle loop. Requests wait for a few slices."""
+
 _WAIT_FOR_WATCHERS_SECONDS: Final = 3.0
 """How long a compaction waits for watchers that catch up. After a large revision, that is all of them."""
 
@@ -299,11 +305,9 @@ class BackgroundJobs:
     def _compact_slice(self) -> bool:
         """Run one slice, which may finish several small compactions. Returns True if none is left."""
         store, clock = self._store, self._timers.time
-        to_keep_up = (store.puts - self._puts) * limits.COMPACTION_SECONDS_PER_PUT
+        to_keep_up = (store.puts - self._puts) * COMPACTION_SECONDS_PER_PUT
         self._puts = store.puts
-        end = clock() + min(
-            max(limits.COMPACTION_SLICE_SECONDS, to_keep_up), limits.LONGEST_JOB_SLICE_SECONDS
-        )
+        end = clock() + min(max(COMPACTION_SLICE_SECONDS, to_keep_up), limits.LONGEST_JOB_SLICE_SECONDS)
         while not self._waits_for_watchers():
             finished = store.finished_compact_revision
             done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)

@@ -13,7 +13,6 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.text_encoding import CEscape
 
-from kvorum.base import limits
 from kvorum.proto.descriptors import is_repeated
 from kvorum.proto.elements import has_more_elements
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
@@ -21,6 +20,11 @@ from kvorum.proto.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
 from kvorum.proto.wire import read_varint
 from kvorum.server import requests
 from kvorum.state.auth.identity import decode as decode_identity
+
+LOGGED_KEY_BYTES: Final = 256
+"""Bytes of a key that a log line about a slow request shows (etcd: no bound)."""
+LOGGED_ELEMENTS: Final = 32
+"""Operations of a transaction, and elements of other lists, that such a line shows (etcd: no bound)."""
 
 _FIELDS: Final = InternalRaftRequest.DESCRIPTOR.fields_by_number
 _SIZE_ONLY: Final = frozenset(
@@ -87,7 +91,7 @@ def text_of(request: Message) -> str:
 
 def _joined(texts: Iterable[str]) -> str:
     texts = iter(texts)
-    shown = " ".join(islice(texts, limits.LOGGED_ELEMENTS))
+    shown = " ".join(islice(texts, LOGGED_ELEMENTS))
     return shown if next(texts, None) is None else shown + " ..."
 
 
@@ -130,5 +134,5 @@ def _text_of_value(field: FieldDescriptor, value: Any) -> str:
 
 def _quoted(value: bytes | str) -> str:
     raw = value.encode(errors="replace") if isinstance(value, str) else value
-    shown = CEscape(raw[: limits.LOGGED_KEY_BYTES], as_utf8=False).replace("\\'", "'")
-    return f'"{shown}"' if len(raw) <= limits.LOGGED_KEY_BYTES else f'"{shown}..."'
+    shown = CEscape(raw[:LOGGED_KEY_BYTES], as_utf8=False).replace("\\'", "'")
+    return f'"{shown}"' if len(raw) <= LOGGED_KEY_BYTES else f'"{shown}..."'

@@ -23,6 +23,14 @@ from kvorum.runtime.timers import Timers
 from kvorum.server.step_pauses import StepPauses
 from kvorum.storage.mvcc.scan import StoreReplacedError
 
+SHORT_READ_STEPS: Final = 16
+"""Steps after which such a read counts as long: about 8,000 keys."""
+READ_STEPS_PER_TURN: Final = 4
+"""Steps of these long reads in one turn of the loop: 2 to 4 ms in all, for which other requests wait."""
+READS_STARTED_PER_TURN: Final = 64
+"""Ranges started in one turn of the loop; the others wait for the next turn. Most ranges end with their first
+step, which takes a millisecond at most."""
+
 T = TypeVar("T")
 
 _CLIENT_SHARES: Final = 4
@@ -190,7 +198,7 @@ class LongReads:
         self._new: Final[_Queues] = {}
         """The reads that wait for their first step."""
         self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never)
-        self._short: Final = _Slots(4 * limits.MAX_LONG_READS, limits.SHORT_READ_STEPS, self._long.add)
+        self._short: Final = _Slots(4 * limits.MAX_LONG_READS, SHORT_READ_STEPS, self._long.add)
         self._next: tuple[_Slots, _Slots] = self._short, self._long
         """The slots that get the next step, and those that get it if these are empty."""
         self._pauses: Final = StepPauses(timers)
@@ -314,7 +322,7 @@ class LongReads:
 
     def _run_slots(self) -> None:
         """Run the next steps of the long reads."""
-        for _ in range(limits.READ_STEPS_PER_TURN):
+        for _ in range(READ_STEPS_PER_TURN):
             first, second = self._next
             if not (first or second):
                 break
@@ -324,9 +332,7 @@ class LongReads:
                 break
 
     def _may_begin(self) -> bool:
-        return (
-            self._first_steps < limits.READS_STARTED_PER_TURN and self._spent < limits.READ_SECONDS_PER_TURN
-        )
+        return self._first_steps < READS_STARTED_PER_TURN and self._spent < limits.READ_SECONDS_PER_TURN
 
     def _step(self, read: LongRead) -> bool:
         began = self._timers.time()

@@ -20,7 +20,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol, final
 
-from kvorum.base import limits
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.progress import REPLICATE, STATE_NAMES
 from kvorum.raft.rawnode import RawNode
@@ -31,6 +30,9 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import LoadedTree
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
+
+LONE_MEMBER_LOG_ENTRIES: Final = 64
+"""Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
 
 InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
@@ -166,7 +168,7 @@ class Snapshots:
     def after_apply(self, applied_index: int) -> None:
         """Take a snapshot or truncate the log in memory, if one is due after applying ``applied_index``."""
         if self._dropped_to > self._truncated_to or (
-            applied_index - self._truncated_to >= limits.LONE_MEMBER_LOG_ENTRIES and self.is_alone()
+            applied_index - self._truncated_to >= LONE_MEMBER_LOG_ENTRIES and self.is_alone()
         ):
             self._truncate_log(applied_index)
         is_due = applied_index - self._index >= self._options.count or self._dropped_to > self._index

@@ -45,6 +45,22 @@ from kvorum.storage.v2.store import LoadedTree
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics, histogram
 
+MAX_OUTGOING_SNAPSHOTS: Final = 8
+"""Snapshots being sent to members at once, and also those being downloaded by clients. Each needs a file as
+large as the database (etcd: no bound; each one prevents the reuse of free database pages instead)."""
+SNAPSHOT_RELEASE_DELAY_SECONDS: Final = 30.0
+"""How long the log is kept after a snapshot was sent to a member, so that the member can catch up from there
+(etcd ``etcdserver/server.go``: ``releaseDelayAfterSnapshot``)."""
+SNAPSHOT_READ_AHEAD_BYTES: Final = 4 * 1024 * 1024
+"""How far the kernel is asked to read ahead in a snapshot file."""
+SNAPSHOT_WRITE_BYTES: Final = 1024 * 1024
+"""Bytes of a received snapshot gathered before a thread writes them."""
+MAX_PREPARED_SNAPSHOTS: Final = 2
+"""Received databases that wait for Raft to accept them, each with its keys in memory. The leader sends one; a
+former leader may have sent another."""
+PREPARED_SNAPSHOT_CHECK_SECONDS: Final = 10.0
+"""How often prepared databases are checked for being older than the log."""
+
 T = TypeVar("T")
 
 _POLL_SECONDS: Final = 0.01
@@ -118,9 +134,9 @@ class ExportedSnapshot:
         ahead = 0
         for at in range(0, self.size, limits.SNAPSHOT_PIECE_BYTES):
             if at >= ahead:
-                ahead = at + limits.SNAPSHOT_READ_AHEAD_BYTES
+                ahead = at + SNAPSHOT_READ_AHEAD_BYTES
                 if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-                    os.posix_fadvise(handle, ahead, limits.SNAPSHOT_READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
+                    os.posix_fadvise(handle, ahead, SNAPSHOT_READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
             yield os.pread(handle, min(limits.SNAPSHOT_PIECE_BYTES, self.size - at), at)
 
     def close(self) -> None:
@@ -171,7 +187,7 @@ class SnapshotSource:
     @property
     def is_full(self) -> bool:
         """Whether ``open`` would refuse another snapshot."""
-        return self._clients.outgoing >= limits.MAX_OUTGOING_SNAPSHOTS
+        return self._clients.outgoing >= MAX_OUTGOING_SNAPSHOTS
 
     async def open_for_member(self, *, v2_keys: bool = True) -> ExportedSnapshot:
         """Export a snapshot with the v2 tree, for a member that will also need the log after it.
@@ -185,7 +201,7 @@ class SnapshotSource:
         return snapshot
 
     def _member_served(self) -> None:
-        self._held_until = asyncio.get_running_loop().time() + limits.SNAPSHOT_RELEASE_DELAY_SECONDS
+        self._held_until = asyncio.get_running_loop().time() + SNAPSHOT_RELEASE_DELAY_SECONDS
 
     async def open(self) -> ExportedSnapshot:
         """Export a snapshot of everything applied so far, or of a slightly later state.
@@ -200,7 +216,7 @@ class SnapshotSource:
         return await self._open(self._clients, "none")
 
     async def _open(self, receivers: _Receivers, v2_form: str) -> ExportedSnapshot:
-        if receivers.outgoing >= limits.MAX_OUTGOING_SNAPSHOTS:
+        if receivers.outgoing >= MAX_OUTGOING_SNAPSHOTS:
             raise TransferError("too many snapshots are being sent")
         receivers.outgoing += 1
         started = asyncio.get_running_loop().time()
@@ -314,7 +330,7 @@ class SnapshotSink:
             async for _ in pieces:
                 pass
             return False
-        if len(self._prepared) + len(self._receiving) >= limits.MAX_PREPARED_SNAPSHOTS:
+        if len(self._prepared) + len(self._receiving) >= MAX_PREPARED_SNAPSHOTS:
             raise TransferError("too many received snapshots wait to be installed")
         self._receiving.add(index)
         started = asyncio.get_running_loop().time()
@@ -366,7 +382,7 @@ class SnapshotSink:
         """Schedule a check for databases that Raft did not need; it may ignore a snapshot."""
         if self._prepared and not self._closed:
             loop = asyncio.get_running_loop()
-            self._timer = loop.call_later(limits.PREPARED_SNAPSHOT_CHECK_SECONDS, self._clean_up)
+            self._timer = loop.call_later(PREPARED_SNAPSHOT_CHECK_SECONDS, self._clean_up)
 
     def _clean_up(self) -> None:
         self._drop_stale()
@@ -441,7 +457,7 @@ class SnapshotSink:
             async for piece in pieces:
                 waiting.append(piece)
                 size += len(piece)
-                if size >= limits.SNAPSHOT_WRITE_BYTES:
+                if size >= SNAPSHOT_WRITE_BYTES:
                     await self._in_thread(_write_all, file, b"".join(waiting))
                     total += size
                     waiting, size = [], 0

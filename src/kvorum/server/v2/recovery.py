@@ -40,6 +40,11 @@ from kvorum.storage.v2.dump import unpack_records
 from kvorum.storage.v2.store import V2Store
 from kvorum.telemetry.logging import Logger, hex_id
 
+V2_TREE_SECONDS: Final = 60.0
+"""Longest time for its export and transfer. A tree of 200,000 nodes takes four seconds."""
+V2_TREE_RETRY_SECONDS: Final = 1.0
+"""Pause before a member without a complete tree asks the others again."""
+
 STATE_PATH: Final = "/members/kvorum/v2"
 TREE_PATH: Final = "/members/kvorum/v2/tree"
 _ALL_WRITES: Final = b"complete"
@@ -162,7 +167,7 @@ class TreeRecovery:
                     "requests for v2 keys are refused: this member has missed v2 writes, and no other member"
                     " has sent a complete v2 tree yet"
                 )
-            await pause(self._node.timers, limits.V2_TREE_RETRY_SECONDS)
+            await pause(self._node.timers, V2_TREE_RETRY_SECONDS)
 
     async def _try(self) -> bool:
         """Ask the other members once. Returns whether the tree is complete now."""
@@ -220,12 +225,10 @@ class TreeRecovery:
         The member sends nothing while it exports a large tree. So only a second request shows that it hangs.
         If only its export hangs, the transfer fails after V2_TREE_SECONDS.
         """
-        transfer = asyncio.create_task(
-            self._get(member, TREE_PATH, limits.V2_TREE_SECONDS, limits.V2_TREE_BYTES)
-        )
+        transfer = asyncio.create_task(self._get(member, TREE_PATH, V2_TREE_SECONDS, limits.V2_TREE_BYTES))
         try:
             while True:
-                await asyncio.wait([transfer], timeout=limits.V2_TREE_RETRY_SECONDS)
+                await asyncio.wait([transfer], timeout=V2_TREE_RETRY_SECONDS)
                 if transfer.done() or await self._complete_up_to(member) != _COMPLETE:
                     return transfer.result() if transfer.done() else None
         finally:

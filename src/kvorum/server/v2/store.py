@@ -37,6 +37,14 @@ from kvorum.storage.v2.request import V2Request
 from kvorum.storage.v2.store import LoadedTree, V2Store
 from kvorum.telemetry.logging import hex_id
 
+V2_SYNC_SECONDS: Final = 0.5
+"""How often the leader looks for expired v2 keys (etcd ``server.go``: ``SyncTicker``)."""
+V2_USERS_RESERVE_BYTES: Final = 32 * 1024 * 1024
+"""More room for users and roles, so that root can revoke the permission of a client that has filled it."""
+V2_HOLD_SECONDS: Final = 30.0
+"""How long a member refuses v2 writes after another one has asked for its tree. A copy is only usable if
+nothing changes until it is in place. Needed only after the last member of etcd 3.6 or later has left."""
+
 Outcome: TypeAlias = V2Event | V2Error | EtcdError
 """The result of a request: an event, the store's error, or the cluster's (etcd answers that with 300)."""
 
@@ -141,7 +149,7 @@ class V2Server:
         Does nothing while writes are refused anyway.
         """
         if self.peer_without_v2() is None:
-            self._held_until = self._ticked_at + limits.V2_HOLD_SECONDS
+            self._held_until = self._ticked_at + V2_HOLD_SECONDS
 
     def propose(self, request: V2Request, done: Done) -> None:
         """Propose a PUT, POST or DELETE. ``done`` is called once, at once if the proposal fails.
@@ -196,7 +204,7 @@ class V2Server:
             return V2Error(INVALID_FIELD, _LIKE_ATTRIBUTES)
         room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
         if request.path.startswith("/2"):
-            room += limits.V2_USERS_RESERVE_BYTES
+            room += V2_USERS_RESERVE_BYTES
         elif request.path.startswith(f"/1{REGISTRY}/"):  # clients without a login must leave room for others
             room -= limits.V2_TREE_JSON_BYTES // 2
         proposed = self._proposed_bytes + self._timed_out.total
@@ -323,7 +331,7 @@ class V2Server:
         self._freeze_if_grown()
         self._ticked_at = now
         if not self._syncing and now >= self._next_sync_at:
-            self._next_sync_at = now + limits.V2_SYNC_SECONDS
+            self._next_sync_at = now + V2_SYNC_SECONDS
             self._expire_until = self._wall_clock()
             self._expire()
 

@@ -29,6 +29,9 @@ from kvorum.server.propose import Done
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id
 
+VERSION_MONITOR_SECONDS: Final = 4.0
+"""How often the leader requests the members' versions (etcd: ``monitorVersionInterval``)."""
+
 NOT_DECIDED: Final = "not_decided"
 """The cluster version in ``/version`` before the members have agreed on one."""
 
@@ -264,7 +267,7 @@ class VersionMonitor:
         while True:
             if not self._due:
                 self._wake = asyncio.get_running_loop().create_future()
-                self._timers.call_later(limits.VERSION_MONITOR_SECONDS, partial(_wake, self._wake))
+                self._timers.call_later(VERSION_MONITOR_SECONDS, partial(_wake, self._wake))
                 await self._wake
             self._due = False
             await self._decide()

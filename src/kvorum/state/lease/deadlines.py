@@ -13,7 +13,10 @@ from heapq import heappop, heappush, heapreplace
 from typing import Final, Generic, TypeVar, final
 
 from kvorum.base.keyset import name_of
-from kvorum.base.limits import MAX_RENEWED_LEASES_PER_SEARCH
+
+MAX_RENEWED_LEASES_PER_SEARCH: Final = 10_000
+"""Renewed leases that one search for expired leases may come across: some 5 ms. Renewing a lease leaves its
+old deadline in the queue."""
 
 Name = TypeVar("Name", int, bytes)
 

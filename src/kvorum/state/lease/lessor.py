@@ -31,10 +31,7 @@ from kvorum.base.keyset import KeySet, name_of, number_of
 from kvorum.base.large_dict import LargeDict
 from kvorum.base.limits import (
     LEASE_EXPIRIES_PER_SECOND_AFTER_PROMOTION,
-    LEASE_REVOKE_BURST,
-    LEASE_REVOKE_RETRY_SECONDS,
     LEASE_REVOKES_PER_SECOND,
-    MAX_LEASE_CHECKPOINTS_PER_ENTRY,
     MAX_LEASE_TTL_SECONDS,
 )
 from kvorum.base.tables import BackendTable
@@ -42,6 +39,14 @@ from kvorum.state.lease import codec
 from kvorum.state.lease.deadlines import Deadlines, Spread
 from kvorum.state.lease.listing import KeyListing
 from kvorum.state.lease.types import NO_LEASE, LeaseExpiringError, NotPrimaryError, TimeToLive
+
+LEASE_REVOKE_BURST: Final = 100
+"""Expired leases revoked on a tick: a tenth of a second's number, or more if ticks are longer."""
+LEASE_REVOKE_RETRY_SECONDS: Final = 3.0
+"""An expired lease that still exists after this long is revoked again (etcd:
+``defaultExpiredleaseRetryInterval``)."""
+MAX_LEASE_CHECKPOINTS_PER_ENTRY: Final = 1000
+"""Checkpoints in one log entry (etcd: ``maxLeaseCheckpointBatchSize``)."""
 
 
 def _nothing(_ttl: float) -> None:

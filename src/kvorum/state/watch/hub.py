@@ -45,11 +45,8 @@ from kvorum.base.freezer import untracked
 from kvorum.base.limits import (
     TOTAL_UNSENT_BYTES,
     WATCH_CATCH_UP_BYTES,
-    WATCH_CATCH_UP_STEPS,
-    WATCH_MATCHES_AT_ONCE,
     WATCH_PROGRESS_INTERVAL_SECONDS,
     WATCH_RESPONSE_BYTES,
-    WATCH_STREAM_QUEUE_BYTES,
     WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE,
     WATCH_TOTAL_QUEUE_BYTES,
 )
@@ -66,6 +63,15 @@ from kvorum.state.watch.unsynced_watchers import UnsyncedWatchers
 from kvorum.state.watch.watcher import PREV_KV, Watcher, WatcherGroup
 from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.scan import CompactedError
+
+WATCH_STREAM_QUEUE_BYTES: Final = 4 * 1024 * 1024
+"""Responses of one stream that wait for a slow client. Later events are not queued but read again from the
+history (etcd ``watchable_store.go``: ``chanBufLen`` = 128 responses of any size)."""
+WATCH_CATCH_UP_STEPS: Final = 1000
+"""Records read or watchers moved in one slice of catching up: 2 to 5 ms (etcd ``watcher_group.go``:
+``watchBatchMaxRevs`` = 1000 revisions in one response)."""
+WATCH_MATCHES_AT_ONCE: Final = 10_000
+"""Pairs of a change and a watched key or range that are delivered in one step, which takes some 10 ms."""
 
 _revision_of: Final = attrgetter("revision")
 _LIST_COST: Final = 4

@@ -8,12 +8,17 @@ from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.base.limits import MIN_WATCH_PROGRESS_INTERVAL_SECONDS, WATCH_PROGRESS_JITTER
 from kvorum.state.watch import response
 
 if TYPE_CHECKING:
     from kvorum.state.watch.hub import WatchHub
     from kvorum.state.watch.stream import WatchStream
+
+MIN_WATCH_PROGRESS_INTERVAL_SECONDS: Final = 0.1
+"""The smallest interval accepted (etcd ``v3rpc/watch.go``: ``minWatchProgressInterval``)."""
+WATCH_PROGRESS_JITTER: Final = 0.1
+"""Random share of the interval, different for each stream, so that clients that connected together are not
+all notified at once."""
 
 _NOTIFIED_AT_ONCE: Final = 5000
 """Watches that are notified in one turn. A hundred thousand would not fit into a stream's queue."""

@@ -13,12 +13,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import errors
-from kvorum.base.limits import (
-    MAX_WATCHERS_PER_STREAM,
-    TOTAL_WATCHER_BYTES,
-    WATCH_LONG_KEY_BYTES,
-    WATCH_RESPONSE_OVERHEAD_BYTES,
-)
+from kvorum.base.limits import MAX_WATCHERS_PER_STREAM, WATCH_LONG_KEY_BYTES
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.runtime import failpoint
 from kvorum.state.watch import response
@@ -27,6 +22,11 @@ from kvorum.state.watch.watcher import NO_DELETE, NO_PUT, PREV_KV, Watcher, enco
 
 if TYPE_CHECKING:
     from kvorum.state.watch.hub import WatchHub
+
+WATCH_RESPONSE_OVERHEAD_BYTES: Final = 64
+"""Memory that a queued response needs besides its bytes."""
+TOTAL_WATCHER_BYTES: Final = 1024 * 1024 * 1024
+"""All watchers with their keys. Beyond it, each connection may have only a few (etcd: no bound)."""
 
 INVALID_WATCH_ID: Final = -1
 """The ID in responses that belong to no watch (etcd ``clientv3``: InvalidWatchID)."""

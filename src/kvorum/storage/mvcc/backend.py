@@ -40,14 +40,10 @@ import lmdb
 from kvorum.base.limits import (
     BACKEND_BATCH_INTERVAL_SECONDS,
     BACKEND_BATCH_LIMIT,
-    COMMIT_SECONDS_PER_OPERATION,
-    COMMIT_TIME_SHARE,
     INITIAL_MAP_BYTES,
     MAP_HEADROOM_BYTES,
     MAX_BACKEND_TABLES,
     MAX_COMMIT_BYTES,
-    MAX_COMMIT_INTERVAL_SECONDS,
-    MAX_COMMIT_OPERATIONS_FACTOR,
 )
 from kvorum.base.tables import V2_TABLE_PREFIX
 from kvorum.runtime import failpoint
@@ -57,6 +53,17 @@ from kvorum.storage.mvcc.lmdb_truncation import truncation_reason
 
 if TYPE_CHECKING:
     from lmdb import _Database
+
+COMMIT_TIME_SHARE: Final = 20
+"""Commits take at most 1/20 of the time, because they block the loop and requests wait."""
+COMMIT_SECONDS_PER_OPERATION: Final = 1e-6
+"""What each operation adds to a commit's time on a good disk. Delaying a commit saves only the rest of its
+time."""
+MAX_COMMIT_INTERVAL_SECONDS: Final = 2.0
+"""Longest time between two commits, however slow they are. After a crash, uncommitted changes are replayed
+from the log."""
+MAX_COMMIT_OPERATIONS_FACTOR: Final = 10
+"""After this many times the batch limit a commit follows, however slow commits are."""
 
 MAX_TABLE_KEY_BYTES: Final = 511
 """LMDB's limit for keys. Clients' keys are stored in values, so it does not restrict them."""

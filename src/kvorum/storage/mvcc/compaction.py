@@ -28,12 +28,7 @@ from typing import TYPE_CHECKING, Final, final
 
 import lmdb
 
-from kvorum.base.limits import (
-    COMPACTION_BATCH,
-    MAX_COMPACTION_BACKLOG_BYTES,
-    MAX_COMPACTION_BATCH_PAGES,
-    MAX_COMPACTION_HASHES,
-)
+from kvorum.base.limits import COMPACTION_BATCH
 from kvorum.runtime import failpoint
 from kvorum.storage.mvcc.hash import HashKvResult, KeyHasher
 from kvorum.storage.mvcc.keyvalue import key_of
@@ -42,6 +37,13 @@ from kvorum.storage.mvcc.scan import STEP_BYTES
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
+
+MAX_COMPACTION_BATCH_PAGES: Final = 256
+"""Database pages that one compaction batch may change. A commit writes each of them, and the loop waits."""
+MAX_COMPACTION_HASHES: Final = 10
+"""Compactions whose hash a member remembers, so that members can compare them (etcd: hashStorageMaxSize)."""
+MAX_COMPACTION_BACKLOG_BYTES: Final = 48 * 1024 * 1024
+"""Memory for revisions that a compaction has found but not yet deleted: 4 million of 12 bytes."""
 
 _HASH_RECORDS: Final = 256
 _SCAN_RECORDS: Final = 64

@@ -17,13 +17,7 @@ from typing import Final, NamedTuple, final
 
 import lmdb
 
-from kvorum.base.limits import (
-    BULK_COMMIT_RECORDS,
-    INITIAL_MAP_BYTES,
-    MAP_HEADROOM_BYTES,
-    MAX_BACKEND_TABLES,
-    MAX_COMMIT_BYTES,
-)
+from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES, MAX_BACKEND_TABLES, MAX_COMMIT_BYTES
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.storage.mvcc.backend import (
     FORMAT_KEY,
@@ -35,6 +29,9 @@ from kvorum.storage.mvcc.backend import (
     reject_truncated,
 )
 from kvorum.storage.mvcc.unfinished import without_unfinished
+
+BULK_COMMIT_RECORDS: Final = 100_000
+"""Records between two commits of a new database. LMDB keeps the pages of a write transaction in memory."""
 
 
 class FileReplacedError(Exception):

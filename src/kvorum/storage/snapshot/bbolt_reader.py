@@ -11,7 +11,6 @@ import os
 from collections.abc import Iterator
 from typing import Final, NamedTuple, final
 
-from kvorum.base.limits import MAX_BBOLT_BUCKETS, MAX_BBOLT_DEPTH
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.snapshot.bbolt_format import (
     BRANCH_ELEMENT,
@@ -31,6 +30,12 @@ from kvorum.storage.snapshot.bbolt_format import (
     Meta,
     decode_meta,
 )
+
+MAX_BBOLT_DEPTH: Final = 32
+"""Levels of a tree in a bbolt file. Every branch has at least two children, so no tree needs more levels than
+page numbers have bits; etcd's trees have three or four."""
+MAX_BBOLT_BUCKETS: Final = 1024
+"""Top-level buckets accepted in a foreign bbolt file (etcd has 10)."""
 
 
 class _Page(NamedTuple):

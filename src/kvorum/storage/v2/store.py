@@ -44,6 +44,9 @@ from kvorum.storage.v2.tables import Records, StoredTree
 from kvorum.storage.v2.times import NANOSECONDS
 from kvorum.storage.v2.ttl import TtlQueue
 
+V2_EXPIRIES_PER_ENTRY: Final = 500
+"""Expired keys that one log entry removes, in some 10 ms, for which other writes wait (etcd: no bound)."""
+
 NAMESPACES: Final = ("/0", "/1")
 _EARLIEST_EXPIRY: Final = 946_684_800 * NANOSECONDS
 """1 January 2000. An earlier expiry is ignored (etcd ``minExpireTime``)."""
@@ -191,7 +194,7 @@ class V2Store:
 
     def expiry_cutoff(self, now: int) -> int:
         """Return the time for the next log entry that removes expired nodes, or 0 if none has expired."""
-        return self._ttl.cutoff(now, limits.V2_EXPIRIES_PER_ENTRY)
+        return self._ttl.cutoff(now, V2_EXPIRIES_PER_ENTRY)
 
     @property
     def nodes_made(self) -> int:

@@ -30,7 +30,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, final
 
-from kvorum.base.limits import MAX_DEFERRED_WAL_BYTES, SLOW_FSYNC_SECONDS, WAL_SEGMENT_BYTES
+from kvorum.base.limits import SLOW_FSYNC_SECONDS, WAL_SEGMENT_BYTES
 from kvorum.raft.types import Entry, HardState
 from kvorum.runtime import failpoint
 from kvorum.storage.wal import segments as segment_files
@@ -39,6 +39,9 @@ from kvorum.storage.wal.errors import SnapshotNotFoundError, TornTailError, WalE
 from kvorum.storage.wal.reader import LogReader
 from kvorum.storage.wal.record import WalSnapshot, encode_batch, encode_head, encode_marker
 from kvorum.storage.wal.segments import Segment, segment_name
+
+MAX_DEFERRED_WAL_BYTES: Final = 128 * 1024
+"""Commit indexes kept in memory until the next batch that must be synced (etcd ``pageWriter``'s buffer)."""
 
 _LOGGER: Final = logging.getLogger(__name__)
 _NO_STATE: Final = HardState()
