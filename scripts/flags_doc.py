@@ -1,4 +1,4 @@
-"""Write the tables of flags in docs/configuration.md from ``flag_table.py``. ``--check`` only compares.
+"""Write the flags in docs/reference/configuration.md from ``flag_table.py``. ``--check`` only compares.
 
 The text between the two marks is generated. All other text is written by hand.
 """
@@ -11,7 +11,7 @@ from kvorum.config.flag_support import GATES_WITHOUT_EFFECT, NO_EFFECT, UNSUPPOR
 from kvorum.config.flag_table import DOCUMENTED, RENAMED_FLAGS
 from kvorum.config.flags import Flag
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"
 BEGIN, END = "<!-- flags: made by scripts/flags_doc.py -->\n", "<!-- end of flags -->\n"
 
 

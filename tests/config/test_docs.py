@@ -1,4 +1,4 @@
-"""docs/configuration.md matches the code."""
+"""docs/reference/configuration.md matches the code."""
 
 import re
 import subprocess
@@ -11,7 +11,7 @@ from kvorum.config.sources import load
 from kvorum.telemetry.logging import Logger
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "configuration.md"
+PAGE = ROOT / "docs" / "reference" / "configuration.md"
 
 
 def test_the_table_is_fresh() -> None:

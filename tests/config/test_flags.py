@@ -86,7 +86,7 @@ def rows() -> list[dict[str, str]]:
 
 
 OTHER_DEFAULTS = {"enable-v2": "true"}
-"""Flags whose default is not etcd's, on purpose (docs/differences.md)."""
+"""Flags whose default is not etcd's, on purpose (docs/reference/differences.md)."""
 
 
 # The fact's group is empty for what only etcd 2.3 had.

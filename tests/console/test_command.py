@@ -32,7 +32,7 @@ def test_it_prints_an_address_on_loopback_with_a_new_key() -> None:
 
 
 def test_the_command_of_the_guide() -> None:
-    (command,) = page_commands(page("docs/console.md"))
+    (command,) = page_commands(page("docs/using/console.md"))
     with Console(*command.text.removeprefix("kvorum console ").split()) as console:
         printed = f"{console.stop(signal.SIGTERM)}{console.address}\n"
     default = FLAGS["listen-addr"].default
@@ -122,5 +122,5 @@ def test_the_help_and_the_guide_name_all_flags() -> None:
     code, stdout, _ = run("--help")
     assert (code, re.findall(r"^  --(\S+)", stdout, re.MULTILINE)) == (0, list(FLAGS))
     assert re.findall(
-        r"^\| `--([\w-]+)`", page("docs/console.md").partition("### Flags")[2], re.MULTILINE
+        r"^\| `--([\w-]+)`", page("docs/using/console.md").partition("### Flags")[2], re.MULTILINE
     ) == list(FLAGS)

@@ -349,7 +349,7 @@ _FROM_0_4: Final = (
 """Flags of etcd 0.4 that etcd still accepts but does not list in ``--help``."""
 
 DOCUMENTED: Final[tuple[Flag, ...]] = (*_FINAL, *_experimental(), *_deprecated())
-"""The flags that ``--help`` and docs/configuration.md list, in order."""
+"""The flags that ``--help`` and docs/reference/configuration.md list, in order."""
 
 FLAGS: Final[Mapping[str, Flag]] = {
     flag.name: flag for flag in (*DOCUMENTED, *_SPECIAL, *(Flag(name, IGNORED, "", "") for name in _FROM_0_4))

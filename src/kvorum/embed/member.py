@@ -246,7 +246,8 @@ class Member(Started):
     def set_failpoint(self, name: str, terms: str) -> None:
         """Set a failpoint of etcd, as in ``set_failpoint("raftBeforeSave", 'sleep("100ms")')``.
 
-        Names and terms are those of ``GOFAIL_FAILPOINTS`` (docs/operations.md). Empty terms disable it.
+        Names and terms are those of ``GOFAIL_FAILPOINTS`` (docs/operating/operations.md).
+        Empty terms disable it.
 
         Raises:
             ValueError: There is no such failpoint, or the terms are invalid.

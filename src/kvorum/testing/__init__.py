@@ -1,1 +1,1 @@
-"""The pytest plugin: fixtures with members and clients of etcd. See docs/testing.md."""
+"""The pytest plugin: fixtures with members and clients of etcd. See docs/using/testing.md."""

@@ -1,7 +1,7 @@
 """Everything that the comparison ignores, with one function for each kind of difference.
 
 Kvorum's responses may differ from etcd's in three ways only: values that must differ between two clusters,
-results that etcd leaves to chance, and the deliberate differences in ``docs/differences.md``.
+results that etcd leaves to chance, and the deliberate differences in ``docs/reference/differences.md``.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -106,7 +106,7 @@ def of_lost_place(answer: object, *, key_exists: bool) -> object:
     """Return a common value for Lock and Campaign calls whose own key was deleted while they waited.
 
     etcd reports success to a campaigner, and to a lock call if a key of that name exists again. Kvorum
-    refuses both (``docs/differences.md``).
+    refuses both (``docs/reference/differences.md``).
     """
     if isinstance(answer, CampaignResponse) or answer == ("UNKNOWN", "election: not leader"):
         return "lost its place"

@@ -1,4 +1,4 @@
-"""The programs in docs/python.md print what their comments say."""
+"""The programs in docs/using/python.md print what their comments say."""
 
 import re
 import subprocess
@@ -11,7 +11,7 @@ from tests.support import process
 from tests.support.process import clean_environment
 from tests.system.docs.pages import Block, blocks, page
 
-PROGRAMS = [block for block in blocks(page("docs/python.md")) if block.language == "python"]
+PROGRAMS = [block for block in blocks(page("docs/using/python.md")) if block.language == "python"]
 
 
 def promised(program: Block) -> str:

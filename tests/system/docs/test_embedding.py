@@ -1,4 +1,4 @@
-"""The programs in docs/embedding.md and docs/testing.md run."""
+"""The programs in docs/using/embedding.md and docs/using/testing.md run."""
 
 import os
 import re
@@ -34,7 +34,7 @@ def run(command: list[str], directory: Path) -> str:
 
 def test_programs_with_a_store(tmp_path: Path) -> None:
     """They run in one process, because each needs the server's modules."""
-    programs = [block.text for block in blocks(page("docs/embedding.md")) if block.language == "python"]
+    programs = [block.text for block in blocks(page("docs/using/embedding.md")) if block.language == "python"]
     assert len(programs) == 4
     printed = run([sys.executable, "-c", "\n".join(programs)], tmp_path)
     assert re.fullmatch(r"open\nhttp://127\.0\.0\.1:[1-9]\d*\ngreen\n", printed)
@@ -46,7 +46,9 @@ def test_the_program_in_the_readme(tmp_path: Path) -> None:
 
 
 def test_tests_with_pytest(tmp_path: Path) -> None:
-    tests = re.findall(r"^<!-- (\w+\.py) -->\n```python\n(.*?)^```$", page("docs/testing.md"), re.M | re.S)
+    tests = re.findall(
+        r"^<!-- (\w+\.py) -->\n```python\n(.*?)^```$", page("docs/using/testing.md"), re.M | re.S
+    )
     for name, text in tests:
         (tmp_path / name).write_text(text)
     (tmp_path / "pytest.ini").write_text("[pytest]\naddopts = -p no:cacheprovider -p no:asyncio\n")
@@ -54,7 +56,9 @@ def test_tests_with_pytest(tmp_path: Path) -> None:
 
 
 def test_the_page_shows_the_examples_whole() -> None:
-    shown = re.findall(r"^<!-- (examples/\S+) -->\n```\w+\n(.*?)^```$", page("docs/testing.md"), re.M | re.S)
+    shown = re.findall(
+        r"^<!-- (examples/\S+) -->\n```\w+\n(.*?)^```$", page("docs/using/testing.md"), re.M | re.S
+    )
     assert dict(shown) == {str(path.relative_to(ROOT)): path.read_text() for path in EXAMPLES.iterdir()}
 
 

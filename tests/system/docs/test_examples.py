@@ -1,4 +1,4 @@
-"""The clients in docs/clients.md are those in examples/, and print what the page says.
+"""The clients in docs/using/clients.md are those in examples/, and print what the page says.
 
 The Node example is left out if the machine has no ``node``, ``npm`` or package index for npm.
 """
@@ -23,18 +23,20 @@ INSTALL_SECONDS = 240.0
 
 
 def commands_below(heading: str) -> tuple[Command, Command]:
-    install, run = page_commands(page("docs/clients.md"), frozenset({heading}))
+    install, run = page_commands(page("docs/using/clients.md"), frozenset({heading}))
     return install, run
 
 
 def test_the_page_shows_each_example_whole() -> None:
     shown = dict(
-        re.findall(r"^<!-- (examples/\S+) -->\n```\w+\n(.*?)^```$", page("docs/clients.md"), re.M | re.S)
+        re.findall(
+            r"^<!-- (examples/\S+) -->\n```\w+\n(.*?)^```$", page("docs/using/clients.md"), re.M | re.S
+        )
     )
     assert shown == {str(path.relative_to(ROOT)): path.read_text() for path in EXAMPLES}
     languages = {
         block.heading: block.language
-        for block in blocks(page("docs/clients.md"))
+        for block in blocks(page("docs/using/clients.md"))
         if block.text in shown.values()
     }
     assert languages == {"From Python": "python", "From Node": "js"}

@@ -1,4 +1,4 @@
-"""The commands in README.md and docs/operations.md print what the documents show."""
+"""The commands in README.md and docs/operating/operations.md print what the documents show."""
 
 import re
 import subprocess
@@ -28,17 +28,17 @@ pytestmark = pytest.mark.long
 TOUR = frozenset({"A tour of two minutes"})
 PAGES = sorted(
     str(path.relative_to(ROOT))
-    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("bench/*.md"))
+    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/[ur]*/*.md"), *ROOT.glob("bench/*.md"))
 )
 
 
 RUN: Final = {
     "README.md": TOUR,
     "CONTRIBUTING.md": None,  # test_contributing.py
-    "docs/clients.md": {"From Python", "From Node"},  # test_examples.py
-    "docs/console.md": None,  # tests/console/test_command.py
-    "docs/operations.md": None,
-    "docs/raft.md": None,
+    "docs/using/clients.md": {"From Python", "From Node"},  # test_examples.py
+    "docs/using/console.md": None,  # tests/console/test_command.py
+    "docs/operating/operations.md": None,
+    "docs/using/raft.md": None,
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
 
@@ -85,14 +85,14 @@ def test_the_tour(program: str, tmp_path: Path) -> None:
 
 def test_the_simulator_as_a_teacher(tmp_path: Path) -> None:
     (tmp_path / "home").mkdir()
-    found = page_commands(page("docs/raft.md"))
+    found = page_commands(page("docs/using/raft.md"))
     assert len(found) >= 3
     shell.check(found, tmp_path / "home", free_port(), shell.variables(free_port(), free_port(), tmp_path))
 
 
 @pytest.mark.slow
 def test_operations(tmp_path: Path) -> None:
-    text = page_commands(page("docs/operations.md"))
+    text = page_commands(page("docs/operating/operations.md"))
     assert len(text) >= 30
     port = free_port()
     shell.check(text, tmp_path / "operations", port, shell.variables(port, free_port(), tmp_path))
@@ -122,7 +122,7 @@ def test_the_changelog_knows_this_version() -> None:
 def test_failpoint_actions_are_those_of_the_code() -> None:
     from kvorum.runtime import failpoint
 
-    table = page("docs/operations.md").partition("| action |")[2].partition("\n\n")[0]
+    table = page("docs/operating/operations.md").partition("| action |")[2].partition("\n\n")[0]
     actions = re.findall(r"`(\w+(?:\(\w+\))?)`", table)
     assert len(actions) >= 5
     for action in actions:
