@@ -1,13 +1,14 @@
-"""Command line flags in Go's syntax: ``-name value``, ``--name=value``, booleans without a value.
+"""The flag type of all commands, and Go's syntax: ``-name value``, ``--name=value``, and bare booleans.
+
+The two tools have etcdctl's syntax instead (``tools/cli/arguments.py``).
 
 A flag has a kind, which decides how its text is parsed. etcd's flags are in ``flag_table.py``, the ones
 without full support in ``flag_support.py``. ``sources.py`` combines the values from all sources. This
 module is pure. Source of behaviour and error texts: Go's ``flag`` package and etcd ``pkg/flags``.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from kvorum.base.duration import Duration, parse_duration
 from kvorum.base.golang import (
@@ -44,8 +45,7 @@ class FlagError(Exception):
     """The command line is invalid. The user gets one line, and the exit code is 2."""
 
 
-@dataclass(frozen=True)
-class Flag:
+class Flag(NamedTuple):
     """One flag: its name, kind, default and help text."""
 
     name: str
@@ -56,11 +56,23 @@ class Flag:
     choices: tuple[str, ...] = ()
     shown_default: str = ""
     """The default in ``--help`` and in the documentation, if it depends on another flag."""
+    short: str = ""
+    """The letter that stands for the name in etcdctl's syntax."""
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The short name, if there is one, and the long name, with their dashes."""
+        return (f"-{self.short}", f"--{self.name}") if self.short else (f"--{self.name}",)
+
+    @property
+    def key(self) -> str:
+        """The name with underscores."""
+        return self.name.replace("-", "_")
 
     @property
     def environment(self) -> str:
         """The environment variable that sets the flag: ``ETCD_`` and the name in capitals."""
-        return "ETCD_" + self.name.upper().replace("-", "_")
+        return "ETCD_" + self.key.upper()
 
     @property
     def default_value(self) -> Value:
@@ -69,20 +81,20 @@ class Flag:
             return () if self.kind in _LISTS else ""
         return self.parse(self.default)
 
-    def parse(self, text: str) -> Value:
-        """Parse ``text`` as a value of this flag.
+    def parse(self, text: str, *, full_error: bool = False) -> Value:
+        """Parse ``text`` as a value of this flag. With ``full_error``, errors have etcdctl's longer texts.
 
         Raises:
             ValueError: The text is invalid. The message is the part of Go's message after its last colon.
         """
         kind = self.kind
         if kind in _NUMBERS:
-            return self._number(text)
+            return self._number(text, full_error or kind == UINT32)  # etcd's own type has the long text
         if kind == DURATION:
             try:
                 return parse_duration(text)
-            except ValueError:
-                raise ValueError("parse error") from None
+            except ValueError as error:
+                raise ValueError(str(error) if full_error else "parse error") from None
         if kind in (URLS, ORIGINS):
             return self._urls(text)
         if kind == NAMES:
@@ -99,22 +111,17 @@ class Flag:
                 raise ValueError(f"invalid value {quote(wrong[0])}")
         return text
 
-    def _number(self, text: str) -> bool | int:
+    def _number(self, text: str, full_error: bool) -> bool | int:
+        read, go_name = _NUMBERS[self.kind]
         try:
-            if self.kind == BOOL:
-                return parse_bool(text)
-            if self.kind == INT:
-                return parse_int(text)
-            if self.kind == UINT32:
-                return parse_uint(text, MAX_UINT32)
-            return parse_uint(text)
+            return read(text)
         except GoSyntaxError:
             problem = "parse error", "invalid syntax"
         except GoRangeError:
             problem = "value out of range", "value out of range"
-        if self.kind == UINT32:  # etcd's own type for it returns strconv's error unchanged
-            raise ValueError(f"strconv.ParseUint: parsing {quote(text)}: {problem[1]}")
-        raise ValueError(problem[0])
+        raise ValueError(
+            f"strconv.{go_name}: parsing {quote(text)}: {problem[1]}" if full_error else problem[0]
+        )
 
     def _urls(self, text: str) -> Value:
         if self.kind == ORIGINS:
@@ -135,12 +142,16 @@ def _parse_url_list(text: str) -> tuple[Url, ...]:
         raise
 
 
-_NUMBERS: Final = frozenset((BOOL, UINT, UINT32, INT))
+_NUMBERS: Final[dict[str, tuple[Callable[[str], int], str]]] = {
+    BOOL: (parse_bool, "ParseBool"),
+    INT: (parse_int, "ParseInt"),
+    UINT: (parse_uint, "ParseUint"),
+    UINT32: (lambda text: parse_uint(text, MAX_UINT32), "ParseUint"),
+}
 _LISTS: Final = frozenset((URLS, NAMES, LIST, GATES))
 
 
-@dataclass(frozen=True)
-class CommandLine:
+class CommandLine(NamedTuple):
     """A parsed command line: values by flag name, the remaining words, and whether help was requested."""
 
     values: Mapping[str, Value]

@@ -2,17 +2,18 @@
 
 Global flags may stand before and after the command, booleans may have a value (``--prefix=false``), and
 commands may be abbreviated. ``find_command`` finds the command, ``parse`` its flags and words, and
-``add_environment`` adds ``ETCDCTL_*`` variables. ``flag_types.values_of`` then converts the flags.
+``add_environment`` adds ``ETCDCTL_*`` variables. ``values_of`` then converts the flags.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Any, Final, final
 
+from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64, quote
+from kvorum.config.flags import BOOL, LIST, Flag
 from kvorum.telemetry.redaction import HIDDEN
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, Option
 
 if TYPE_CHECKING:
     from kvorum.telemetry.logging import Logger
@@ -41,7 +42,7 @@ class CommandNode:
     def __init__(
         self,
         name: str,
-        options: Callable[[], Sequence[Option]],
+        options: Callable[[], Sequence[Flag]],
         commands: Sequence["CommandNode"] = (),
         *,
         help_text: str = "",
@@ -56,7 +57,7 @@ class CommandNode:
         self._make_options: Final = options
 
     @cached_property
-    def options(self) -> Sequence[Option]:
+    def options(self) -> Sequence[Flag]:
         """The flags. They are made when they are used, because most commands of a tool are not."""
         return self._make_options()
 
@@ -143,7 +144,7 @@ def _long(word: str, command: CommandNode, waiting: Iterator[str], line: ParsedC
     if option is None:
         raise CtlError(EXIT_ERROR, f"unknown flag: --{name}")
     if not equals:
-        value = "true" if option.kind is BOOL else _next(waiting, f"--{name}")
+        value = "true" if option.kind == BOOL else _next(waiting, f"--{name}")
     line.flags.append((name, value))
 
 
@@ -160,7 +161,7 @@ def _short(word: str, command: CommandNode, waiting: Iterator[str], line: Parsed
         name = option.name
         if letters.startswith("="):
             value, letters = letters[1:], ""
-        elif option.kind is BOOL:
+        elif option.kind == BOOL:
             value = "true"
         elif letters:
             value, letters = letters, ""
@@ -180,16 +181,16 @@ def _takes_next(word: str, command: CommandNode) -> bool:
     if "=" in word or (len(word) > 2 and not word.startswith("--")):
         return False
     option = _option(command, word)
-    return option is not None and option.kind is not BOOL
+    return option is not None and option.kind != BOOL
 
 
-def _option(command: CommandNode, name: str) -> Option | None:
+def _option(command: CommandNode, name: str) -> Flag | None:
     return next((option for option in command.options if name in option.names), None)
 
 
 def add_environment(
     line: ParsedCommand,
-    inherited: Sequence[Option],
+    inherited: Sequence[Flag],
     environment: Mapping[str, str],
     logger: "Callable[[], Logger]",
 ) -> None:
@@ -215,3 +216,44 @@ def add_environment(
             logger().warn(
                 "unrecognized environment variable", {"environment-variable": f"{variable}={HIDDEN}"}
             )
+
+
+def values_of(given: Iterable[tuple[str, str]], flags: Sequence[Flag]) -> dict[str, Any]:
+    """Return the values of all flags by ``Flag.key``. A repeated list adds to the earlier ones.
+
+    Raises:
+        CtlError: A given text is invalid.
+    """
+    known = {flag.name: flag for flag in flags}
+    values: dict[str, Any] = {flag.key: flag.default_value for flag in flags}
+    for name, text in given:
+        flag = known[name]
+        try:
+            value = flag.parse(text, full_error=True)
+        except ValueError as error:
+            names = quote(", ".join(flag.names))
+            raise CtlError(EXIT_ERROR, f"invalid argument {quote(text)} for {names} flag: {error}") from None
+        values[flag.key] = values[flag.key] + value if flag.kind == LIST else value
+    return values
+
+
+_DIGITS: Final = {10: frozenset("0123456789"), 16: frozenset("0123456789abcdefABCDEF")}
+
+
+def parse_number(text: str, base: int, *, signed: bool = True) -> int:
+    """Parse a 64-bit number without a prefix, in base 10 or 16.
+
+    Raises:
+        ValueError: With the text of Go's ``strconv.ParseInt`` or ``ParseUint``.
+    """
+    function, low, high = "ParseInt", MIN_INT64, MAX_INT64
+    if not signed:
+        function, low, high = "ParseUint", 0, MAX_UINT64
+    digits = text[1:] if signed and text[:1] in ("+", "-") else text
+    if not digits or not set(digits) <= _DIGITS[base]:
+        problem = "invalid syntax"
+    elif not low <= int(text, base) <= high:
+        problem = "value out of range"
+    else:
+        return int(text, base)
+    raise ValueError(f"strconv.{function}: parsing {quote(text)}: {problem}")

@@ -5,11 +5,12 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from kvorum.config.flags import BOOL, DURATION, INT, UINT, Flag
 from kvorum.tools.cli.arguments import CommandNode
-from kvorum.tools.cli.flag_types import Option
 
 _WIDEST: Final = 80
 _LEFT_COLUMN: Final = 30
+_VALUE_NAMES: Final = {BOOL: "", INT: " INT", UINT: " INT", DURATION: " DURATION"}
 
 
 def help_of(command: CommandNode, where: str) -> str:
@@ -23,17 +24,17 @@ def help_of(command: CommandNode, where: str) -> str:
     return text
 
 
-def flags_help(options: Iterable[Option]) -> str:
+def flags_help(options: Iterable[Flag]) -> str:
     """Return a line or more for each flag."""
     return _columns(_rows(options))
 
 
-def _rows(options: Iterable[Option]) -> list[tuple[str, str]]:
+def _rows(options: Iterable[Flag]) -> list[tuple[str, str]]:
     rows = []
     for option in options:
-        has_default = option.default not in ("", False, None, ())
-        default = f"  [default: {option.default}]" if has_default else ""
-        rows.append((f"{', '.join(option.names)} {option.kind.name}".rstrip(), option.help + default))
+        shown = option.default if option.kind == DURATION else option.default_value
+        default = f"  [default: {shown}]" if shown else ""
+        rows.append((", ".join(option.names) + _VALUE_NAMES.get(option.kind, " TEXT"), option.help + default))
     return rows
 
 

@@ -11,14 +11,14 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Any, NamedTuple
 
+from kvorum.config.flags import Flag
 from kvorum.runtime.system.standard_streams import open_standard_streams
-from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse
+from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import Option, values_of
 from kvorum.tools.cli.terminal import coloured, harmless_text
 
-Options = Callable[[], list[Option]]
+Options = Callable[[], list[Flag]]
 
 
 class Command(NamedTuple):
@@ -127,7 +127,7 @@ class Tool:
                 found.append(node)
         return found
 
-    def _options(self, own: Options) -> list[Option]:
+    def _options(self, own: Options) -> list[Flag]:
         return [*own(), *self.options()]
 
 

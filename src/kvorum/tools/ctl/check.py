@@ -18,9 +18,9 @@ from typing import Final
 from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
 from kvorum.client.security import Tls, context_for
+from kvorum.config.flags import BOOL, STRING, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
-from kvorum.tools.cli.flag_types import BOOL, TEXT, Option, option
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.ctl.client import address_of
 from kvorum.tools.ctl.errors import CallError
@@ -52,22 +52,22 @@ _CLEAN_UP_SECONDS: Final = 30
 _MEMORY: Final = b"process_resident_memory_bytes"
 
 
-def perf_options() -> list[Option]:
+def perf_options() -> list[Flag]:
     """Return the flags of ``check perf``."""
     return _options("/etcdctl-check-perf/")
 
 
-def datascale_options() -> list[Option]:
+def datascale_options() -> list[Flag]:
     """Return the flags of ``check datascale``."""
     return _options("/etcdctl-check-datascale/")
 
 
-def _options(prefix: str) -> list[Option]:
+def _options(prefix: str) -> list[Flag]:
     return [
-        option("--load", TEXT, "s", "s(mall), m(edium), l(arge) or xl (xLarge)"),
-        option("--prefix", TEXT, prefix, "prefix of the keys to write"),
-        option("--auto-compact", BOOL, False, "compact the history afterwards"),
-        option("--auto-defrag", BOOL, False, "defragment the endpoints afterwards"),
+        Flag("load", STRING, "s", "s(mall), m(edium), l(arge) or xl (xLarge)"),
+        Flag("prefix", STRING, prefix, "prefix of the keys to write"),
+        Flag("auto-compact", BOOL, "false", "compact the history afterwards"),
+        Flag("auto-defrag", BOOL, "false", "defragment the endpoints afterwards"),
     ]
 
 

@@ -12,10 +12,10 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from kvorum.base.duration import Duration
+from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.errors import ERR_PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, INT64, Option, option
 from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.keys import Params, Words
@@ -29,14 +29,14 @@ _ALARMS: Final = {pb.NOSPACE: "NOSPACE ", pb.CORRUPT: "CORRUPT "}
 _AT_ONCE: Final = 16
 
 
-def endpoint_options() -> list[Option]:
+def endpoint_options() -> list[Flag]:
     """Return the flags that all ``endpoint`` commands have."""
-    return [option("--cluster", BOOL, False, "ask every member of the cluster")]
+    return [Flag("cluster", BOOL, "false", "ask every member of the cluster")]
 
 
-def hashkv_options() -> list[Option]:
+def hashkv_options() -> list[Flag]:
     """Return the flags of ``endpoint hashkv``."""
-    return [*endpoint_options(), option("--rev", INT64, 0, "hash up to this revision")]
+    return [*endpoint_options(), Flag("rev", INT, "0", "hash up to this revision")]
 
 
 def cluster_endpoints(session: Session, params: Params) -> Sequence[str]:

@@ -11,9 +11,10 @@ from typing import Any, Final
 
 from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
+from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, INT64, TEXT, Option, option, parse_number
 from kvorum.tools.ctl.session import Session
 
 Words = Sequence[bytes]
@@ -44,9 +45,9 @@ _RANGE_WARNING_SECONDS: Final = 2
 _PUT_ARGUMENTS: Final = "put command needs 1 argument and input from stdin or 2 arguments"
 
 
-def consistency_option() -> Option:
+def consistency_option() -> Flag:
     """Return the flag ``--consistency``."""
-    return option("--consistency", TEXT, "l", "l: linearizable, s: serializable")
+    return Flag("consistency", STRING, "l", "l: linearizable, s: serializable")
 
 
 def is_serializable(params: Params) -> bool:
@@ -56,50 +57,50 @@ def is_serializable(params: Params) -> bool:
     return bool(params["consistency"] == "s")
 
 
-def get_options() -> list[Option]:
+def get_options() -> list[Flag]:
     """Return the flags of ``get``."""
     return [
         consistency_option(),
-        option("--order", TEXT, "", "ASCEND or DESCEND"),
-        option("--sort-by", TEXT, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
-        option("--limit", INT64, 0, "most keys to get"),
-        option("--prefix", BOOL, False, "get all keys with this prefix"),
-        option("--from-key", BOOL, False, "get this key and all after it"),
-        option("--rev", INT64, 0, "get the keys at this revision"),
-        option("--keys-only", BOOL, False, "omit the values"),
-        option("--count-only", BOOL, False, "get the number of keys (with -w fields)"),
-        option("--print-value-only", BOOL, False, "omit the keys (with -w simple)"),
-        option("--min-create-rev", INT64, 0, "omit keys created before this revision"),
-        option("--max-create-rev", INT64, 0, "omit keys created after this revision"),
-        option("--min-mod-rev", INT64, 0, "omit keys last changed before this revision"),
-        option("--max-mod-rev", INT64, 0, "omit keys last changed after this revision"),
-        option("--stream", BOOL, False, "get the keys in parts, which suits many or large ones"),
+        Flag("order", STRING, "", "ASCEND or DESCEND"),
+        Flag("sort-by", STRING, "", "CREATE, KEY, MODIFY, VALUE or VERSION"),
+        Flag("limit", INT, "0", "most keys to get"),
+        Flag("prefix", BOOL, "false", "get all keys with this prefix"),
+        Flag("from-key", BOOL, "false", "get this key and all after it"),
+        Flag("rev", INT, "0", "get the keys at this revision"),
+        Flag("keys-only", BOOL, "false", "omit the values"),
+        Flag("count-only", BOOL, "false", "get the number of keys (with -w fields)"),
+        Flag("print-value-only", BOOL, "false", "omit the keys (with -w simple)"),
+        Flag("min-create-rev", INT, "0", "omit keys created before this revision"),
+        Flag("max-create-rev", INT, "0", "omit keys created after this revision"),
+        Flag("min-mod-rev", INT, "0", "omit keys last changed before this revision"),
+        Flag("max-mod-rev", INT, "0", "omit keys last changed after this revision"),
+        Flag("stream", BOOL, "false", "get the keys in parts, which suits many or large ones"),
     ]
 
 
-def put_options() -> list[Option]:
+def put_options() -> list[Flag]:
     """Return the flags of ``put``."""
     return [
-        option("--lease", TEXT, "0", "lease to attach, in hexadecimal"),
-        option("--prev-kv", BOOL, False, "print the previous key-value"),
-        option("--ignore-value", BOOL, False, "keep the value"),
-        option("--ignore-lease", BOOL, False, "keep the lease"),
+        Flag("lease", STRING, "0", "lease to attach, in hexadecimal"),
+        Flag("prev-kv", BOOL, "false", "print the previous key-value"),
+        Flag("ignore-value", BOOL, "false", "keep the value"),
+        Flag("ignore-lease", BOOL, "false", "keep the lease"),
     ]
 
 
-def del_options() -> list[Option]:
+def del_options() -> list[Flag]:
     """Return the flags of ``del``."""
     return [
-        option("--prefix", BOOL, False, "delete all keys with this prefix"),
-        option("--prev-kv", BOOL, False, "print the deleted key-values"),
-        option("--from-key", BOOL, False, "delete this key and all after it"),
-        option("--range", BOOL, False, "delete the keys up to RANGE_END at once, not after two seconds"),
+        Flag("prefix", BOOL, "false", "delete all keys with this prefix"),
+        Flag("prev-kv", BOOL, "false", "print the deleted key-values"),
+        Flag("from-key", BOOL, "false", "delete this key and all after it"),
+        Flag("range", BOOL, "false", "delete the keys up to RANGE_END at once, not after two seconds"),
     ]
 
 
-def compaction_options() -> list[Option]:
+def compaction_options() -> list[Flag]:
     """Return the flags of ``compaction``."""
-    return [option("--physical", BOOL, False, "wait until the old revisions are deleted from disk")]
+    return [Flag("physical", BOOL, "false", "wait until the old revisions are deleted from disk")]
 
 
 def key_range(words: Words, params: Params) -> tuple[bytes, bytes]:

@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvorum.base.golang import GoRangeError, GoSyntaxError, parse_int, quote
+from kvorum.config.flags import BOOL, Flag
 from kvorum.errors import ERR_LEASE_NOT_FOUND, ERR_NO_LEADER
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, Option, option, parse_number
 from kvorum.tools.ctl import response_format
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.keys import Params, Words
@@ -23,14 +24,14 @@ _LEADER_SECONDS: Final = 7.0
 _RETRY_SECONDS: Final = 0.2
 
 
-def time_to_live_options() -> list[Option]:
+def time_to_live_options() -> list[Flag]:
     """Return the flags of ``lease timetolive``."""
-    return [option("--keys", BOOL, False, "print the keys of the lease")]
+    return [Flag("keys", BOOL, "false", "print the keys of the lease")]
 
 
-def keep_alive_options() -> list[Option]:
+def keep_alive_options() -> list[Flag]:
     """Return the flags of ``lease keep-alive``."""
-    return [option("--once", BOOL, False, "renew the lease only once")]
+    return [Flag("once", BOOL, "false", "renew the lease only once")]
 
 
 def run_grant(session: Session, words: Words, params: Params) -> None:

@@ -15,9 +15,9 @@ from typing import Final
 
 from kvorum.client.recipes.election import AsyncLeaders
 from kvorum.client.recipes.line import Place
+from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, INT64, Option, option
 from kvorum.tools.ctl.child import run_child
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.keys import Params, Words
@@ -26,14 +26,14 @@ from kvorum.tools.ctl.session import Session
 _SESSION_TTL: Final = 60
 
 
-def lock_options() -> list[Option]:
+def lock_options() -> list[Flag]:
     """Return the flags of ``lock``."""
-    return [option("--ttl", INT64, 10, "seconds until the lock of a command that hangs expires")]
+    return [Flag("ttl", INT, "10", "seconds until the lock of a command that hangs expires")]
 
 
-def elect_options() -> list[Option]:
+def elect_options() -> list[Flag]:
     """Return the flags of ``elect``."""
-    return [option(("-l", "--listen"), BOOL, False, "print the leaders and do not campaign")]
+    return [Flag("listen", BOOL, "false", "print the leaders and do not campaign", short="l")]
 
 
 class Interrupted(Exception):  # noqa: N818 - nothing is wrong

@@ -9,9 +9,10 @@ from google.protobuf.message import Message
 
 from kvorum.base.golang import quote
 from kvorum.base.urls import parse_urls
+from kvorum.config.flags import BOOL, STRING, Flag
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, TEXT, Option, option, parse_number
 from kvorum.tools.ctl.endpoints import member_list
 from kvorum.tools.ctl.keys import Params, Words, consistency_option, is_serializable
 from kvorum.tools.ctl.session import Session
@@ -19,20 +20,20 @@ from kvorum.tools.ctl.session import Session
 R = TypeVar("R", bound=Message)
 
 
-def add_options() -> list[Option]:
+def add_options() -> list[Flag]:
     """Return the flags of ``member add``."""
     return [
-        option("--peer-urls", TEXT, "", "comma-separated peer URLs of the new member"),
-        option("--learner", BOOL, False, "add the member as a non-voting learner"),
+        Flag("peer-urls", STRING, "", "comma-separated peer URLs of the new member"),
+        Flag("learner", BOOL, "false", "add the member as a non-voting learner"),
     ]
 
 
-def update_options() -> list[Option]:
+def update_options() -> list[Flag]:
     """Return the flags of ``member update``."""
-    return [option("--peer-urls", TEXT, "", "comma-separated new peer URLs of the member")]
+    return [Flag("peer-urls", STRING, "", "comma-separated new peer URLs of the member")]
 
 
-def list_options() -> list[Option]:
+def list_options() -> list[Flag]:
     """Return the flags of ``member list``."""
     return [consistency_option()]
 

@@ -14,11 +14,11 @@ from functools import partial
 from typing import Final, TypeVar, final
 
 from kvorum.base.key_range import prefix_end
+from kvorum.config.flags import BOOL, INT, STRING, UINT, Flag
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_COMPACTED, UNAVAILABLE
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, INT64, TEXT, UINT64, Option, option
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.client import Client
 from kvorum.tools.ctl.errors import CallError
@@ -38,22 +38,22 @@ _REPORT_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 0.2
 
 
-def mirror_options() -> list[Option]:
+def mirror_options() -> list[Flag]:
     """Return the flags of ``make-mirror``."""
     return [
-        option("--prefix", TEXT, "", "copy only keys with this prefix"),
-        option("--rev", INT64, 0, "copy only the changes from this revision on"),
-        option(
-            "--max-txn-ops", UINT64, MOST_OPERATIONS, "most operations in one transaction at the destination"
+        Flag("prefix", STRING, "", "copy only keys with this prefix"),
+        Flag("rev", INT, "0", "copy only the changes from this revision on"),
+        Flag(
+            "max-txn-ops", UINT, str(MOST_OPERATIONS), "most operations in one transaction at the destination"
         ),
-        option("--dest-prefix", TEXT, "", "put this in place of --prefix at the destination"),
-        option("--no-dest-prefix", BOOL, False, "remove --prefix at the destination"),
-        option("--dest-cert", TEXT, "", "certificate of this client for the destination"),
-        option("--dest-key", TEXT, "", "key of that certificate"),
-        option("--dest-cacert", TEXT, "", "trusted CAs for the destination"),
-        option("--dest-insecure-transport", BOOL, True, "connect to the destination without TLS"),
-        option("--dest-user", TEXT, "", "name[:password] at the destination"),
-        option("--dest-password", TEXT, "", "password of --dest-user"),
+        Flag("dest-prefix", STRING, "", "put this in place of --prefix at the destination"),
+        Flag("no-dest-prefix", BOOL, "false", "remove --prefix at the destination"),
+        Flag("dest-cert", STRING, "", "certificate of this client for the destination"),
+        Flag("dest-key", STRING, "", "key of that certificate"),
+        Flag("dest-cacert", STRING, "", "trusted CAs for the destination"),
+        Flag("dest-insecure-transport", BOOL, "true", "connect to the destination without TLS"),
+        Flag("dest-user", STRING, "", "name[:password] at the destination"),
+        Flag("dest-password", STRING, "", "password of --dest-user"),
     ]
 
 

@@ -3,22 +3,22 @@
 import sys
 from collections.abc import Sequence
 
+from kvorum.config.flags import STRING, Flag
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
-from kvorum.tools.cli.arguments import ParsedCommand
+from kvorum.tools.cli.arguments import ParsedCommand, values_of
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import TEXT, Option, option, values_of
 from kvorum.tools.cli.tool import Command, Tool
 from kvorum.tools.ctl.endpoints import endpoint_options
 
 
-def options(name: str) -> list[Option]:
+def options(name: str) -> list[Flag]:
     """Return the flags that a command has in ``kvorumutl``."""
     return _find(name.split())[1].options()
 
 
-def defrag_options() -> list[Option]:
+def defrag_options() -> list[Flag]:
     """Return the flags of ``defrag``, which works on endpoints or on files."""
-    return [*endpoint_options(), option("--data-dir", TEXT, "", "work on this directory of a stopped member")]
+    return [*endpoint_options(), Flag("data-dir", STRING, "", "work on this directory of a stopped member")]
 
 
 def run(line: ParsedCommand) -> int | None:

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from kvorum.base.duration import SECOND, Duration
+from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, Flag
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, DURATION, INT64, TEXT, Option, option
 
 NAMES: Final = ("kvorumctl", "etcdctl")
 """The names of the program."""
@@ -55,30 +55,30 @@ class Settings:
         return bool(has_flags) or not self.insecure_transport
 
 
-def global_options() -> list[Option]:
+def global_options() -> list[Flag]:
     """Return new options for etcdctl's global flags."""
     return [
-        Option(["--endpoints"], TEXT, (), "comma-separated gRPC endpoints  [127.0.0.1:2379]", several=True),
-        option("--debug", BOOL, False, "print the flags in use"),
-        option(("-w", "--write-out"), TEXT, "simple", "output: fields, json, protobuf, simple or table"),
-        option("--hex", BOOL, False, "print byte strings in hexadecimal"),
-        option("--dial-timeout", DURATION, "2s", "longest time to connect"),
-        option("--command-timeout", DURATION, "5s", "longest time for a short command"),
-        option("--keepalive-time", DURATION, "2s", "time between pings"),
-        option("--keepalive-timeout", DURATION, "6s", "longest wait for the response to a ping"),
-        option("--max-request-bytes", INT64, 0, "largest request to send; 0 is the server's limit"),
-        option("--max-recv-bytes", INT64, 0, "largest response to accept; 0 is no limit"),
-        option("--insecure-transport", BOOL, True, "connect without TLS unless certificates are given"),
-        option("--insecure-discovery", BOOL, True, "accept endpoints without TLS from SRV records"),
-        option("--insecure-skip-tls-verify", BOOL, False, "accept any server certificate"),
-        option("--cert", TEXT, "", "certificate of this client"),
-        option("--key", TEXT, "", "key of that certificate"),
-        option("--cacert", TEXT, "", "trusted CAs"),
-        option("--user", TEXT, "", "name[:password]"),
-        option("--password", TEXT, "", "password of --user"),
-        option("--auth-jwt-token", TEXT, "", "token to use instead of --user and --password"),
-        option(("-d", "--discovery-srv"), TEXT, "", "domain whose SRV records name the endpoints"),
-        option("--discovery-srv-name", TEXT, "", "suffix of the SRV service's name"),
+        Flag("endpoints", LIST, "", "comma-separated gRPC endpoints  [127.0.0.1:2379]"),
+        Flag("debug", BOOL, "false", "print the flags in use"),
+        Flag("write-out", STRING, "simple", "output: fields, json, protobuf, simple or table", short="w"),
+        Flag("hex", BOOL, "false", "print byte strings in hexadecimal"),
+        Flag("dial-timeout", DURATION, "2s", "longest time to connect"),
+        Flag("command-timeout", DURATION, "5s", "longest time for a short command"),
+        Flag("keepalive-time", DURATION, "2s", "time between pings"),
+        Flag("keepalive-timeout", DURATION, "6s", "longest wait for the response to a ping"),
+        Flag("max-request-bytes", INT, "0", "largest request to send; 0 is the server's limit"),
+        Flag("max-recv-bytes", INT, "0", "largest response to accept; 0 is no limit"),
+        Flag("insecure-transport", BOOL, "true", "connect without TLS unless certificates are given"),
+        Flag("insecure-discovery", BOOL, "true", "accept endpoints without TLS from SRV records"),
+        Flag("insecure-skip-tls-verify", BOOL, "false", "accept any server certificate"),
+        Flag("cert", STRING, "", "certificate of this client"),
+        Flag("key", STRING, "", "key of that certificate"),
+        Flag("cacert", STRING, "", "trusted CAs"),
+        Flag("user", STRING, "", "name[:password]"),
+        Flag("password", STRING, "", "password of --user"),
+        Flag("auth-jwt-token", STRING, "", "token to use instead of --user and --password"),
+        Flag("discovery-srv", STRING, "", "domain whose SRV records name the endpoints", short="d"),
+        Flag("discovery-srv-name", STRING, "", "suffix of the SRV service's name"),
     ]
 
 
@@ -101,7 +101,7 @@ def settings_of(params: Mapping[str, Any], given: frozenset[str]) -> Settings:
     domain, insecure = params["discovery_srv"], params["insecure_discovery"]
     endpoints = discovered_endpoints(domain, params["discovery_srv_name"], insecure) if domain else []
     if not endpoints:
-        endpoints = [part.strip() for item in params["endpoints"] for part in item.split(",")]
+        endpoints = [part.strip() for part in params["endpoints"]]
     user, password = ("", "") if params["auth_jwt_token"] else login(params["user"], params["password"])
     kept = {name: params[name] for name in Settings.__dataclass_fields__ if name in params}
     kept |= {"user": user, "password": password}

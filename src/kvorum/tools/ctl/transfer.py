@@ -10,11 +10,11 @@ from typing import Final
 
 from kvorum.base.golang import MAX_INT64, quote
 from kvorum.base.key_range import prefix_end
+from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.errors import ERR_COMPACTED
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, INT64, Option, option
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.exported_keys import ExportedKeys, exported_line
 from kvorum.tools.ctl.keys import Params, Words, key_pages
@@ -25,29 +25,29 @@ from kvorum.tools.ctl.watching import LastingWatch
 _AT_ONCE: Final = 1000
 
 
-def export_options() -> list[Option]:
+def export_options() -> list[Flag]:
     """Return the flags of ``export``."""
     return [
-        option("--rev", INT64, 0, "export the keys at this revision"),
-        option("--text", BOOL, False, "print keys and values as text instead of Base64"),
+        Flag("rev", INT, "0", "export the keys at this revision"),
+        Flag("text", BOOL, "false", "print keys and values as text instead of Base64"),
     ]
 
 
-def import_options() -> list[Option]:
+def import_options() -> list[Flag]:
     """Return the flags of ``import``."""
-    return [option("--text", BOOL, False, "read keys and values as text instead of Base64")]
+    return [Flag("text", BOOL, "false", "read keys and values as text instead of Base64")]
 
 
-def history_options() -> list[Option]:
+def history_options() -> list[Flag]:
     """Return the flags of ``history``."""
-    return [option("--prefix", BOOL, False, "print the changes of all keys with this prefix")]
+    return [Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix")]
 
 
-def diff_options() -> list[Option]:
+def diff_options() -> list[Flag]:
     """Return the flags of ``diff``."""
     return [
-        option("--rev", INT64, 0, "the older revision (required)"),
-        option("--to-rev", INT64, 0, "the newer revision, if not the current one"),
+        Flag("rev", INT, "0", "the older revision (required)"),
+        Flag("to-rev", INT, "0", "the newer revision, if not the current one"),
     ]
 
 

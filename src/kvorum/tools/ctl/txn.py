@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from kvorum.base.golang import MAX_INT64, MIN_INT64, GoSyntaxError, quote, unquote
+from kvorum.config.flags import BOOL, Flag
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.cli.arguments import CommandNode, find_command, parse
+from kvorum.tools.cli.arguments import CommandNode, find_command, parse, values_of
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CtlError
-from kvorum.tools.cli.flag_types import BOOL, Option, option, values_of
 from kvorum.tools.ctl import keys
 from kvorum.tools.ctl.session import Session
 
@@ -36,9 +36,9 @@ _NUMBERS: Final = {
 }
 
 
-def txn_options() -> list[Option]:
+def txn_options() -> list[Flag]:
     """Return the flags of ``txn``."""
-    return [option(("-i", "--interactive"), BOOL, False, "prompt for each block")]
+    return [Flag("interactive", BOOL, "false", "prompt for each block", short="i")]
 
 
 def read_transaction(read_line: ReadLine, prompt: Callable[[str], None]) -> pb.TxnRequest:

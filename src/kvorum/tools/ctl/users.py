@@ -10,11 +10,11 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from kvorum.base.key_range import prefix_end
+from kvorum.config.flags import BOOL, STRING, Flag
 from kvorum.errors import ERR_ROOT_ROLE_NOT_EXIST
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
-from kvorum.tools.cli.flag_types import BOOL, TEXT, Option, option
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
@@ -26,30 +26,30 @@ _ROOT: Final = "root"
 _NO_END: Final = b"\0"
 
 
-def add_options() -> list[Option]:
+def add_options() -> list[Flag]:
     """Return the flags of ``user add``."""
     return [
-        option("--interactive", BOOL, True, "ask for the password; otherwise read it from stdin"),
-        option("--new-user-password", TEXT, "", "the password"),
-        option("--no-password", BOOL, False, "create a user that can only log in by certificate"),
+        Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin"),
+        Flag("new-user-password", STRING, "", "the password"),
+        Flag("no-password", BOOL, "false", "create a user that can only log in by certificate"),
     ]
 
 
-def password_options() -> list[Option]:
+def password_options() -> list[Flag]:
     """Return the flags of ``user passwd``."""
-    return [option("--interactive", BOOL, True, "ask for the password; otherwise read it from stdin")]
+    return [Flag("interactive", BOOL, "true", "ask for the password; otherwise read it from stdin")]
 
 
-def get_options() -> list[Option]:
+def get_options() -> list[Flag]:
     """Return the flags of ``user get``."""
-    return [option("--detail", BOOL, False, "print the permissions of the user's roles")]
+    return [Flag("detail", BOOL, "false", "print the permissions of the user's roles")]
 
 
-def permission_options() -> list[Option]:
+def permission_options() -> list[Flag]:
     """Return the flags that choose the keys of a permission."""
     return [
-        option("--prefix", BOOL, False, "all keys with this prefix"),
-        option("--from-key", BOOL, False, "all keys from this one on"),
+        Flag("prefix", BOOL, "false", "all keys with this prefix"),
+        Flag("from-key", BOOL, "false", "all keys from this one on"),
     ]
 
 

@@ -13,12 +13,12 @@ from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64, quote
 from kvorum.base.key_range import prefix_end
+from kvorum.config.flags import BOOL, INT, Flag
 from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.cli.arguments import CommandNode, parse
+from kvorum.tools.cli.arguments import CommandNode, parse, values_of
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, EXIT_INVALID_INPUT, CtlError
-from kvorum.tools.cli.flag_types import BOOL, INT64, Option, option, values_of
 from kvorum.tools.ctl.child import run_child
 from kvorum.tools.ctl.client import ResponseStream
 from kvorum.tools.ctl.errors import CallError
@@ -32,14 +32,14 @@ _RANGE_END: Final = "ETCDCTL_WATCH_RANGE_END"
 _RETRY_SECONDS: Final = 0.2
 
 
-def watch_options() -> list[Option]:
+def watch_options() -> list[Flag]:
     """Return the flags of ``watch``."""
     return [
-        option(("-i", "--interactive"), BOOL, False, "read watch commands from stdin, line by line"),
-        option("--prefix", BOOL, False, "watch all keys with this prefix"),
-        option("--rev", INT64, 0, "start at this revision"),
-        option("--prev-kv", BOOL, False, "print the previous key-values, too"),
-        option("--progress-notify", BOOL, False, "get periodic progress notifications"),
+        Flag("interactive", BOOL, "false", "read watch commands from stdin, line by line", short="i"),
+        Flag("prefix", BOOL, "false", "watch all keys with this prefix"),
+        Flag("rev", INT, "0", "start at this revision"),
+        Flag("prev-kv", BOOL, "false", "print the previous key-values, too"),
+        Flag("progress-notify", BOOL, "false", "get periodic progress notifications"),
     ]
 
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.base.golang import human_bytes, json_text
+from kvorum.config.flags import BOOL, DURATION, INT, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.storage.mvcc.backend import BackendError
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
@@ -19,7 +20,6 @@ from kvorum.telemetry.logging import CONSOLE, Logger, capture_standard_logging
 from kvorum.tools.cli.arguments import ParsedCommand
 from kvorum.tools.cli.completion import script
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
-from kvorum.tools.cli.flag_types import BOOL, DURATION, INT64, TEXT, UINT64, Option, option
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
@@ -61,15 +61,15 @@ def _call(command: Command, line: ParsedCommand, params: dict[str, Any]) -> int 
         restore()
 
 
-def _common_options() -> list[Option]:
+def _common_options() -> list[Flag]:
     return [
-        option(("-w", "--write-out"), TEXT, "simple", "output: fields, json, simple or table"),
-        option("--timeout", DURATION, None, "wait this long for a member to stop; 0 waits forever"),
+        Flag("write-out", STRING, "simple", "output: fields, json, simple or table", short="w"),
+        Flag("timeout", DURATION, "", "wait this long for a member to stop; 0 waits forever"),
     ]
 
 
-def _directory_options() -> list[Option]:
-    return [option("--wal-dir", TEXT, "", "the member's --wal-dir, if it had one")]
+def _directory_options() -> list[Flag]:
+    return [Flag("wal-dir", STRING, "", "the member's --wal-dir, if it had one")]
 
 
 def _path(words: Words, problem: str = "accepts 1 arg(s), received {}", code: int = EXIT_ERROR) -> Path:
@@ -81,7 +81,7 @@ def _path(words: Words, problem: str = "accepts 1 arg(s), received {}", code: in
 
 def _data_dir(path: Path, params: Params) -> DataDir:
     timeout = params["timeout"]
-    wait_seconds = 0.0 if timeout is None else timeout.seconds or float("inf")
+    wait_seconds = 0.0 if timeout == "" else timeout.seconds or float("inf")
     return DataDir(path, params.get("wal_dir", ""), wait_seconds)
 
 
@@ -165,15 +165,13 @@ def _verify(words: Words, params: Params) -> int:
     return 0
 
 
-def _dump_wal_options() -> list[Option]:
+def _dump_wal_options() -> list[Flag]:
     return [
         *_directory_options(),
-        option("--start-index", INT64, 0, "start at this entry"),
-        option(
-            "--entry-type", TEXT, "Normal,ConfigChange", f"comma-separated, from {', '.join(ENTRY_TYPES)}"
-        ),
-        option("--records", BOOL, False, "print all records with their positions, not only entries"),
-        option("--full", BOOL, False, "print long entries completely"),
+        Flag("start-index", INT, "0", "start at this entry"),
+        Flag("entry-type", STRING, "Normal,ConfigChange", f"comma-separated, from {', '.join(ENTRY_TYPES)}"),
+        Flag("records", BOOL, "false", "print all records with their positions, not only entries"),
+        Flag("full", BOOL, "false", "print long entries completely"),
     ]
 
 
@@ -190,14 +188,14 @@ def _dump_wal(words: Words, params: Params) -> None:
         dump_wal(data.wal, chosen, _write)
 
 
-def _dump_keys_options() -> list[Option]:
+def _dump_keys_options() -> list[Flag]:
     return [
         *_directory_options(),
-        option("--prefix", TEXT, "", "print only keys with this prefix"),
-        option("--rev", INT64, 0, "print the keys at this revision"),
-        option("--limit", INT64, 0, "print at most this many keys"),
-        option("--keys-only", BOOL, False, "omit the values"),
-        option("--history", BOOL, False, "print all changes that are not compacted"),
+        Flag("prefix", STRING, "", "print only keys with this prefix"),
+        Flag("rev", INT, "0", "print the keys at this revision"),
+        Flag("limit", INT, "0", "print at most this many keys"),
+        Flag("keys-only", BOOL, "false", "omit the values"),
+        Flag("history", BOOL, "false", "print all changes that are not compacted"),
     ]
 
 
@@ -224,8 +222,8 @@ def _has_later_entries(data: DataDir, index: int) -> bool:
         return True
 
 
-def _hash_options() -> list[Option]:
-    return [*_directory_options(), option("--rev", INT64, 0, "hash up to this revision  [the current one]")]
+def _hash_options() -> list[Flag]:
+    return [*_directory_options(), Flag("rev", INT, "0", "hash up to this revision  [the current one]")]
 
 
 def _hashkv(words: Words, params: Params) -> None:
@@ -256,11 +254,11 @@ def _existing(path: Path) -> Path:
     return path
 
 
-def _of_data_dir(help_text: str) -> Option:
-    return option("--data-dir", TEXT, "", help_text)
+def _of_data_dir(help_text: str) -> Flag:
+    return Flag("data-dir", STRING, "", help_text)
 
 
-def _defrag_options() -> list[Option]:
+def _defrag_options() -> list[Flag]:
     return [_of_data_dir("the directory of a stopped member (required)")]
 
 
@@ -276,11 +274,11 @@ def _defrag(words: Words, params: Params) -> None:
     print(f"defragmented {path}: {human_bytes(before)} before, {human_bytes(after)} now")
 
 
-def _migrate_options() -> list[Option]:
+def _migrate_options() -> list[Flag]:
     return [
         _of_data_dir("the directory of a stopped member (required)"),
-        option("--target-version", TEXT, "", "release of etcd, such as 3.6 (required)"),
-        option("--force", BOOL, False, "no effect"),
+        Flag("target-version", STRING, "", "release of etcd, such as 3.6 (required)"),
+        Flag("force", BOOL, "false", "no effect"),
     ]
 
 
@@ -290,13 +288,13 @@ def _migrate(words: Words, params: Params) -> None:
     print(check_migration(_data_dir(Path(params["data_dir"]), params), params["target_version"]))
 
 
-def _convert_options() -> list[Option]:
+def _convert_options() -> list[Flag]:
     return [
         _of_data_dir("the directory of a stopped member (required)"),
         *_directory_options(),
-        option("--to-etcd", BOOL, False, "convert a member of Kvorum to one of etcd"),
-        option("--out", TEXT, "", "the directory to create; without it, --to-etcd converts in place"),
-        option("--out-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
+        Flag("to-etcd", BOOL, "false", "convert a member of Kvorum to one of etcd"),
+        Flag("out", STRING, "", "the directory to create; without it, --to-etcd converts in place"),
+        Flag("out-wal-dir", STRING, "", "where its log shall be, if elsewhere"),
     ]
 
 
@@ -329,13 +327,13 @@ def _convert_to_etcd(data: DataDir, out: Path | None, out_wal_dir: str) -> None:
 # --- backups ------------------------------------------------------------------------------------------------
 
 
-def _backup_options() -> list[Option]:
+def _backup_options() -> list[Flag]:
     return [
         _of_data_dir("the directory of a running or stopped member (required)"),
         *_directory_options(),
-        option("--backup-dir", TEXT, "", "the directory to create (required)"),
-        option("--backup-wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
-        option("--with-v3", BOOL, True, "include the data of the v3 API"),
+        Flag("backup-dir", STRING, "", "the directory to create (required)"),
+        Flag("backup-wal-dir", STRING, "", "where its log shall be, if elsewhere"),
+        Flag("with-v3", BOOL, "true", "include the data of the v3 API"),
     ]
 
 
@@ -367,18 +365,18 @@ def _snapshot_status(words: Words, params: Params) -> None:
     )
 
 
-def _restore_options() -> list[Option]:
+def _restore_options() -> list[Flag]:
     return [
         _of_data_dir("the directory to create  [NAME.etcd]"),
-        option("--wal-dir", TEXT, "", "where its log shall be, if elsewhere"),
-        option("--name", TEXT, "default", "this member's name"),
-        option("--initial-cluster", TEXT, "default=http://localhost:2380", "all members of the new cluster"),
-        option("--initial-cluster-token", TEXT, "etcd-cluster", "a name for the new cluster"),
-        option("--initial-advertise-peer-urls", TEXT, "http://localhost:2380", "this member's peer URLs"),
-        option("--skip-hash-check", BOOL, False, "accept a file without a checksum, such as a member's db"),
-        option("--bump-revision", UINT64, 0, "continue this many revisions after the backup's last one"),
-        option("--mark-compacted", BOOL, False, "compact all revisions before (with --bump-revision)"),
-        option("--initial-memory-map-size", UINT64, 0, "no effect"),
+        Flag("wal-dir", STRING, "", "where its log shall be, if elsewhere"),
+        Flag("name", STRING, "default", "this member's name"),
+        Flag("initial-cluster", STRING, "default=http://localhost:2380", "all members of the new cluster"),
+        Flag("initial-cluster-token", STRING, "etcd-cluster", "a name for the new cluster"),
+        Flag("initial-advertise-peer-urls", STRING, "http://localhost:2380", "this member's peer URLs"),
+        Flag("skip-hash-check", BOOL, "false", "accept a file without a checksum, such as a member's db"),
+        Flag("bump-revision", UINT, "0", "continue this many revisions after the backup's last one"),
+        Flag("mark-compacted", BOOL, "false", "compact all revisions before (with --bump-revision)"),
+        Flag("initial-memory-map-size", UINT, "0", "no effect"),
     ]
 
 
