@@ -34,7 +34,7 @@ CORES: Final = (
         (
             "net/http2/engine", "net/http2/frames",
             "net/http2/header_blocks", "net/http2/requests", "net/http2/abuse_limits", "net/http2/streams",
-            "net/http2/outbound", "net/http2/control_frames", "net/grpc/messages", "client/http2",
+            "net/http2/outbound", "net/http2/control_frames", "net/grpc/messages", "net/http2/client",
         ),
         IO | TIME_AND_CHANCE,
         "the protocol is a sans-IO core",

@@ -20,7 +20,6 @@
     session.py        the login, and what all calls share
     channel.py        the choice of a member, and repeats
     connection.py     one connection
-    http2.py          HTTP/2 without a socket
 """
 
 from importlib import import_module

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client.errors import error_of
-from kvorum.client.http2 import ClientCall, End
 from kvorum.errors import OK
+from kvorum.net.http2.client import ClientCall, End
 
 if TYPE_CHECKING:
     from kvorum.client.connection import MemberConnection

@@ -22,7 +22,6 @@ from kvorum.client.calls import ClientStream, SingleCall
 from kvorum.client.connection import ConnectionOptions, MemberConnection, TlsRequiredError
 from kvorum.client.deadlines import Deadlines, repeat_seconds
 from kvorum.client.errors import EtcdError, RequestTooLargeError, UnavailableError, error_of, is_temporary
-from kvorum.client.http2 import End
 from kvorum.client.slow_read import Sent, SlowRead, patience_seconds
 from kvorum.errors import (
     CANCELLED,
@@ -32,6 +31,7 @@ from kvorum.errors import (
     OK,
     UNAVAILABLE,
 )
+from kvorum.net.http2.client import End
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
 """Transactions are never cancelled at the member, because etcd 3.5.0 to 3.5.4 panics at that if the

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, cast, final
 
 from kvorum.client.address import Address
-from kvorum.client.http2 import ClientCall, ClientEngine
 from kvorum.client.limits import (
     CALLS_PER_WRITE,
     CLOSE_SECONDS,
@@ -19,6 +18,7 @@ from kvorum.client.limits import (
 )
 from kvorum.client.security import context_of, server_name_of
 from kvorum.net import host_names
+from kvorum.net.http2.client import ClientCall, ClientEngine
 from kvorum.net.http2.frames import encode_fields
 
 _USER_AGENT: Final = "kvorum"

@@ -3,14 +3,6 @@
 from typing import Final
 
 # --- one connection -----------------------------------------------------------------------------------------
-STREAM_WINDOW: Final = 1024 * 1024
-"""Unread bytes of messages at which a call stops receiving. So a watch that is read slowly does not fill the
-memory."""
-FRAME_BYTES: Final = 1024 * 1024
-"""SETTINGS_MAX_FRAME_SIZE. A large frame costs less than many small ones."""
-UNSENT_CALLS: Final = 256
-"""Open calls whose requests wait until the connection has room. Further calls do not begin, so their timeouts
-cost no reset, and another member can get them if the connection ends."""
 CALLS_PER_WRITE: Final = 64
 """New calls after which the client writes without waiting for the end of the loop's turn. The member then
 works on them while the client prepares the next ones. Otherwise each side would wait for the other."""

@@ -8,7 +8,7 @@ from typing import Final, final
 from kvorum.client import limits
 from kvorum.client.calls import SingleCall
 from kvorum.client.connection import MemberConnection
-from kvorum.client.http2 import End
+from kvorum.net.http2.client import End
 
 Sent = tuple[MemberConnection, SingleCall]
 

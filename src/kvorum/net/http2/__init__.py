@@ -8,4 +8,5 @@ streams.py          the state of one stream
 outbound.py         what a connection sends
 control_frames.py   SETTINGS, PING, WINDOW_UPDATE, RST_STREAM, GOAWAY
 engine.py           ``Engine``: the server's side of a connection
+client.py           ``ClientEngine``: the client's side of a connection with gRPC calls
 """

@@ -13,10 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.base.limits import RESET_CREDIT
-from kvorum.client.http2 import ClientCall, ClientEngine, End
-from kvorum.client.limits import FRAME_BYTES, STREAM_WINDOW, UNSENT_CALLS
 from kvorum.errors import OK, RESOURCE_EXHAUSTED, UNAVAILABLE, UNKNOWN
 from kvorum.net.http2 import frames
+from kvorum.net.http2.client import FRAME_BYTES, STREAM_WINDOW, UNSENT_CALLS, ClientCall, ClientEngine, End
 from kvorum.net.http2.frames import encode_fields
 
 HEADERS = encode_fields([(":method", "POST"), (":scheme", "http"), (":path", "/a.B/C"), (":authority", "x")])

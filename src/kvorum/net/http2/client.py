@@ -1,8 +1,7 @@
 """The client side of an HTTP/2 connection with gRPC calls (RFC 9113), without socket and clock.
 
 ``ClientEngine.start`` begins a call, and ``receive`` takes the member's bytes and calls the methods of the
-calls. The bytes to send collect in ``out``. The connection (``connection.py``) writes those of many calls
-together.
+calls. The bytes to send collect in ``out``. The owner writes those of many calls together.
 
 Flow control:
 
@@ -20,7 +19,6 @@ from collections import deque
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
-from kvorum.client.limits import FRAME_BYTES, MESSAGE_BYTES, STREAM_WINDOW, UNSENT_CALLS
 from kvorum.errors import (
     CANCELLED,
     INTERNAL,
@@ -44,6 +42,15 @@ from kvorum.net.http2.frames import (
     ConnectionFailed,
 )
 from kvorum.net.http2.header_blocks import Field, HeaderDecoder
+
+STREAM_WINDOW: Final = 1024 * 1024
+"""Unread bytes of messages at which a call stops receiving. So a watch that is read slowly does not fill the
+memory."""
+FRAME_BYTES: Final = 1024 * 1024
+"""SETTINGS_MAX_FRAME_SIZE. A large frame costs less than many small ones."""
+UNSENT_CALLS: Final = 256
+"""Open calls whose requests wait until the connection has room. Further calls do not begin, so their timeouts
+cost no reset, and another member can get them if the connection ends."""
 
 _END_STREAM: Final = frames.END_STREAM
 _END_HEADERS: Final = frames.END_HEADERS
@@ -93,7 +100,7 @@ class ClientCall:
         "send_window", "unopened", "unread", "unsent",
     )  # fmt: skip
 
-    def __init__(self, max_message_bytes: int = MESSAGE_BYTES) -> None:
+    def __init__(self, max_message_bytes: int = 2**31 - 1) -> None:
         self.id = 0
         self.can_cancel = True
         """Whether to send a cancellation to the member. If not, the client ignores the answer."""
