@@ -32,6 +32,7 @@ from kvorum.errors import (
     UNAVAILABLE,
 )
 from kvorum.net.http2.client import End
+from kvorum.runtime.backoff import backoff
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
 """Transactions are never cancelled at the member, because etcd 3.5.0 to 3.5.4 panics at that if the
@@ -434,9 +435,9 @@ class MemberPool:
             endpoint.problem = _reason(error)
             if endpoint.connection is None:
                 endpoint.wrong_tls = isinstance(error, ssl.SSLCertVerificationError | TlsRequiredError)
-            pause = limits.FIRST_RETRY_SECONDS * 2 ** min(endpoint.failures, 10)
+            pause = backoff(endpoint.failures, limits.FIRST_RETRY_SECONDS, limits.LONGEST_RETRY_SECONDS)
             endpoint.failures += 1
-            endpoint.retry_at = self.loop.time() + min(pause, limits.LONGEST_RETRY_SECONDS)
+            endpoint.retry_at = self.loop.time() + pause
         finally:
             endpoint.connecting = None
 

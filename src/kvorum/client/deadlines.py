@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.client import limits
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.calls import SingleCall
@@ -65,4 +66,4 @@ class Deadlines:
 
 def repeat_seconds(repeats: int) -> float:
     """Return the pause before the next attempt of a call that was repeated this many times."""
-    return min(limits.FIRST_REPEAT_SECONDS * (1 << min(repeats, 10)), limits.LONGEST_REPEAT_SECONDS)
+    return backoff(repeats, limits.FIRST_REPEAT_SECONDS, limits.LONGEST_REPEAT_SECONDS)

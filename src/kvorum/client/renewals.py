@@ -17,6 +17,7 @@ from kvorum.client.calls import ClientStream
 from kvorum.client.errors import AuthenticationError, EtcdError
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.session import ClientSession
@@ -128,7 +129,7 @@ class Renewals:
                 elif call is not None:
                     self._session.renewal_channel.avoid(call.connection)
                 elif isinstance(error, AuthenticationError):  # a member works long to check a password
-                    pause = min(pause * 2 ** min(refused_logins, 10), limits.LONGEST_RETRY_SECONDS)
+                    pause = backoff(refused_logins, pause, limits.LONGEST_RETRY_SECONDS)
                     refused_logins += 1
             finally:
                 if sending is not None:

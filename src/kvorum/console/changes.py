@@ -17,12 +17,13 @@ from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.errors import RESOURCE_EXHAUSTED
+from kvorum.runtime.backoff import backoff
 
 
 async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
     """Yield the messages about the keys with ``prefix``."""
     keys = prefix(call.data("prefix"))
-    pause = limits.BUSY_SECONDS
+    pauses = 0
     while True:
         async with call.client.watch(keys, max_bytes=limits.CHANGE_BYTES) as watch:
             yield {"since": watch.revision}
@@ -30,10 +31,10 @@ async def follow(call: PageCall) -> AsyncGenerator[Answer, None]:
                 if not changes:
                     await call.client.count(keys.start)  # raises if the cluster does not serve
                 yield {"changes": changes}
-                pause = limits.BUSY_SECONDS
+                pauses = 0
         yield {"busy": True}
-        await asyncio.sleep(pause)
-        pause = min(2 * pause, limits.LONGEST_BUSY_SECONDS)
+        await asyncio.sleep(backoff(pauses, limits.BUSY_SECONDS, limits.LONGEST_BUSY_SECONDS))
+        pauses += 1
 
 
 async def _gather(watch: AsyncWatch) -> list[Answer] | None:

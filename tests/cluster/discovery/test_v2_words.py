@@ -21,7 +21,6 @@ from kvorum.cluster.discovery.errors import (
 )
 from kvorum.cluster.discovery.http import HttpClient, parse_proxy
 from kvorum.cluster.discovery.v2 import V2Discovery
-from kvorum.runtime.backoff import Backoff
 from kvorum.telemetry.logging import Logger
 from tests.cluster.discovery.web import Reply, Web, proxying, serving
 from tests.cluster.peer.test_hostile import STREAM, peer_that
@@ -63,7 +62,7 @@ def run(
 
     async def go() -> tuple[str | Exception, Web, list[float]]:
         async with serving(replies) as web:
-            discovery = V2Discovery(web.url + path, SELF, client or HttpClient(), Logger([]), Backoff(sleep))
+            discovery = V2Discovery(web.url + path, SELF, client or HttpClient(), Logger([]), sleep)
             try:
                 found: str | Exception = await (discovery.join(MINE) if join else discovery.look_up())
             except DiscoveryError as error:

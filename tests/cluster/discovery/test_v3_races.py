@@ -20,7 +20,6 @@ from kvorum.cluster.discovery.errors import (
 )
 from kvorum.cluster.discovery.v3 import V3Discovery
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime.backoff import Backoff
 from kvorum.telemetry.logging import Logger
 from tests.support.examples import examples
 
@@ -72,7 +71,7 @@ def discovery(keys: Keys, number: int, slept: list[float] | None = None) -> V3Di
         if slept is not None:
             slept.append(seconds)
 
-    return V3Discovery(keys, "t", number, Logger([]), {}, Backoff(sleep))
+    return V3Discovery(keys, "t", number, Logger([]), {}, sleep)
 
 
 @settings(max_examples=examples(200))

@@ -7,6 +7,7 @@ from kvorum.client import limits
 from kvorum.client.keys import Text
 from kvorum.client.recipes.mirror import Mirror
 from kvorum.client.recipes.waiting import end_of, now
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -100,13 +101,14 @@ class AsyncCached(Mapping[str, T]):
         until = end_of(wait_seconds)
         mirror = self._mirror
         revision = revision or await mirror.check()
-        pause = limits.CHECK_SECONDS
+        checks = 0
         while mirror.revision < revision:
             if mirror.closed or now() >= until:
                 return False
+            pause = backoff(checks, limits.CHECK_SECONDS, limits.LONGEST_CHECK_SECONDS)
             if not await mirror.wait_news(min(until, now() + pause)):
                 await mirror.check()
-                pause = min(2 * pause, limits.LONGEST_CHECK_SECONDS)
+                checks += 1
         return True
 
     def close(self) -> None:

@@ -13,6 +13,7 @@ from kvorum.client.keys import Text, encode, prefix
 from kvorum.client.recipes.cached import AsyncCached
 from kvorum.client.recipes.leases import revoke
 from kvorum.errors import CANCELLED
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -116,20 +117,21 @@ class AsyncRegistration:
 
     async def _keep(self) -> None:
         """Register the instance again whenever its lease is lost, until the client is closed."""
-        pause = limits.LONGEST_REPEAT_SECONDS
+        refusals = 0
         while True:
             await self._lease.wait_lost()
             try:
                 with suppress(UnavailableError, DeadlineExceededError):  # a refused login ends this attempt
                     await self._lease.revoke()
                 await self._register()
-                pause = limits.LONGEST_REPEAT_SECONDS
+                refusals = 0
             except EtcdError as error:
                 if error.code == CANCELLED:
                     return
+                pause = backoff(refusals, limits.LONGEST_REPEAT_SECONDS, limits.LONGEST_LOGIN_PAUSE_SECONDS)
                 await asyncio.sleep(pause)
                 if isinstance(error, AuthenticationError):  # a member works long to check a password
-                    pause = min(2 * pause, limits.LONGEST_LOGIN_PAUSE_SECONDS)
+                    refusals += 1
 
 
 @final

@@ -11,6 +11,7 @@ from kvorum.client.keys import Text, encode
 from kvorum.client.operations import Delete, Put, mod_revision
 from kvorum.client.results import KeyValue
 from kvorum.errors import ABORTED
+from kvorum.runtime.backoff import backoff
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
@@ -66,8 +67,8 @@ class AsyncTransaction:
             self._attempt = 0
             raise ConflictError(ABORTED, "other clients have changed the keys in each attempt")
         if self._attempt:
-            longest = limits.FIRST_CONFLICT_SECONDS * 2 ** min(self._attempt, 16)
-            await asyncio.sleep(random.uniform(0, min(longest, limits.LONGEST_CONFLICT_SECONDS)))
+            longest = backoff(self._attempt, limits.FIRST_CONFLICT_SECONDS, limits.LONGEST_CONFLICT_SECONDS)
+            await asyncio.sleep(random.uniform(0, longest))
         self._attempt += 1
         self._revision = 0
         self._reads.clear()

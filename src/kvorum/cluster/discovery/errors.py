@@ -1,4 +1,4 @@
-"""Errors of discovery, with etcd's texts.
+"""Errors of discovery, with etcd's texts, and the pause after one.
 
 Source: etcd ``v2discovery``, ``v3discovery``, ``errors.go`` and ``etcdmain/etcd.go``.
 """
@@ -6,8 +6,15 @@ Source: etcd ``v2discovery``, ``v3discovery``, ``errors.go`` and ``etcdmain/etcd
 from collections.abc import Sequence
 from typing import Final, final
 
+from kvorum.base.duration import SECOND, Duration
 from kvorum.config.settings import Config
+from kvorum.runtime.backoff import backoff
 from kvorum.telemetry.logging import Logger
+
+
+def retry_pause(retries: int) -> Duration:
+    """Return the pause before another request to a failing service (etcd: ``logAndBackoffForRetry``)."""
+    return Duration(int(backoff(retries, 2, 256)) * SECOND)
 
 
 class DiscoveryError(Exception):

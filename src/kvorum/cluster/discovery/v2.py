@@ -14,8 +14,10 @@ contains the index to wait from, the member continues. Source: etcd ``v2discover
 ``client/v2``.
 """
 
+import asyncio
 import json
 import posixpath
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, Final, NoReturn, final
@@ -33,9 +35,9 @@ from kvorum.cluster.discovery.errors import (
     InvalidUrlError,
     SizeNotFoundError,
     UnavailableError,
+    retry_pause,
 )
 from kvorum.cluster.discovery.http import HttpAnswer, HttpClient, HttpRequester, parse_proxy
-from kvorum.runtime.backoff import Backoff
 from kvorum.telemetry.logging import Logger, hex_id
 
 DISCOVERY_REQUEST_SECONDS: Final = 5.0
@@ -91,7 +93,12 @@ class V2Discovery:
     """Finds the cluster of one member or proxy. Call ``join`` or ``look_up`` once."""
 
     def __init__(
-        self, url: str, member_id: int, client: HttpRequester, log: Logger, backoff: Backoff | None = None
+        self,
+        url: str,
+        member_id: int,
+        client: HttpRequester,
+        log: Logger,
+        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
     ) -> None:
         """``member_id`` is the ID to register, or 0 for a client that doesn't register."""
         try:
@@ -104,7 +111,8 @@ class V2Discovery:
         self._own_name: Final = hex_id(member_id)
         self._client: Final = client
         self._log: Final = log
-        self._backoff: Final = backoff or Backoff()
+        self._sleep: Final = sleep
+        self._retries = 0
         self._logged: Final[set[str]] = set()
 
     async def join(self, peer_urls: str) -> str:
@@ -157,7 +165,7 @@ class V2Discovery:
             except _RefusedError as error:
                 raise DiscoveryError(str(error)) from None
             else:
-                self._backoff.succeeded()
+                self._retries = 0
                 return found
 
     async def _register(self, value: str) -> None:
@@ -296,11 +304,12 @@ class V2Discovery:
         )
 
     async def _back_off(self, step: str) -> None:
-        await self._backoff.wait(
-            lambda seconds: self._log.info(
-                "retry connecting to discovery service", url=self._server, reason=step, backoff=seconds
-            )
+        pause = retry_pause(self._retries)
+        self._retries += 1
+        self._log.info(
+            "retry connecting to discovery service", url=self._server, reason=step, backoff=str(pause)
         )
+        await self._sleep(pause.seconds)
 
 
 def _registration(node: dict[str, Any]) -> Registration:

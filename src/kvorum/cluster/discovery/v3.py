@@ -9,6 +9,8 @@ Unlike etcd, a member reads the keys again after each watch event. Source of beh
 ``v3discovery/discovery.go``.
 """
 
+import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar, final
 
@@ -24,11 +26,11 @@ from kvorum.cluster.discovery.errors import (
     InvalidUrlError,
     SizeNotFoundError,
     UnavailableError,
+    retry_pause,
 )
 from kvorum.cluster.discovery.registry_client import RegistryClient
 from kvorum.config.settings import Config
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.runtime.backoff import Backoff
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.redaction import shown_value
 
@@ -100,7 +102,7 @@ class V3Discovery:
         member_id: int,
         log: Logger,
         log_fields: dict[str, str],
-        backoff: Backoff | None = None,
+        sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
     ) -> None:
         self._service: Final = service
         self._size_key: Final = f"{PREFIX}/{token}/_config/size"
@@ -108,7 +110,8 @@ class V3Discovery:
         self._self: Final = f"{self._members}/{hex_id(member_id)}"
         self._log: Final = log
         self._log_fields: Final = log_fields
-        self._backoff: Final = backoff or Backoff()
+        self._sleep: Final = sleep
+        self._retries = 0
         self._logged: Final[set[str]] = set()
 
     async def join(self, peer_urls: str) -> str:
@@ -147,7 +150,7 @@ class V3Discovery:
             except UnavailableError:
                 await self._back_off("cluster status check")
             else:
-                self._backoff.succeeded()
+                self._retries = 0
                 return found
 
     async def _read_size(self) -> int:
@@ -198,7 +201,7 @@ class V3Discovery:
                 self._warn(text, error, memberKey=self._self)
                 await self._back_off("register member itself")
             else:
-                self._backoff.succeeded()
+                self._retries = 0
                 self._log.info("register member itself successfully", {**self._log_fields, **fields})
                 return
 
@@ -226,12 +229,13 @@ class V3Discovery:
         self._log.warn(message, {**self._log_fields, **fields, "error": error})
 
     async def _back_off(self, step: str) -> None:
-        await self._backoff.wait(
-            lambda seconds: self._log.warn(
-                "retry connecting to discovery service",
-                {**self._log_fields, "reason": step, "backoff": seconds},
-            )
+        pause = retry_pause(self._retries)
+        self._retries += 1
+        self._log.warn(
+            "retry connecting to discovery service",
+            {**self._log_fields, "reason": step, "backoff": str(pause)},
         )
+        await self._sleep(pause.seconds)
 
 
 def _clean(data: bytes) -> str:
