@@ -8,7 +8,7 @@ Flow control:
 * **Sending.** A request that does not fit into the windows waits in its call's ``unsent``. If many wait,
   further calls do not begin.
 * **Receiving.** The connection's window is always open. A call's window closes while its reader leaves more
-  than ``STREAM_WINDOW`` bytes of messages unread. So a slow reader delays only its own call.
+  than ``stream_window`` bytes of messages unread. So a slow reader delays only its own call.
 
 A call that the member has certainly not executed ends with ``unprocessed``. Only such a call, or a read, may
 be repeated.
@@ -122,6 +122,15 @@ class ClientCall:
     def message(self, data: bytes) -> None:
         """Handle a message of the member."""
 
+    def assembled(self, data: memoryview) -> None:
+        """Handle a message that came in several frames. A subclass may keep it without a copy."""
+        self.message(bytes(data))
+
+    def reset_status(self, code: int) -> End:
+        """Return the status for the member's RST_STREAM."""
+        text = f"the member ended the call with RST_STREAM, code {code}"
+        return End(_RESET_CODES.get(code, INTERNAL), text, code == frames.REFUSED_STREAM)
+
     def sent(self) -> None:
         """Note that the last message in ``unsent`` was sent."""
 
@@ -142,10 +151,11 @@ class ClientEngine:
         "_block", "_block_flags", "_block_stream", "_blocks", "_blocks_version", "_buffer", "_decoder",
         "_needed", "_next_id", "_received", "_table_announced", "calls", "draining", "failure", "frame_size",
         "initial_window", "max_calls", "out", "paused", "resets", "seen_answer", "seen_settings",
-        "send_window", "sendable", "streams", "waiting",
+        "send_window", "sendable", "stream_window", "streams", "waiting",
     )  # fmt: skip
 
-    def __init__(self) -> None:
+    def __init__(self, stream_window: int = STREAM_WINDOW) -> None:
+        self.stream_window: Final = stream_window
         self.calls: Final[dict[int, ClientCall]] = {}
         self.waiting: Final[deque[tuple[ClientCall, bytes, bytes | None]]] = deque()
         self.out: Final[list[bytes | memoryview]] = []
@@ -178,7 +188,7 @@ class ClientEngine:
         self._block_flags = 0
         settings = {
             frames.SETTINGS_ENABLE_PUSH: 0,
-            frames.SETTINGS_INITIAL_WINDOW_SIZE: STREAM_WINDOW,
+            frames.SETTINGS_INITIAL_WINDOW_SIZE: stream_window,
             frames.SETTINGS_MAX_FRAME_SIZE: FRAME_BYTES,
         }
         self.out.append(frames.CLIENT_PREFACE + frames.settings_frame(settings))
@@ -475,13 +485,15 @@ class ClientEngine:
             call.body = bytearray()
         call.body += memoryview(data)[start:stop]
         while call.body is not None and self._whole_message(call):
-            message = bytes(memoryview(call.body)[PREFIX_BYTES : call.need])
-            del call.body[: call.need]
-            call.need = 0
-            if not call.body:
+            body, size, call.need = call.body, call.need, 0
+            call.unread += size - PREFIX_BYTES
+            if len(body) == size:
                 call.body = None
-            call.unread += len(message)
-            call.message(message)
+                call.assembled(memoryview(body)[PREFIX_BYTES:])
+            else:
+                message = bytes(memoryview(body)[PREFIX_BYTES:size])
+                del body[:size]
+                call.message(message)
         self._reopen(call)
 
     def _whole_message(self, call: ClientCall) -> bool:
@@ -504,7 +516,7 @@ class ClientEngine:
 
     def _reopen(self, call: ClientCall) -> None:
         """Let the member send more on a call, unless its reader has too much to read."""
-        if call.unopened > STREAM_WINDOW // 2 and call.unread < STREAM_WINDOW and not call.closed:
+        if call.unopened > self.stream_window // 2 and call.unread < self.stream_window and not call.closed:
             self.out.append(frames.window_update_frame(call.id, call.unopened))
             call.unopened = 0
 
@@ -571,9 +583,7 @@ class ClientEngine:
             call = self.calls.get(stream_id)
             if call is not None:
                 self.resets += 1
-                code = _UNPACK_U32(payload)[0]
-                text = f"the member ended the call with RST_STREAM, code {code}"
-                self._end(call, End(_RESET_CODES.get(code, INTERNAL), text, code == frames.REFUSED_STREAM))
+                self._end(call, call.reset_status(_UNPACK_U32(payload)[0]))
         elif kind == frames.SETTINGS:
             if not flags & frames.ACK:
                 self._settings(payload)
