@@ -37,6 +37,6 @@ The rows come in seven parts:
 
 With ``--quick`` there are fewer watchers and leases than the rows' titles say.
 
-The results are written to ``bench/out/`` as JSON and as Markdown for ``bench/RESULTS.md``. This is a
-benchmark and not a test: it does not fail when a number is low.
+All samples go to ``bench/out/`` as JSON. A run of both servers at the full size also replaces its rows in
+``bench/RESULTS.md`` and in the README. The benchmark does not fail when a number is low.
 """

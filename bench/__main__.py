@@ -64,24 +64,19 @@ def main() -> int:
     rounds = arguments.rounds or (1 if arguments.quick else ROUNDS)
     rows = _chosen(arguments.only)
     now = datetime.now(UTC)
-    about = {
-        "date": now.strftime("%Y-%m-%d %H:%M UTC"),
-        "command": " ".join(["python -m bench", *sys.argv[1:]]),
-        **report.machine(),
-        "rounds": f"{rounds}, {sizes.keys:,} keys of 256 bytes in the large store",
-    }
+    about = report.about("bench", f"rounds: {rounds}", report.first_line("h2load", "--version"))
     console = Console()
     samples = run(
         rows, arguments.servers, rounds, sizes, OUT / "work", lambda text: print(text, file=sys.stderr)
     )
     lines = report.lines(rows, samples)
     console.print(report.table(lines))
-    if "beware" in about:
-        print(f"beware: {about['beware']}", file=sys.stderr)
+    print(about["conditions"], file=sys.stderr)
     name = now.strftime("%Y%m%d-%H%M%S")
     (OUT / f"{name}.json").write_text(json.dumps(report.as_json(lines, samples, about), indent=1))
-    (OUT / f"{name}.md").write_text(report.markdown(lines, about))
-    print(f"written to bench/out/{name}.json and .md", file=sys.stderr)
+    print(f"written to bench/out/{name}.json", file=sys.stderr)
+    if sizes == FULL:  # the titles of the rows name these sizes
+        report.record(lines, about)
     return 0
 
 

@@ -24,10 +24,11 @@ from tests.support.process import Member
 from tests.system.browser import sample
 from tests.system.browser.pages import PLACES, go_to
 
-from bench import generator, h2load, messages
+from bench import generator, h2load, messages, report, results
 from kvorum.client import Client
 from kvorum.proto import rpc_pb2 as pb
 
+KEYS: Final = 1_000_000
 RATE: Final = 10_000
 CONNECTIONS: Final = 4
 NO_PAGE: Final = "no page"
@@ -88,28 +89,37 @@ def measure_page(member: Member, page: Page, name: str, seconds: float, rounds: 
     return [statistics.median(column) for column in zip(*rows, strict=True)]
 
 
-def report(member: Member, page: Page, names: Sequence[str], seconds: float, rounds: int) -> None:
-    print("| page | first content |\n|---|---:|")
+def first_contents(member: Member, page: Page) -> Iterator[tuple[str, ...]]:
+    """Yield the headings, and a row for each page."""
+    yield "page", "first content"
     for name, place in (("keys, with the start of the console", PLACES["keys"]), *PLACES.items()):
         began = time.perf_counter()
         go_to(page, console_of(member).address, place)
-        print(f"| {name} | {time.perf_counter() - began:.2f} s |", flush=True)
+        yield name, f"{time.perf_counter() - began:.2f} s"
     page.goto("about:blank")
-    for rate in (RATE, None):
-        print("\n| page | puts without it | with it | member's time for a put |\n|---|---:|---:|---:|")
-        with putting(member, rate):
-            for name in names:
-                closed, share, cost = measure_page(member, page, name, seconds, rounds)
-                print(f"| {name} | {closed:,.0f}/s | {share:.1%} | {cost:.1%} |", flush=True)
+
+
+def costs(
+    member: Member, page: Page, names: Sequence[str], seconds: float, rounds: int
+) -> Iterator[tuple[str, ...]]:
+    """Yield the headings, and a row for each of these pages."""
+    yield "page", f"rate at {RATE:,} puts/s", "member's time for such a put", "rate at full load"
+    with putting(member, RATE):
+        paced = {name: measure_page(member, page, name, seconds, rounds) for name in names}
+    with putting(member, None):
+        for name, (_, share, cost) in paced.items():
+            closed, full_share, _ = measure_page(member, page, name, seconds, rounds)
+            yield name, f"{share:.1%}", f"{cost:.1%}", f"{full_share:.1%} of {closed:,.0f}/s"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000)
+    parser.add_argument("--keys", type=int, default=KEYS)
     parser.add_argument("--seconds", type=float, default=3, help="length of a window")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", nargs="*", choices=LIVE_PAGES, default=LIVE_PAGES)
     given = parser.parse_args()
+    about = report.about("bench.console")
     with (
         tempfile.TemporaryDirectory() as folder,
         Member(
@@ -122,7 +132,14 @@ def main() -> None:
         with Client(member.endpoint) as client:
             sample.fill(client, member.url)
         page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
-        report(member, page, given.only, given.seconds, given.rounds)
+        for section, table in (
+            ("The console's pages", first_contents(member, page)),
+            ("The cost of an open page", costs(member, page, given.only, given.seconds, given.rounds)),
+        ):
+            headings, *rows = table
+            print(*map(" | ".join, (headings, *rows)), sep="\n", flush=True)
+            if given.keys == KEYS:
+                results.record(section, headings, rows, about)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 """A new user's first minute: ``python -m bench.first_minute`` installs Kvorum and times what follows.
 
 It builds the pure wheel of this checkout, and installs it into a new environment of this Python, or of the
-one that is given as an argument. Short times are the medians of several runs.
+one that is given as an argument. Short times are the medians of several runs. Without an argument, the
+results go to ``bench/RESULTS.md``.
 """
 
 import json
@@ -14,6 +15,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, final
+
+from bench import report, results
 
 ROOT: Final = Path(__file__).parent.parent
 RUNS: Final = 7
@@ -111,7 +114,7 @@ def _install(project: Project) -> Iterator[tuple[str, str]]:
     subprocess.run([sys.executable, "-m", "pip", *pip, *build], check=True)
     (wheel,) = project.directory.glob("*.whl")
     empty = project.size()
-    yield "`pip install kvorum`", f"{project.seconds('pip', *pip, 'install', wheel):.1f} s"
+    yield "`pip install` of the wheel", f"{project.seconds('pip', *pip, 'install', wheel):.1f} s"
     yield "size of the installed files, with bytecode", f"{(project.size() - empty) / 1e6:.0f} MB"
     yield "a program with a durable store", f"{project.seconds('python', '-c', STORE):.2f} s"
     yield "`pip install pytest`", f"{project.seconds('pip', *pip, 'install', 'pytest'):.1f} s"
@@ -148,12 +151,14 @@ def measure(directory: Path, python: str = sys.executable) -> dict[str, str]:
 
 
 def main() -> None:
-    """Print the results as a table."""
+    """Print the results, and record those of this Python."""
+    about = report.about("bench.first_minute")
     with tempfile.TemporaryDirectory() as directory:
-        results = measure(Path(directory), *sys.argv[1:2])
-    print("| step | result |\n|---|---:|")
-    for step, result in results.items():
-        print(f"| {step} | {result} |")
+        steps = measure(Path(directory), *sys.argv[1:2])
+    for step, result in steps.items():
+        print(f"{step:45} {result:>8}")
+    if not sys.argv[1:]:
+        results.record("The first minute", ("step", "result"), steps.items(), about)
 
 
 if __name__ == "__main__":

@@ -6,21 +6,23 @@ import os
 import platform
 import statistics
 import subprocess
+import sys
+import sysconfig
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, astuple, dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
 from rich.table import Table
 
+from bench import results
 from bench.model import COST, RATE, SPEED, Row, Sample
+from bench.rows import PARTS
 
-_HEADINGS: Final = ("", "etcd 3.5.1", "Kvorum", "ratio", "to reach", "", "of the best rounds")
+_HEADINGS: Final = ("", "etcd 3.5.1", "Kvorum", "ratio", "target", "reached", "of the best rounds")
 
-BUSY: Final = (
-    "the machine was busy with other work at the start: that costs etcd, which uses every core, more than "
-    "Kvorum; the ratio of the best rounds says more, a quiet machine most"
-)
+_USUAL_PYTHON: Final = "CPython 3.11, interpreted"
 _BUSY_LOAD: Final = 0.7
 
 
@@ -146,13 +148,12 @@ def table(all_lines: Sequence[Line]) -> Table:
     return made
 
 
-def markdown(all_lines: Sequence[Line], about: Mapping[str, Any]) -> str:
-    """Return the section for ``bench/RESULTS.md``."""
-    text = [f"## {about['date']}", "", f"`{about['command']}`", ""]
-    text += [f"- {name}: {value}" for name, value in about.items() if name not in ("date", "command")]
-    text += ["", "| " + " | ".join(_HEADINGS) + " |", "|---|---:|---:|---:|---|---|---:|"]
-    text += ["| " + " | ".join(line.cells()) + " |" for line in all_lines]
-    return "\n".join(text) + "\n"
+def record(all_lines: Sequence[Line], about: Mapping[str, str], root: Path = results.ROOT) -> None:
+    """Write the lines with both servers to ``bench/RESULTS.md``. Each other Python has its own section."""
+    for part, rows in PARTS.items():
+        section = results.SECTIONS[part] if about["Python"] == _USUAL_PYTHON else about["Python"]
+        if cells := [line.cells() for line in all_lines if line.row in rows and not math.isnan(line.ratio)]:
+            results.record(section, _HEADINGS, cells, about, root)
 
 
 def as_json(
@@ -186,22 +187,29 @@ def as_json(
     }
 
 
-def machine() -> dict[str, str]:
-    """Return what the results depend on: the machine and the versions.
-
-    Nothing identifies the machine's owner.
-    """
+def about(module: str, *conditions: str) -> dict[str, str]:
+    """Return what the results of ``python -m module`` depend on. Nothing identifies the machine's owner."""
     cpu = [line for line in _read("/proc/cpuinfo").splitlines() if line.startswith("model name")]
     memory = _read("/proc/meminfo").split()
-    load = os.getloadavg()
+    machine = (
+        f"{os.cpu_count()} cores",
+        cpu[0].split(": ")[1] if cpu else platform.machine(),
+        f"{int(memory[1]) / 2**20:.0f} GiB" if memory else "unknown memory",
+        f"{platform.system()} {platform.release()}",
+    )
+    load = os.getloadavg()[0]
+    conditions += (f"load {load:.1f} at the start{' (busy)' if load > _BUSY_LOAD else ''}",)
+    if "--enable-optimizations" not in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
+        conditions += ("unoptimized Python",)
+    changed = first_line("git", "status", "--porcelain", "src")
     return {
-        "machine": f"{os.cpu_count()} cores, {cpu[0].split(': ')[1] if cpu else platform.machine()}",
-        "memory": f"{int(memory[1]) / 2**20:.0f} GiB" if memory else "unknown",
-        "system": f"{platform.system()} {platform.release()}",
-        "load generator": _first_line(["h2load", "--version"]),
-        "Python": f"{platform.python_implementation()} {platform.python_version()}, Kvorum {_form()}",
-        "load average at the start": "{:.1f} {:.1f} {:.1f}".format(*load),
-        **({"beware": BUSY} if load[0] > _BUSY_LOAD else {}),
+        "date": datetime.now(UTC).strftime("%Y-%m-%d"),
+        "commit": (first_line("git", "rev-parse", "--short=8", "HEAD") or "unknown")
+        + (" with changes" if changed else ""),
+        "command": " ".join(["python -m", module, *sys.argv[1:]]),
+        "machine": ", ".join(machine),
+        "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {_form()}",
+        "conditions": ", ".join(conditions),
     }
 
 
@@ -218,5 +226,10 @@ def _read(path: str) -> str:
         return ""
 
 
-def _first_line(command: list[str]) -> str:
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[0]
+def first_line(*command: str) -> str:
+    """Return the first line that a program prints, or nothing if it fails or is missing."""
+    try:
+        output = subprocess.check_output(command, cwd=results.ROOT, stderr=subprocess.DEVNULL, text=True)
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+    return output.partition("\n")[0]

@@ -3,16 +3,36 @@
 import io
 import json
 import math
+import re
+import shutil
 from typing import Any
 
 import pytest
-from bench import report
+from bench import report, results
 from bench.model import COST, RATE, SPEED, Bench, Row, Sample
 from bench.report import Line
-from bench.rows import ROWS
+from bench.rows import PARTS, ROWS
 from rich.console import Console
 
 pytestmark = pytest.mark.long
+
+RESULTS = "bench/RESULTS.md"
+ABOUT = {
+    "date": "2026-01-02",
+    "commit": "0123abcd",
+    "command": "python -m bench",
+    "machine": "96 cores, Z80",
+    "Python": "CPython 3.11, interpreted",
+    "conditions": "quiet",
+}
+
+
+@pytest.fixture
+def root(tmp_path):
+    (tmp_path / "bench").mkdir()
+    for name in (RESULTS, "README.md"):
+        shutil.copy(results.ROOT / name, tmp_path / name)
+    return tmp_path
 
 
 def _unmeasured(_: Bench) -> Sample:
@@ -73,17 +93,17 @@ def test_medians_are_of_each_figure() -> None:
     assert report.median(rounds) == Sample(3, 20, 20, 8, 0.2)
 
 
-def test_every_form_of_the_table_has_every_row() -> None:
+def test_every_form_of_the_table_has_every_row(root) -> None:
     samples = {row.name: {"etcd": [Sample(4.0, 1.0, 2.0)], "kvorum": [Sample(2.0)]} for row in ROWS}
     lines = report.lines(ROWS, samples)
-    about = {"date": "2026-01-02", "command": "python -m bench", "machine": "2 cores"}
-    text = report.markdown(lines, about)
-    assert text.startswith("## 2026-01-02\n\n`python -m bench`\n\n- machine: 2 cores\n")
+    about = ABOUT
+    report.record(lines, about, root)
+    text = (root / RESULTS).read_text()
     console = Console(width=240, file=io.StringIO(), record=True)
     console.print(report.table(lines))
     shown = console.export_text()
     for row in ROWS:
-        assert f"| {row.title} | " in text
+        assert text.count(f"| {row.title} | 4.00") == 1
         assert row.title in shown
     written: dict[str, Any] = json.loads(json.dumps(report.as_json(lines, samples, about), allow_nan=False))
     assert [row["name"] for row in written["rows"]] == [row.name for row in ROWS]
@@ -94,3 +114,48 @@ def test_every_form_of_the_table_has_every_row() -> None:
 
 def test_rows_have_names_of_their_own() -> None:
     assert len({row.name for row in ROWS}) == len(ROWS)
+
+
+def test_a_run_replaces_only_its_rows(root):
+    before = (root / RESULTS).read_text().partition("## Runs")[0].splitlines()
+    report.record([Line(ROWS[0], Sample(400), Sample(200)), Line(ROWS[1], None, Sample(1))], ABOUT, root)
+    text = (root / RESULTS).read_text()
+    after = text.partition("## Runs")[0].splitlines()
+    (changed,) = (new for old, new in zip(before, after, strict=True) if new != old)
+    assert changed.startswith(f"| {ROWS[0].title} | 400/s | 200/s | 0.50x |")
+    assert results.read(text, "Runs")[changed.split()[-2]][2:5] == [
+        "0123abcd",
+        "`python -m bench`",
+        "96 cores, Z80",
+    ]
+    readme = (root / "README.md").read_text()
+    assert f"| {ROWS[0].title} | 400/s | 200/s | 2026-01-02 |" in readme
+    assert "96 cores" in readme
+
+
+def test_another_python_has_its_own_section(root):
+    readme = (root / "README.md").read_text()
+    report.record([Line(ROWS[0], Sample(400), Sample(200))], ABOUT | {"Python": "PyPy"}, root)
+    assert list(results.read((root / RESULTS).read_text(), "PyPy")) == [ROWS[0].title]
+    assert (root / "README.md").read_text() == readme
+
+
+def test_a_run_without_rows_is_removed(root):
+    results.record("New", ("step", "time"), [("a", "1 s")], ABOUT, root)
+    results.record(
+        "New", ("step", "time"), [("a", "2 s")], report.about("bench.new") | {"command": "new"}, root
+    )
+    text = (root / RESULTS).read_text()
+    assert [row[:2] for row in results.read(text, "New").values()] == [["a", "2 s"]]
+    assert ABOUT["commit"] not in text
+
+
+def test_the_recorded_rows_exist_and_name_their_runs():
+    text, readme = ((results.ROOT / name).read_text() for name in (RESULTS, "README.md"))
+    for part, rows in PARTS.items():
+        assert set() < set(results.read(text, results.SECTIONS[part])) <= {row.title for row in rows}
+    sections = set(re.findall(r"^## (.*)", text, re.M)) - {"Runs"}
+    used = {row[-1] for section in sections for row in results.read(text, section).values()}
+    assert used == set(results.read(text, "Runs"))
+    assert results.read(readme, results.HEADLINES)
+    assert results.with_headlines(readme, text) == readme
