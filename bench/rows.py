@@ -131,7 +131,7 @@ LARGE: Final = (
     Row("range-10k", "range of 10,000 keys: p50", SPEED, "ms", 1.0, _span),
     Row("page-500", "limit=500 page over all keys: p50", SPEED, "ms", 20.0, _page),
     Row("count", "count_only over all keys: p50", SPEED, "ms", 20.0, _count),
-    Row("rss-restarted", "RSS with all keys, after start and these reads", COST, "MiB", 0.6, _rss),
+    Row("rss-restarted", "RSS with all keys, after a restart and reads", COST, "MiB", 0.6, _rss),
 )
 """Rows on the large store in every round. The first one starts the member."""
 
