@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.api.v2.form_parser import media_type
 from kvorum.api.v2.key_request import expiration_of, parse_key_request, store_path
 from kvorum.base import limits
+from kvorum.net.http1.forms import media_type
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.request import V2Request
@@ -270,5 +270,5 @@ def test_a_value_is_decoded_in_pieces_as_at_once(value: bytes, piece_bytes: int)
 
     at_once = outcome()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.api.v2.form_parser._PIECE_BYTES", piece_bytes)
+        patch.setattr("kvorum.net.http1.forms._PIECE_BYTES", piece_bytes)
         assert outcome() == at_once

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Final, TypeAlias, TypeVar, final
 
 from kvorum.api.v2.credentials import OPERATION_ERRORS, Credentials, V2Access
-from kvorum.api.v2.form_parser import FormError, read_form
 from kvorum.api.v2.go_json import first_value
 from kvorum.api.v2.responses import (
     NOT_AUTHORISED,
@@ -23,6 +22,7 @@ from kvorum.api.v2.responses import (
 )
 from kvorum.api.v2.users import Role, User, auth_error, with_roles_json
 from kvorum.base.steps import Steps
+from kvorum.net.http1.forms import FormError, read_form
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.server.reads.long_reads import LongReads

@@ -7,8 +7,8 @@ method is checked all the same. Source: etcd 3.4.23 ``v2http/client.go`` ``parse
 import posixpath
 from typing import Final
 
-from kvorum.api.v2.form_parser import Form, FormError, read_form
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, GoSyntaxError, parse_bool
+from kvorum.net.http1.forms import Form, FormError, read_form
 from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import (
     INDEX_NAN,
