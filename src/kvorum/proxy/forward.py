@@ -13,7 +13,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
 from typing import Final, final
-from urllib.parse import parse_qsl, urlencode
+from urllib.parse import urlencode
 
 from kvorum.cluster.peer.client import SAFE_METHODS, PeerClient, Response
 from kvorum.cluster.peer.connection import NotSentError
@@ -255,11 +255,8 @@ def _index_after(line: bytes, index: int) -> int:
 
 
 def _from_index(request: HttpRequest, index: int) -> str:
-    pairs = parse_qsl(request.query_string, keep_blank_values=True)
-    query = [(name, value) for name, value in pairs if name != "waitIndex"]
-    if index:
-        query.append(("waitIndex", str(index)))
-    return f"{_raw_path(request)}?{urlencode(query)}"
+    query = request.query() | {"waitIndex": [str(index)] if index else []}
+    return f"{_raw_path(request)}?{urlencode(query, doseq=True, errors='surrogateescape')}"
 
 
 def _raw_path(request: HttpRequest) -> str:

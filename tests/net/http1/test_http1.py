@@ -13,8 +13,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvorum.net.http1.forms import parse_query, read_form
 from kvorum.net.http1.server import HttpServer
-from kvorum.net.http1.types import HttpRequest, HttpResponse, parse_query
+from kvorum.net.http1.types import HttpRequest, HttpResponse
 from tests.net.http1.serving import HOST, Serving, read_all, read_until, serving
 from tests.support import peers
 from tests.support.examples import examples
@@ -69,9 +70,9 @@ def routes(http: HttpServer) -> None:
     http.route("POST", "/count", count_streamed, stream_body=True)
     http.route("POST", "/small", echo, max_body_bytes=10)
     http.route("GET", "/broken", broken)
-    http.route("GET", "/form", lambda request: HttpResponse(200, json.dumps(request.form()).encode()))
+    http.route("GET", "/form", lambda request: HttpResponse(200, json.dumps(read_form(request)).encode()))
     http.route(
-        ("POST", "PUT"), "/form", lambda request: HttpResponse(200, json.dumps(request.form()).encode())
+        ("POST", "PUT"), "/form", lambda request: HttpResponse(200, json.dumps(read_form(request)).encode())
     )
     http.route("GET", "/peer", lambda request: HttpResponse(200, request.peer.encode()))
 
@@ -229,7 +230,7 @@ def test_forms(server: Serving) -> None:
     client = http.client.HTTPConnection("127.0.0.1", server.port, timeout=10)
     kind = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
     client.request("PUT", "/form?a=3&c=4", body="a=1+2&b=%C3%A9", headers=kind)
-    assert json.loads(client.getresponse().read()) == {"a": ["1 2", "3"], "b": ["é"], "c": ["4"]}
+    assert json.loads(client.getresponse().read()) == {"a": "1 2", "b": "é", "c": "4"}
     client.close()
 
 
@@ -411,8 +412,8 @@ def test_queries_come_back_as_they_were_encoded(pairs: list[tuple[str, str]]) ->
     for name, value in pairs:
         wanted.setdefault(name, []).append(value)
     text = "&".join(f"{quote_plus(name)}={quote_plus(value)}" for name, value in pairs)
-    assert parse_query(text) == (wanted, "")
+    assert parse_query(text) == wanted
 
 
-def test_a_bad_pair_is_left_out_and_named() -> None:
-    assert parse_query("a=1&b=%zz&c&=d&%") == ({"a": ["1"], "c": [""], "": ["d"]}, 'invalid URL escape "%zz"')
+def test_a_bad_pair_is_left_out() -> None:
+    assert parse_query("a=1&b=%zz&c&=d&%&e=1;f=2") == {"a": ["1"], "c": [""], "": ["d"]}

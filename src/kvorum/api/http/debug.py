@@ -22,7 +22,7 @@ from types import FrameType
 from typing import Final, final
 
 from kvorum.net.http1.server import HttpServer
-from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse, error_response, parse_query
+from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse, error_response
 from kvorum.telemetry.redaction import without_secrets
 
 PATH: Final = "/debug/pprof/"
@@ -98,7 +98,7 @@ class Profiles:
     async def profile(self, request: HttpRequest) -> HttpResponse:
         """Sample the event loop's thread, and return a line for each stack: its functions and a count."""
         try:
-            seconds = float(parse_query(request.query_string)[0].get("seconds", [_DEFAULT_SECONDS])[0])
+            seconds = float(request.query().get("seconds", [_DEFAULT_SECONDS])[0])
         except ValueError:
             seconds = 0.0
         if not 0 < seconds <= _MAX_SECONDS:

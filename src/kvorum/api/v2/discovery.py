@@ -20,6 +20,7 @@ from kvorum.api.v2.keys import KeyOperations
 from kvorum.api.v2.responses import V2Responses
 from kvorum.base import limits
 from kvorum.errors import EtcdError
+from kvorum.net.http1.forms import read_form
 from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
@@ -113,7 +114,7 @@ class DiscoveryService:
     async def new(self, request: HttpRequest) -> HttpResponse:
         """Create a token for a cluster of ``size`` members."""
         try:
-            wanted = request.form().get("size", [str(DISCOVERY_SERVICE_DEFAULT_SIZE)])[0]
+            wanted = read_form(request).get("size", str(DISCOVERY_SERVICE_DEFAULT_SIZE))
         except ValueError as error:
             return error_response(HTTPStatus.BAD_REQUEST, str(error))
         largest = limits.DISCOVERY_SERVICE_MAX_SIZE

@@ -8,12 +8,15 @@ reproduced here. Source: Go 1.19 ``net/http`` ``Request.ParseForm``, ``net/url``
 
 import re
 from binascii import a2b_qp
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.base import limits
 from kvorum.base.golang import quote
-from kvorum.net.http1.types import HttpRequest
 
+if TYPE_CHECKING:
+    from kvorum.net.http1.types import HttpRequest
+
+Values: TypeAlias = dict[str, list[str]]
 Form: TypeAlias = dict[str, str]
 """The first value of each name. The v2 API ignores further values."""
 
@@ -33,50 +36,57 @@ class FormError(ValueError):
     """The form can't be parsed. The text is Go's."""
 
 
-def read_form(request: HttpRequest) -> Form:
+def read_form(request: "HttpRequest") -> Form:
     """Return the request's parameters.
 
     Raises:
         FormError: a pair, an escape or the content type is invalid, or there are too many pairs.
     """
-    form: Form = {}
+    pairs: list[tuple[str, str]] = []
     fault = ""
     if request.method in _WITH_FORM:
         kind = request.header("content-type") or ""
         if kind != _FORM_TYPE:
             kind, fault = media_type(kind) if kind else ("", "")
         if kind == _FORM_TYPE:
-            fault = fault or _parse_pairs(request.body, form)
+            fault = fault or _parse_pairs(request.body, pairs)
     if request.query_string:
-        query_fault = _parse_pairs(request.query_string.encode("utf-8", "surrogateescape"), form)
+        query_fault = _parse_pairs(request.query_string.encode("utf-8", "surrogateescape"), pairs)
         fault = fault or query_fault
     if fault:
         raise FormError(fault)
-    return form
+    return dict(reversed(pairs))
 
 
-def _parse_pairs(data: bytes, form: Form) -> str:
-    """Add the pairs whose names are new. Returns the first error, or an empty text."""
+def parse_query(text: str) -> Values:
+    """Return all values by name. Badly encoded pairs are left out, as in Go's ``URL.Query``."""
+    pairs: list[tuple[str, str]] = []
+    _parse_pairs(text.encode("utf-8", "surrogateescape"), pairs, skip_bad=True)
+    values: Values = {}
+    for name, value in pairs:
+        values.setdefault(name, []).append(value)
+    return values
+
+
+def _parse_pairs(data: bytes, pairs: list[tuple[str, str]], *, skip_bad: bool = False) -> str:
+    """Add the pairs, up to a bad one unless ``skip_bad``. Returns the first error, or an empty text."""
     if data.count(b"&") >= limits.HTTP1_FORM_PAIRS:
         return f"more than {limits.HTTP1_FORM_PAIRS} form values"
     fault = ""
     for pair in data.split(b"&"):
         if b";" in pair:
             fault = "invalid semicolon separator in query"
-        elif pair and not fault:
-            raw_name, _, raw_value = pair.partition(b"=")
+        elif pair and (skip_bad or not fault):
+            name, _, value = pair.replace(b"+", b" ").partition(b"=")
             try:
-                name, value = _unescape(raw_name), _unescape(raw_value)
+                pairs.append((unescape(name), unescape(value)))
             except FormError as error:
-                fault = str(error)
-            else:
-                form.setdefault(name, value)
+                fault = fault or str(error)
     return fault
 
 
-def _unescape(raw: bytes) -> str:
-    if b"+" in raw:
-        raw = raw.replace(b"+", b" ")
+def unescape(raw: bytes) -> str:
+    """Decode ``%xx``. Bytes that are not UTF-8 become surrogates. Raises FormError for a broken escape."""
     if b"%" in raw:
         pieces = []
         at = 0

@@ -13,13 +13,13 @@ from typing import Any, Final, TypeAlias, final
 from urllib.parse import quote
 
 from kvorum.base.limits import HTTP1_BODY_BYTES
+from kvorum.net.http1.forms import unescape
 from kvorum.net.http1.types import (
     NO_SNIFF,
     TEXT_PLAIN,
     HttpRequest,
     HttpResponse,
     error_response,
-    unescape_path,
 )
 
 Handler: TypeAlias = Callable[[HttpRequest], Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None]
@@ -125,7 +125,7 @@ class Router:
             if raw_path == "*" and request.method == "OPTIONS":
                 return HttpResponse(200, b"", ())
             raw_path = path_of_absolute(raw_path)
-        path = unescape_path(raw_path) if "%" in raw_path else raw_path
+        path = unescape(raw_path.encode("utf-8", "surrogateescape")) if "%" in raw_path else raw_path
         for prefix, target in self._aliases.items():
             if path.startswith(prefix):
                 path = target + path.removeprefix(prefix)

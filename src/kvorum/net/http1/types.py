@@ -1,4 +1,4 @@
-"""HTTP/1.1 requests and responses, as handlers see them, and the parsing of queries and forms.
+"""HTTP/1.1 requests and responses, as handlers see them.
 
 Nothing here uses a socket. Where clients can observe the rules of Go's ``net/http`` and ``net/url``, the same
 rules are implemented: which pairs of a query count, for example, or how an error text is framed.
@@ -6,24 +6,19 @@ rules are implemented: which pairs of a query count, for example, or how an erro
 
 import asyncio
 import json
-import re
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Final, Protocol, TypeAlias, final
-from urllib.parse import unquote_to_bytes
 
-from kvorum.base.limits import HTTP1_FORM_PAIRS
 from kvorum.base.urls import format_remote_address
+from kvorum.net.http1.forms import Values, parse_query
 
 TEXT_PLAIN: Final = ("Content-Type", "text/plain; charset=utf-8")
 APPLICATION_JSON: Final = ("Content-Type", "application/json")
 NO_SNIFF: Final = ("X-Content-Type-Options", "nosniff")
 
 Body: TypeAlias = bytes | deque[bytes] | AsyncIterator[bytes | deque[bytes]]
-Values: TypeAlias = dict[str, list[str]]
 ExtraInfo: TypeAlias = Callable[[str], Any]
-
-_BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})").search
 
 
 class Exchange(Protocol):
@@ -171,30 +166,8 @@ class HttpRequest:
     def query(self) -> Values:
         """Return the query's values by name. Badly encoded pairs are left out, as in Go."""
         if self._query is None:
-            self._query = parse_query(self.query_string)[0]
+            self._query = parse_query(self.query_string)
         return self._query
-
-    def form(self) -> Values:
-        """Return the values of body and query by name, the body's first (Go's ``ParseForm``).
-
-        The body counts for POST, PUT and PATCH with ``application/x-www-form-urlencoded``.
-
-        Raises:
-            ValueError: a pair is badly encoded.
-        """
-        values, fault = self._post_form()
-        query, query_fault = parse_query(self.query_string)
-        if fault or query_fault:
-            raise ValueError(fault or query_fault)
-        for name, more in query.items():
-            values.setdefault(name, []).extend(more)
-        return values
-
-    def _post_form(self) -> tuple[Values, str]:
-        kind = (self.header("content-type") or "").partition(";")[0].strip().lower()
-        if self.method not in ("POST", "PUT", "PATCH") or kind != "application/x-www-form-urlencoded":
-            return {}, ""
-        return parse_query(self.body.decode("utf-8", "surrogateescape"))
 
     def free_content(self) -> None:
         """Free headers, query and body. Handlers call it after reading them: an answer can take long."""
@@ -265,39 +238,3 @@ class HttpRequest:
         """Count bytes that the handler keeps of a body, or frees if the number is negative."""
         if self.reader is not None:
             self.reader.hold(more)
-
-
-def parse_query(text: str) -> tuple[Values, str]:
-    """Return the values by name, and the error of the first bad pair or "". Source: ``url.ParseQuery``."""
-    if text.count("&") >= HTTP1_FORM_PAIRS:
-        return {}, f"more than {HTTP1_FORM_PAIRS} form values"
-    values: Values = {}
-    fault = ""
-    for pair in text.split("&"):
-        if not pair:
-            continue
-        name, _, value = pair.partition("=")
-        try:
-            name, value = unescape_query(name), unescape_query(value)
-        except ValueError as error:
-            fault = fault or str(error)
-        else:
-            values.setdefault(name, []).append(value)
-    return values, fault
-
-
-def unescape_query(text: str) -> str:
-    """Decode ``+`` and ``%xx``. Raises ValueError in Go's words for a broken escape."""
-    if "+" in text:
-        text = text.replace("+", " ")
-    return unescape_path(text) if "%" in text else text
-
-
-def unescape_path(text: str) -> str:
-    """Decode ``%xx``. Bytes that are not UTF-8 become surrogates. Raises ValueError for a broken escape."""
-    raw = text.encode("utf-8", "surrogateescape")
-    broken = _BROKEN_ESCAPE(raw)
-    if broken is not None:
-        bad = raw[broken.start() :][:3].decode("utf-8", "replace")
-        raise ValueError(f'invalid URL escape "{bad}"')
-    return unquote_to_bytes(raw).decode("utf-8", "surrogateescape")
