@@ -45,25 +45,6 @@ def inside(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Inside]:
         yield running
 
 
-def test_deleting_a_role_of_very_many_users_alternates_with_others(tmp_path: Path) -> None:
-    with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
-        store = inside.node.auth.store
-        auth = AuthClient(client)
-        auth.auth("RoleAdd", name="many")
-
-        def fill() -> None:
-            for number in range(20_000):
-                name = f"user{number}"
-                store.add_user(name, b"", None)
-                store.grant_role(name, "many")
-
-        inside.call(fill)
-        with watched_turns(inside) as turns:
-            auth.auth("RoleDelete", role="many")
-        assert not any(user.roles for user in inside.call(store.users))
-    assert turns.longest < turns.allowed
-
-
 def test_a_role_has_a_largest_size(tmp_path: Path) -> None:
     """Each change of a role parses and stores all of it."""
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:

@@ -39,12 +39,12 @@ def users() -> AuthStore:
     return store
 
 
-@pytest.mark.parametrize("few_ranges", [100, 0])
+@pytest.mark.parametrize("few_lookups", [100, 0])
 def test_the_result_equals_separate_checks_of_all_keys(
-    monkeypatch: pytest.MonkeyPatch, few_ranges: int
+    monkeypatch: pytest.MonkeyPatch, few_lookups: int
 ) -> None:
-    """With more ranges, a lease notes the result."""
-    monkeypatch.setattr(coverage, "_FEW_RANGES", few_ranges)
+    """With more lookups, a lease notes the result."""
+    monkeypatch.setattr(coverage, "_FEW_LOOKUPS", few_lookups)
     dice = random.Random(1)
     store, lessor = users(), Lessor(MemoryTable(), minimum_ttl=1)
     lessor.grant(LEASE, 100, 0.0)
@@ -77,7 +77,7 @@ def test_the_result_equals_separate_checks_of_all_keys(
 
 def test_many_keys_are_compared_with_many_permissions_only_once() -> None:
     names = [b"%d" % number for number in range(50_000)]
-    keys, permitted = KeySet.of(names), coverage.Union([coverage.Coverage([(name, b"") for name in names])])
+    keys, permitted = KeySet.of(names), coverage.Coverage([(name, b"") for name in names])
     started = time.thread_time()
     assert permitted.has_all(keys)
     first = time.thread_time() - started
@@ -120,7 +120,7 @@ def test_leases_with_many_keys_do_not_block_the_loop(tmp_path: Path) -> None:
 
 def test_new_keys_cost_no_more_than_a_check_of_all_ranges() -> None:
     """A transaction may name hundreds of such leases."""
-    permitted = coverage.Union([coverage.Coverage([(b"%d/" % at, b"%d0" % at) for at in range(9)])])
+    permitted = coverage.Coverage([(b"%d/" % at, b"%d0" % at) for at in range(9)])
     leases = [KeySet.of([b"%d/" % at for at in range(9)]) for _ in range(300)]
     for keys in leases:
         assert permitted.has_all(keys)

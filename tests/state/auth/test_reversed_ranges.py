@@ -8,7 +8,6 @@ from typing import Final
 import grpc
 import pytest
 
-from kvorum.base.steps import finish
 from kvorum.state.auth.search_tree import SearchTree
 from tests.conftest import StartMember
 from tests.state.auth.users import AuthClient, Kind, Users
@@ -67,7 +66,7 @@ def test_reversed_ranges_are_permitted_as_in_etcd(start_member: StartMember, see
 def test_checks_among_many_permissions_are_short() -> None:
     """A transaction may contain a thousand such ranges. The range with the key is the last in the tree."""
     ranges = [(b"a", b"z"), *((b"b%04d" % at, b"b%04d\0" % at) for at in range(999))]
-    tree = finish(SearchTree.build(ranges, sorts_ends=True))
+    tree = SearchTree(ranges, sorts_ends=True)
     started = time.thread_time()
     assert all(tree.finds(b"y", b"x") for _ in range(1000))
     assert time.thread_time() - started < fixed_work()

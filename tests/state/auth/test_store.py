@@ -1,8 +1,6 @@
 """The auth store compared with a simple model: errors, revisions, permissions; and etcd's encoding."""
 
 import time
-from collections.abc import Callable
-from functools import partial
 from itertools import pairwise
 from typing import Any, Final
 
@@ -16,7 +14,7 @@ from kvorum.base.keyset import KeySet
 from kvorum.errors import EtcdError
 from kvorum.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from kvorum.proto.go_strings import text
-from kvorum.state.auth.coverage import Coverage, Union
+from kvorum.state.auth.coverage import Coverage
 from kvorum.state.auth.identity import ANONYMOUS, Identity
 from kvorum.state.auth.store import AuthStore
 from kvorum.storage.snapshot.schema import from_etcd, to_etcd
@@ -31,35 +29,25 @@ ENDS: Final = st.sampled_from([b"", b"\0", b"a", b"ab", b"b", b"b\0\0", b"c", b"
 RANGES: Final = st.lists(st.tuples(KEYS, ENDS), max_size=6)
 
 
-def union_of(granted: list[tuple[bytes, bytes]], few: int) -> Union:
-    """Return the union of a set for every two ranges. Sets with more than ``few`` ranges are not merged."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.state.auth.coverage._FEW_RANGES", few)
-        return Union(Coverage(granted[at : at + 2]) for at in range(0, len(granted), 2))
-
-
-@given(RANGES, KEYS.filter(bool), ENDS, st.integers(0, 2))
+@given(RANGES, KEYS.filter(bool), ENDS)
 @settings(max_examples=examples(300))
 def test_coverage_equals_that_of_the_single_ranges(
-    granted: list[tuple[bytes, bytes]], key: bytes, end: bytes, few: int
+    granted: list[tuple[bytes, bytes]], key: bytes, end: bytes
 ) -> None:
-    coverage = union_of(granted, few)
+    coverage = Coverage(granted)
     assert coverage.has(key) == model.covered_points(granted, key)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.state.auth.coverage._FEW_STEPS", 1)
-        for _ in range(2):  # the first check may merge the sets
-            assert coverage.covers(key, end or key + b"\0") == model.covers(granted, key, end)
-    merged = Coverage(granted).ranges()
+    assert coverage.covers(key, end or key + b"\0") == model.covers(granted, key, end)
+    merged = list(zip(coverage._begins, coverage._ends, strict=True))
     assert all(not one[1] or one[0] < one[1] for one in merged)
     assert all(one[1] and one[1] < other[0] for one, other in pairwise(merged))
 
 
-@given(RANGES, st.sets(KEYS.filter(bool)), st.integers(0, 2))
+@given(RANGES, st.sets(KEYS.filter(bool)))
 @settings(max_examples=examples(300))
 def test_coverage_has_all_keys_of_a_set_if_it_has_each(
-    granted: list[tuple[bytes, bytes]], keys: set[bytes], few: int
+    granted: list[tuple[bytes, bytes]], keys: set[bytes]
 ) -> None:
-    coverage = union_of(granted, few)
+    coverage = Coverage(granted)
     assert coverage.has_all(KeySet.of(keys)) == all(map(coverage.has, keys))
 
 
@@ -177,41 +165,6 @@ TestAgainstTheModel = AgainstTheModel.TestCase
 TestAgainstTheModel.settings = settings(max_examples=examples(60), stateful_step_count=30)
 
 
-def test_very_many_permissions_are_merged_once() -> None:
-    """Each change of users and roles would otherwise block the event loop for a fraction of a second."""
-    tables = MemoryTables()
-    store = enabled(tables)
-    for role in "rst":
-        store.add_role(role)
-    users = {"one": "r", **{f"{number} with two roles": "rs" for number in range(20)}}
-    for user, roles in users.items():
-        store.add_user(user, b"", None)
-        for role in roles:
-            store.grant_role(user, role)
-    permissions = [Permission(permType=WRITE, key=b"%06d" % number) for number in range(0, 200_000, 2)]
-    tables.table(b"authRoles").put(b"r", Role(name=b"r", keyPermission=permissions).SerializeToString())
-
-    def look() -> float:
-        began = time.thread_time()
-        for user in users:
-            assert store.refuses_write(Identity(user, store.revision), b"000002") is None
-        return time.thread_time() - began
-
-    look()
-    permission = Permission(permType=WRITE, key=b"000002", range_end=b"000003")
-    changes: list[Callable[[], object]] = [
-        partial(store.add_user, "other", b"", None),
-        partial(store.grant_permission, "s", permission),
-        partial(store.grant_permission, "r", permission),
-        partial(store.revoke_permission, "r", b"000002", b"000003"),
-    ]
-    for change in changes:
-        change()
-        assert look() < fixed_work()
-    store = AuthStore(tables)
-    assert look() < fixed_work()
-
-
 def test_adjacent_ranges_of_two_roles_are_merged_once() -> None:
     """One role has every even range and the other every odd one. The users may read them all together."""
     tables = MemoryTables()
@@ -316,12 +269,3 @@ def test_names_too_long_for_etcd_are_rejected() -> None:
         with pytest.raises(EtcdError) as refused:
             add("x" * 32_769)
         assert refused.value == errors.ERR_INVALID_AUTH_MGMT()
-
-
-def test_many_checks_across_two_roles_merge_them() -> None:
-    """Each check follows fewer ranges than a merge needs, but a transaction makes thousands of them."""
-    ranges = [(b"%04d" % number, b"%04d" % (number + 1)) for number in range(990)]
-    union = Union([Coverage(ranges[::2]), Coverage(ranges[1::2])])
-    started = time.thread_time()
-    assert all(union.covers(b"0000", b"0990") for _ in range(2000))
-    assert time.thread_time() - started < 4 * fixed_work()

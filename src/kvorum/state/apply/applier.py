@@ -290,8 +290,8 @@ class Applier:
             if operation is None:
                 return self._refuse(number, "unknown request")
             if self._users.enabled:
-                if number in (_TXN, _DELETE_RANGE):
-                    return self._start(number, self._if_permitted(number, body, parsed, identity), _in_pieces)
+                if number == _TXN:
+                    return self._start(number, self._txn_if_permitted(body, parsed, identity), _in_pieces)
                 refusal = self._auth.refusal(number, body, parsed, identity)
                 if refusal is not None:
                     return Result(0, b"", refusal)
@@ -304,14 +304,13 @@ class Applier:
             return Result(*answer)
         return self._start(number, answer, _in_pieces)
 
-    def _if_permitted(self, number: int, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
-        """Check the permissions for a transaction or a deletion in steps, and then run it."""
-        if number == _TXN:
-            parsed = yield from txn.txn_of_entry(body, parsed)
-        refusal = yield from self._auth.refusal_in_steps(number, body, parsed, identity)
+    def _txn_if_permitted(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
+        """Decode a transaction once, check its permissions, and run it."""
+        parsed = yield from txn.txn_of_entry(body, parsed)
+        refusal = self._auth.refusal(_TXN, body, parsed, identity)
         if refusal is not None:
             raise refusal
-        return (yield from (self._txn if number == _TXN else self._delete_range)(body, parsed))
+        return (yield from self._txn(body, parsed))
 
     def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
         """Run the first steps. Returns the result if there are no more."""

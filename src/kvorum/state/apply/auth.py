@@ -81,8 +81,6 @@ AUTH_ROLE_GET: Final = 1202
 AUTH_ROLE_GRANT_PERMISSION: Final = 1203
 AUTH_ROLE_REVOKE_PERMISSION: Final = 1204
 
-_STEP_CHECKS: Final = 256
-"""Operations whose permissions one step checks."""
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/]*+={0,2}")
 """What Go accepts, if the length is a multiple of four. Python's own check differs between its releases."""
 _ALL_KEYS: Final = (Permission(permType=Permission.Type.READWRITE, range_end=b"\0"),)
@@ -186,24 +184,6 @@ class AuthApplier:
             return self.store.refuses_admin(user)
         refuses = self._refusals.get(number)
         return None if refuses is None else refuses(user, body, parsed)
-
-    def refusal_in_steps(
-        self, number: int, body: bytes, parsed: object, encoded_identity: bytes
-    ) -> Steps[EtcdError | None]:
-        """Return ``refusal`` for a transaction or a deletion. Reversed ranges are checked as in etcd."""
-        user = identity.decode(encoded_identity)
-
-        def check() -> Steps[EtcdError | None]:
-            if isinstance(parsed, ParsedTxn):
-                return (yield from _refuses_txn_in_steps(self.store, self._leases, user, parsed))
-            return self._refusals[number](user, body, parsed)
-
-        self.store.has_guessed = False
-        refused = yield from check()
-        if not self.store.has_guessed:
-            return refused
-        yield from self.store.build_trees(user.username)
-        return (yield from check())
 
     def _range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
         request = parse_from_go(RangeRequest, body)
@@ -376,13 +356,13 @@ class AuthApplier:
         self._log.info("created a role", role_name=name)
         return self._revision(), b""
 
-    def _role_delete(self, body: bytes, _parsed: object) -> _LongAnswer:
+    def _role_delete(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         role = text(_parse(AuthRoleDeleteRequest, body).role)
         if self.store.enabled and role == ROOT:
             self._log.error("cannot delete 'root' role", role_name=role)
-        yield from self.store.delete_role_in_steps(role)
+        self.store.delete_role(role)
         self._log.info("deleted a role", role_name=role)
-        return self._revision(), [b""]
+        return self._revision(), b""
 
     def _role_get(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         name = text(_parse(AuthRoleGetRequest, body).role)
@@ -450,23 +430,13 @@ def refuses_txn(
     Checks every compare and operation in both branches, including nested transactions (CVE-2026-33343). Puts
     are checked like separate ones (CVE-2026-44283).
     """
-    return finish(_refuses_txn_in_steps(store, leases, user, parsed_txn))
-
-
-def _refuses_txn_in_steps(
-    store: AuthStore, leases: LeaseKeys, user: Identity, parsed_txn: ParsedTxn
-) -> Steps[EtcdError | None]:
     allowed: set[int] = set()
-    checks = 0
     for part in parsed_txn.with_nested():
         compared = [(txn.RANGE, compare) for compare in part.compares]
         for operation in (*compared, *part.success, *part.failure):
             refused = _refuses_operation(store, leases, user, operation, allowed)
             if refused is not None:
                 return refused
-            checks += 1
-            if not checks % _STEP_CHECKS:
-                yield
     return None
 
 

@@ -11,11 +11,6 @@ selects the order. Members of etcd with different releases may disagree with eac
 from collections.abc import Iterable
 from typing import Final, final
 
-from kvorum.base.steps import Steps
-
-_STEP_RANGES: Final = 256
-"""Ranges that one step inserts, in a millisecond."""
-
 
 def _reach(end: bytes) -> tuple[bool, bytes]:
     """Return an end in a form that can be compared."""
@@ -46,30 +41,19 @@ class SearchTree:
 
     __slots__ = ("_root", "_sorts_ends")
 
-    def __init__(self, sorts_ends: bool) -> None:
+    def __init__(self, ranges: Iterable[tuple[bytes, bytes]], *, sorts_ends: bool) -> None:
+        """With ``sorts_ends``, the tree has the order of etcd 3.7."""
         self._sorts_ends: Final = sorts_ends
         self._root: _Node | None = None
-
-    @staticmethod
-    def build(ranges: Iterable[tuple[bytes, bytes]], *, sorts_ends: bool) -> "Steps[SearchTree]":
-        """Return the tree of these ranges, in steps. With ``sorts_ends`` it has the order of etcd 3.7."""
-        tree = SearchTree(sorts_ends)
-        for number, (begin, end) in enumerate(ranges, 1):
-            tree._insert(begin, end)
-            if not number % _STEP_RANGES:
-                yield
-        nodes = [tree._root] if tree._root else []
-        for number, node in enumerate(nodes, 1):
+        for begin, end in ranges:
+            self._insert(begin, end)
+        nodes = [*filter(None, [self._root])]
+        for node in nodes:
             nodes += filter(None, node.children)
-            if not number % _STEP_RANGES:
-                yield
-        for number, node in enumerate(reversed(nodes), 1):  # each node before its parent
+        for node in reversed(nodes):  # each node before its parent
             if node.parent is not None:
                 node.parent.reach = max(node.parent.reach, node.reach)
                 node.parent = None  # a cycle
-            if not number % _STEP_RANGES:
-                yield
-        return tree
 
     def finds(self, key: bytes, range_end: bytes) -> bool:
         """Return whether etcd permits the reversed range from ``key`` to ``range_end``.

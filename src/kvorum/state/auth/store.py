@@ -5,29 +5,25 @@ together with the consistent index. ``revision`` grows with every change. A requ
 which its user was looked up. It is rejected if that revision is older, because permissions may have been
 revoked since. Source of behaviour: etcd ``server/auth/store.go``, ``range_perm_cache.go``.
 
-The permissions of a user are computed once and cached until the next change. Those of a role, which may be
-very many, are kept and updated. Invariants: ``enabled`` and ``revision`` equal their values in the tables;
-``_permissions`` has only existing users, with their permissions at ``revision``, and ``_by_roles`` has the
-same permissions by roles; ``_ranges`` has only existing roles, with their current permissions.
+The permissions of a user are computed at their first use and cached until the next change. Invariants:
+``enabled`` and ``revision`` equal their values in the tables; ``_permissions`` has only existing users, with
+their permissions at ``revision``, and ``_by_roles`` has the same permissions by roles.
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
-from itertools import accumulate
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, TypeVar, final
 
 from kvorum import errors
 from kvorum.base.keyset import KeySet
 from kvorum.base.limits import MAX_AUTH_NAME_BYTES
-from kvorum.base.steps import Steps, finish
 from kvorum.base.tables import BackendTable, BackendTables, key_of_name
 from kvorum.errors import EtcdError, known_error
 from kvorum.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import raw_bytes, text
 from kvorum.state.auth import go_sort
-from kvorum.state.auth.coverage import OPEN_END, Coverage, Range, Union, bounds_of, is_valid_permission_range
+from kvorum.state.auth.coverage import OPEN_END, Coverage, Range, bounds_of, is_valid_permission_range
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.search_tree import SearchTree
 
@@ -43,8 +39,6 @@ _REVISION_KEY: Final = b"authRevision"
 _ON: Final = b"\x01"
 _OFF: Final = b"\x00"
 
-_STEP_USERS: Final = 256
-"""Users that lose a role in one step, which takes a millisecond."""
 
 LENIENT_VERSIONS: Final = frozenset((None, "3.0.0", "3.4.0", "3.5.0", "3.6.0"))
 """Cluster versions with members of etcd that check less than Kvorum when they apply an entry.
@@ -56,9 +50,6 @@ permission while an alarm is active. So they would execute what the others refus
 These releases also have another ``SearchTree``.
 """
 
-_TREE_BYTES: Final = 16 * 1024
-"""The size of the roles whose ``SearchTree`` is built at once, in 10 ms. With larger ones, a check permits
-each reversed range whose key is permitted, until ``build_trees`` has run."""
 
 READ: Final = int(Permission.Type.READ)
 WRITE: Final = int(Permission.Type.WRITE)
@@ -68,41 +59,18 @@ _WRITE_KINDS: Final = (WRITE, READWRITE)
 
 
 @final
-class RoleRanges:
-    """The merged ranges of a role's permissions."""
-
-    __slots__ = ("readable", "writable")
-
-    def __init__(self, permissions: Iterable[Permission]) -> None:
-        granted = [(each.permType, (each.key, each.range_end)) for each in permissions]
-        self.readable: Final = Coverage([keys for kind, keys in granted if kind in _READ_KINDS])
-        self.writable: Final = Coverage([keys for kind, keys in granted if kind in _WRITE_KINDS])
-
-    def change(self, changed: Range, permissions: Sequence[Permission]) -> None:
-        """Update the ranges after the permissions for one range were changed. All are sorted by key."""
-
-        def ranges_in(kinds: tuple[int, int], begin: bytes, end: bytes) -> list[Range]:
-            first = bisect_left(permissions, begin, key=_key_of)
-            after = bisect_left(permissions, end, key=_key_of) if end else len(permissions)
-            return [_keys_of(each) for each in permissions[first:after] if each.permType in kinds]
-
-        self.readable.change(changed, partial(ranges_in, _READ_KINDS))
-        self.writable.change(changed, partial(ranges_in, _WRITE_KINDS))
-
-
-@final
 class UserPermissions:
     """The combined permissions of a user's roles, valid until the next change."""
 
     __slots__ = ("is_root", "readable", "roles", "trees", "writable")
 
-    def __init__(self, roles: frozenset[str], ranges: Sequence[RoleRanges]) -> None:
+    def __init__(self, roles: frozenset[str], readable: Iterable[Range], writable: Iterable[Range]) -> None:
         self.roles: Final = roles
         self.is_root: Final = ROOT in roles
-        self.readable: Final = Union(each.readable for each in ranges)
-        self.writable: Final = Union(each.writable for each in ranges)
-        self.trees: Final[dict[tuple[tuple[int, int], str | None], SearchTree | None]] = {}
-        """For reversed ranges, by the kinds of permissions and the cluster version. None: too many ranges."""
+        self.readable: Final = Coverage(readable)
+        self.writable: Final = Coverage(writable)
+        self.trees: Final[dict[tuple[tuple[int, int], str | None], SearchTree]] = {}
+        """For reversed ranges, by the kinds of permissions and the cluster version."""
 
 
 R = TypeVar("R", User, Role)
@@ -117,11 +85,9 @@ class AuthStore:
         "_by_roles",
         "_cluster_version",
         "_permissions",
-        "_ranges",
         "_roles",
         "_users",
         "enabled",
-        "has_guessed",
         "revision",
     )
 
@@ -134,23 +100,17 @@ class AuthStore:
         self._roles: Final = tables.table(b"authRoles")
         self._permissions: Final[dict[str, UserPermissions]] = {}
         self._by_roles: Final[dict[frozenset[str], UserPermissions]] = {}
-        self._ranges: Final[dict[str, RoleRanges]] = {}
-        self.has_guessed = False
-        """Set by a check that has permitted a reversed range without its tree. etcd may refuse that range."""
         self.enabled = False
         self.revision = 0
         self.reload()
         if not self.revision:
             self._changed()
-        if self.enabled:  # no client has to wait yet
-            self._ranges.update((text(role.name), RoleRanges(role.keyPermission)) for role in self.roles())
 
     def reload(self) -> None:
         """Read the tables again, after a snapshot may have replaced the store."""
         self.enabled = self._auth.get(_ENABLED_KEY) == _ON
         self.revision = int.from_bytes(self._auth.get(_REVISION_KEY) or b"", "big")
         self._forget_permissions()
-        self._ranges.clear()
 
     def _changed(self) -> None:
         self.revision += 1
@@ -340,22 +300,13 @@ class AuthStore:
         Raises:
             EtcdError: ERR_ROLE_NOT_FOUND, ERR_INVALID_AUTH_MGMT for root while authentication is enabled.
         """
-        finish(self.delete_role_in_steps(name))
-
-    def delete_role_in_steps(self, name: str) -> Steps[None]:
-        """Run ``delete_role`` in steps. The first one already takes the permissions from all users."""
         if self.enabled and name == ROOT:
             raise errors.ERR_INVALID_AUTH_MGMT
         self._roles.delete(key_of_name(self.known_role(name).name))
-        self._ranges.pop(name, None)
-        self._changed()
-        for number, (_, record) in enumerate([*self._users.iterate()], 1):
-            user = parse_from_go(User, record)
+        for user in self.users():
             if raw_bytes(name) in user.roles:
                 self._without_role(user, name)
-            if not number % _STEP_USERS:
-                yield
-        self._forget_permissions()  # those computed between the steps may name the role
+        self._changed()
 
     def grant_permission(self, name: str, permission: Permission) -> None:
         """Add a permission to a role, or change the type of an existing one for the same range.
@@ -380,7 +331,8 @@ class AuthStore:
             role = Role(name=role.name, keyPermission=[each for _, each in pairs])
         else:
             insort(permissions, permission, key=_key_of)
-        self._change_permissions(role, _keys_of(permission))
+        self._put_role(role)
+        self._changed()
 
     def revoke_permission(self, name: str, key: bytes, range_end: bytes) -> None:
         """Remove all permissions for exactly this range from a role.
@@ -396,14 +348,7 @@ class AuthStore:
             raise errors.ERR_PERMISSION_NOT_GRANTED
         for at in reversed(found):
             del permissions[at]
-        self._change_permissions(role, (key, range_end))
-
-    def _change_permissions(self, role: Role, changed: Range) -> None:
-        """Store a role whose permissions for one range were changed."""
         self._put_role(role)
-        ranges = self._ranges.get(text(role.name))
-        if ranges is not None:
-            ranges.change(changed, role.keyPermission)
         self._changed()
 
     def _put_role(self, role: Role) -> None:
@@ -420,20 +365,10 @@ class AuthStore:
             names = frozenset(map(text, user.roles))
             access = self._by_roles.get(names)
             if access is None:
-                ranges = [*filter(None, map(self._ranges_of, names))]
-                access = self._by_roles[names] = UserPermissions(names, ranges)
+                readable, writable = self._granted(names, _READ_KINDS), self._granted(names, _WRITE_KINDS)
+                access = self._by_roles[names] = UserPermissions(names, readable, writable)
             self._permissions[name] = access
         return access
-
-    def _ranges_of(self, name: str) -> RoleRanges | None:
-        """Return the merged ranges of a role; None if it does not exist."""
-        ranges = self._ranges.get(name)
-        if ranges is None:
-            role = self.role(name)
-            if role is None:
-                return None
-            ranges = self._ranges[name] = RoleRanges(role.keyPermission)
-        return ranges
 
     def has_role(self, name: str, role: str) -> bool:
         """Return whether the user exists and has the role."""
@@ -492,35 +427,14 @@ class AuthStore:
             return False
         which = kinds, self._cluster_version()
         if which not in access.trees:
-            is_small = self._has_few_permissions(access)
-            access.trees[which] = finish(self._build_tree(access, kinds)) if is_small else None
-        tree = access.trees[which]
-        if tree is None:
-            self.has_guessed = True
-            return True
-        return tree.finds(key, range_end)
+            ranges = filter(None, map(bounds_of, self._granted(access.roles, kinds)))
+            access.trees[which] = SearchTree(ranges, sorts_ends=which[1] not in LENIENT_VERSIONS)
+        return access.trees[which].finds(key, range_end)
 
-    def _has_few_permissions(self, access: UserPermissions) -> bool:
-        sizes = accumulate(map(self.role_bytes, access.roles))
-        return all(size <= _TREE_BYTES for size in sizes)
-
-    def _build_tree(self, access: UserPermissions, kinds: tuple[int, int]) -> Steps[SearchTree]:
-        sorts_ends = self._cluster_version() not in LENIENT_VERSIONS
-        return SearchTree.build(self._granted(access, kinds), sorts_ends=sorts_ends)
-
-    def _granted(self, access: UserPermissions, kinds: tuple[int, int]) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the ranges of a user's permissions, in the order in which etcd reads them."""
-        for role in filter(None, map(self.role, sorted(access.roles, key=raw_bytes))):
-            granted = (_keys_of(each) for each in role.keyPermission if each.permType in kinds)
-            yield from filter(None, map(bounds_of, granted))
-
-    def build_trees(self, name: str) -> Steps[None]:
-        """Make the checks of a user's reversed ranges exact, until the next change of users or roles."""
-        access = self._permissions_of(name)
-        for kinds in (_READ_KINDS, _WRITE_KINDS):
-            which = kinds, self._cluster_version()
-            if access is not None and access.trees.get(which) is None:
-                access.trees[which] = yield from self._build_tree(access, kinds)
+    def _granted(self, roles: frozenset[str], kinds: tuple[int, int]) -> Iterator[Range]:
+        """Yield the ranges of the roles' permissions, in the order in which etcd reads them."""
+        for role in filter(None, map(self.role, sorted(roles, key=raw_bytes))):
+            yield from (_keys_of(each) for each in role.keyPermission if each.permType in kinds)
 
     def refuses_keys(self, identity: Identity, keys: KeySet, *, write: bool) -> EtcdError | None:
         """Return why a user may not read or write one of the keys of a lease; None if the user may."""
@@ -540,12 +454,6 @@ class AuthStore:
         assert all(self.user(name) is not None for name in self._permissions), (
             "cached permissions of a user that does not exist"
         )
-        for name, ranges in self._ranges.items():
-            role = self.role(name)
-            assert role is not None, "cached ranges of a role that does not exist"
-            fresh = RoleRanges(role.keyPermission)
-            assert ranges.readable.ranges() == fresh.readable.ranges(), "old ranges to read"
-            assert ranges.writable.ranges() == fresh.writable.ranges(), "old ranges to write"
         for user in self.users():
             assert list(user.roles) == sorted(set(user.roles)), "roles must be sorted and unique"
 
