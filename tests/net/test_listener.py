@@ -172,6 +172,12 @@ def test_connections_beyond_the_bound_wait_until_another_closes() -> None:
         first, second, third = (server.connect() for _ in range(3))
         server.wait_until(lambda: server.listener.statistics().connections == 2)
         third.sendall(b"GET /ok HTTP/1.1\r\nConnection: close\r\n" + HOST + b"\r\n")
+        for _ in range(20):  # each call is a turn of the loop, in which the listener could accept
+            assert server.thread.call(server.listener.statistics).connections == 2
+        third.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            third.recv(1)
+        third.settimeout(first.gettimeout())
         assert ask(first).endswith(b"ok")
         assert read_all(third).endswith(b"ok")
         for client in (first, second, third):

@@ -1,12 +1,11 @@
 """``--experimental-leasing-prefix``: proxies read keys from memory, and never return an old value."""
 
 import random
-import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import FIRST_EXCEPTION, Future, ThreadPoolExecutor, wait
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import grpc
 import pytest
@@ -19,6 +18,7 @@ from tests.proxy.support import PROGRAMS, grpc_proxy
 from tests.support import process
 from tests.support.client import Client, op_put, refused_with
 from tests.support.process import Member, Program, kvorum
+from tests.support.streams import metric
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -96,40 +96,41 @@ def test_every_write_elsewhere_is_seen(member: Member, tmp_path: Path, other: Pr
 
 
 def test_no_read_is_older_than_a_finished_write(member: Member, tmp_path: Path) -> None:
-    """Two clients write a counter each, through either proxy, while others read both."""
-    done = [0, 0]
-    stop = threading.Event()
+    """A counter is in a proxy's memory. A client writes it through either proxy, while others read it."""
+    done = {}
 
-    def write(at: int, clients: Sequence[Client]) -> None:
-        choose = random.Random(at)
-        while not stop.is_set():
-            clients[at if choose.random() < 0.97 else 1 - at].put(b"counter%d" % at, b"%d" % (done[at] + 1))
-            done[at] += 1
+    def is_read_from_memory(key):
+        before = metric(member.url, "etcd_mvcc_range_total")
+        assert first.get(key) == b"%d" % done[key]
+        return metric(member.url, "etcd_mvcc_range_total") == before
 
-    def read(seed: int, clients: Sequence[Client]) -> None:
-        choose, reads = random.Random(seed), 0
-        while not stop.is_set() or reads < 100:
-            at, by = choose.randrange(2), choose.randrange(2)
-            finished = done[at]
-            value = int(clients[by].get(b"counter%d" % at) or 0)
-            assert value >= finished, f"proxy {by} returned {value} after {finished} was written"
-            reads += 1
+    def write(key):
+        choose = random.Random(key)
+        for value in range(1, 21):
+            (first if choose.random() < 0.8 else second).put(key, b"%d" % value)
+            done[key] = value
+
+    def read(key, client, writer):
+        is_last = False
+        while not is_last:
+            is_last, finished = writer.done(), done[key]
+            assert int(client.get(key)) >= finished
 
     with (
         grpc_proxy(kvorum(), tmp_path, member.endpoint, PREFIX) as one,
         grpc_proxy(kvorum(), tmp_path, member.endpoint, PREFIX) as two,
         Client(one) as first,
         Client(two) as second,
-        ThreadPoolExecutor() as pool,
+        ThreadPoolExecutor(4) as pool,
     ):
-        clients = (first, second)
-        writers = [pool.submit(write, at, clients) for at in range(2)]
-        readers = [pool.submit(read, seed, clients) for seed in range(3)]
-        running: list[Future[Any]] = [*writers, *readers]
-        wait(running, timeout=6, return_when=FIRST_EXCEPTION)
-        stop.set()
-        for one_running in running:
-            one_running.result()
+        for key in (b"counter%d" % number for number in range(30)):
+            first.put(key, b"0")
+            done[key] = 0
+            wait_until(partial(is_read_from_memory, key), "a read from memory")
+            writer = pool.submit(write, key)
+            readers = [pool.submit(read, key, client, writer) for client in (first, first, second)]
+            for running in (writer, *readers):
+                running.result()
 
 
 def test_a_key_on_a_lease_is_not_kept(member: Member, tmp_path: Path) -> None:

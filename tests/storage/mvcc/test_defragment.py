@@ -5,6 +5,7 @@ import random
 import shutil
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -120,6 +121,7 @@ def test_the_disk_is_full(store: Store, tmp_path: Path) -> None:
     copy.suspend()
     change(store, random.Random(2), 5)
     store.commit()
+    before = contents(store.backend)
     failpoint.configure("backend_before_commit=enospc")
     try:
         with pytest.raises(BackendError):
@@ -128,8 +130,13 @@ def test_the_disk_is_full(store: Store, tmp_path: Path) -> None:
         failpoint.configure("")
     work.close()
     copy.backend.abandon()
+    assert contents(store.backend) == before
     change(store, random.Random(3), 5)
     store.commit()
+    shutil.copyfile(store.backend.path, tmp_path / "restarted")
+    with closing(open_store(str(tmp_path / "restarted"))) as restarted:
+        assert contents(restarted.backend) == contents(store.backend)
+        assert set() < set(before[KEY_TABLE]) < set(contents(restarted.backend)[KEY_TABLE])
 
 
 def test_a_snapshot_replaces_the_contents_meanwhile(store: Store, tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 """etcdctl watch gives the same output with etcd and with Kvorum."""
 
+import json
 import queue
 import re
 import subprocess
@@ -114,6 +115,12 @@ def test_watch_as_json(history: Both) -> None:
             blanked = re.sub(r'"(cluster_id|member_id)":\d+', r'"\1":0', line)
             assert blanked.startswith('{"Header":{"cluster_id":0,"member_id":0,"revision":5,"raft_term":')
             assert '"CompactRevision":0,"Canceled":false,"Created":false}' in blanked
+            foo = {"key": "Zm9v", "create_revision": 2}
+            assert json.loads(line)["Events"] == [
+                {"kv": foo | {"mod_revision": 2, "version": 1, "value": "MQ=="}},
+                {"kv": foo | {"mod_revision": 3, "version": 2, "value": "Mg=="}},
+                {"type": 1, "kv": {"key": "Zm9v", "mod_revision": 5}},
+            ]
 
 
 def test_watch_runs_a_command_for_each_event(history: Both) -> None:
