@@ -177,7 +177,7 @@ def test_two_groups_and_a_paused_member(cluster: Cluster) -> None:
 
 
 def test_three_members_stop_quickly() -> None:
-    """None waits for another one that stops as well. It took 7 s when they did."""
+    """None waits for another one that stops as well."""
 
     def seconds_to_stop() -> float:
         with Cluster(3):

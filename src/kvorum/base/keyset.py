@@ -1,10 +1,9 @@
-"""A sorted set of keys with fast ranks and pages.
+"""A sorted set of keys that counts and lists the keys of a range quickly.
 
-The keys are in blocks of several hundred, each a sorted list. ``_lasts`` holds the last key of each block, so
-two binary searches find a key. The rank of a key is the number of keys in the blocks before its own, plus its
-index in its block. Key counts are summed over groups of 64 blocks. A rank therefore needs one sum over the
-groups before, one over at most 63 block lengths, and the index, all in C. A million keys have 35 groups and a
-hundred million have 3,500, so the sum over groups is never noticeable.
+The keys are in sorted lists (blocks) of several hundred. ``_lasts`` holds the last key of each block, so two
+binary searches find a key. The rank of a key is the number of smaller keys. ``_groups`` holds the number of
+keys in each group of 64 blocks. So a rank is the sum of the earlier groups, the earlier blocks of the key's
+group, and the key's index in its block. A million keys have only 35 groups.
 
 Measured at a million random keys, in µs, with ``sortedcontainers.SortedList`` in brackets: add 1.8 (1.9),
 remove 1.9 (2.2), add followed by a rank 4.7 (17, because each change invalidates its position index).

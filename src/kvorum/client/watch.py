@@ -1,4 +1,7 @@
-"""Watches: the changes of keys, in order, each once, also if members fail meanwhile."""
+"""A watch delivers each change of its keys once, in the order of revisions.
+
+If its stream fails, the client retries, and the watch resumes after the last change that it has received.
+"""
 
 import asyncio
 from collections import deque

@@ -1,4 +1,4 @@
-"""A cluster that the console shows, and a page's call about it."""
+"""The connection settings of a cluster in the console, and the context of one request from a browser."""
 
 from typing import Final, final
 
@@ -10,10 +10,10 @@ from kvorum.console.logins import Logins, UserClient
 
 @final
 class ShownCluster:
-    """The way to a cluster, and its logins.
+    """The endpoints and TLS settings of a cluster, and the sessions of its users.
 
     Args:
-        name: What the pages call it.
+        name: The name that the pages show.
         arguments: Endpoints with schemes, certificates and timeout.
         read_only: Whether the console refuses all changes.
         v2_guest: Whether a call without a user of the v2 API has the role guest. False needs Kvorum.

@@ -1,4 +1,7 @@
-"""``with`` and ``async with`` for members and clusters in other processes."""
+"""Context managers for members and clusters that run in other processes.
+
+``with`` and ``async with`` stop these processes even if Ctrl-C or a cancellation interrupts the start.
+"""
 
 import _thread
 import asyncio
@@ -16,7 +19,7 @@ _INTERRUPT_SECONDS: Final = 0.1
 
 
 class Started(Served, ABC):
-    """What a block starts, and closes at its end, also if the start is interrupted or cancelled."""
+    """A member or cluster that starts when a ``with`` block begins, and closes when it ends."""
 
     @abstractmethod
     def start(self) -> Self:

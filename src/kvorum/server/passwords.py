@@ -40,8 +40,8 @@ MAX_COST: Final = 31
 MAX_PASSWORD_BYTES: Final = 72
 """bcrypt only uses this many bytes of a password; Go's version in etcd 3.5.1 silently ignores the rest."""
 _NICENESS: Final = 5
-"""Gives a third of a normal process's share of a busy processor (Linux ``sched_prio_to_weight``). With 10, a
-login took 2 s on a machine with some other busy processes, and with more of them clients timed out."""
+"""Gives a third of a normal process's share of a busy processor (Linux ``sched_prio_to_weight``). A lower
+priority lets logins time out on a busy machine."""
 _STEP_SECONDS: Final = 0.001
 
 R = TypeVar("R")

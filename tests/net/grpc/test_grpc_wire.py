@@ -350,7 +350,7 @@ def test_texts_of_refusals() -> None:
 
 
 def test_gzip_that_takes_long_for_nothing_is_refused() -> None:
-    """Each empty block has its own Huffman codes. Two megabytes of them blocked a member for 0.2 s."""
+    """Each empty block has its own Huffman codes. Many of them must not block the event loop."""
     blocks = bytes.fromhex(
         "04c0818124310cc3b0fe2bfebf9d58041000070692c4300cc3faaff8ff76621140"
         "001c184812c3300cebbfe2ffdb89450001706020490cc330acff8aff6f271601"

@@ -185,7 +185,7 @@ def test_connections_share_the_time_of_a_turn(monkeypatch: pytest.MonkeyPatch) -
 
 
 def test_other_work_gets_turns_between_slow_pipelined_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A put needs several turns. With pages of metrics in each of them, it took up to 0.1 s."""
+    """A put needs several turns. It must not wait for pages of metrics in each of them."""
     monkeypatch.setattr(limits, "HTTP1_SECONDS_PER_TURN", -1)
     turn, answered_in = 0, list[int]()
 

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.long
 PRIME: Final = next(p for k in range(2**15 + 1, 2**16, 2) if pow(3, (p := (k << 640) + 1) - 1, p) == 1)
 """A square root modulo this number takes very many steps."""
 LOOP_SECONDS: Final = 0.1
-"""Processor time of the loop's thread. One such certificate took twice as much."""
+"""Processor time of the loop's thread. One such certificate needs twice as much."""
 
 
 def der(tag: int, *parts: bytes) -> bytes:

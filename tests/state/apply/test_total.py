@@ -249,7 +249,7 @@ def test_an_alarm_of_a_later_version_is_raised_and_disarmed() -> None:
 
 
 def test_a_transaction_cannot_copy_a_value_again_and_again() -> None:
-    """With a value of 1 MB, an entry of 14 kB needed 2 GB, at every start."""
+    """A short entry must not copy a large value many times, because each start applies it again."""
     txn = pb.TxnRequest(success=[put(b"a", ignore_value=True)] * 2)
     with replica() as there:
         there.apply([Entry(1, 1, ENTRY_NORMAL, data_of(requests.PUT, b"\x0a\x01a\x12\x011"))])

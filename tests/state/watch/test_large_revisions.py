@@ -311,7 +311,7 @@ def test_a_full_hub_delivers_a_long_history_of_short_values(prev_kv: bool) -> No
 
 @pytest.mark.parametrize("values", [[1_000_000], 70 * [15_000]], ids=["long", "short"])
 def test_overlapping_ranges_copy_little_in_one_step(values: list[int]) -> None:
-    """Each range has other events, so they share no response. 1,600 such streams took 3.5 GB and 8 s."""
+    """Each range has other events, so they share no response. Their cost must stay bounded."""
     setup = HubWithStore(queue_bytes=1 << 30)
     stream = setup.hub.open_stream(0.0)
     names = [b"a%02d" % number for number in range(60)]

@@ -270,7 +270,7 @@ def run_export(database: Path, identity: FileIdentity, target: Path) -> process.
 
 
 def test_a_member_on_uvloop_starts_processes_without_copying_itself() -> None:
-    """A fork of a member with two gigabytes blocked it for 90 ms."""
+    """A fork blocks a member for a time that grows with its memory."""
     program = """
 import asyncio, gc, os, uvloop
 from kvorum.storage.snapshot import process

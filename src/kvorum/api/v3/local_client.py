@@ -1,6 +1,6 @@
-"""A client inside the member, for services that are built on other services: Lock and Election.
+"""An in-process client, through which the Lock and Election services use keys and leases.
 
-etcd builds them in the same way (``server/etcdserver/api/v3client``). Every step passes the same checks as a
+etcd has the same design (``server/etcdserver/api/v3client``). Each request passes the same checks as a
 client's request. The coroutines may be cancelled at any point; requests proposed before that may still be
 applied.
 """

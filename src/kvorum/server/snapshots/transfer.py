@@ -1,9 +1,9 @@
-"""Snapshots between members: exporting the database to a file, and importing a received one.
+"""Sends the database as a snapshot to a member or client, and receives a snapshot from the leader.
 
 Sending: the database is committed, and another process copies it into an unnamed bbolt file
 (``storage/snapshot/export_bbolt.py``), so that a crash leaves nothing behind. The copy may be slightly newer
-than requested. The message therefore carries the index, term and configuration that the process found. It
-also carries the v2 tree, or only the members in it, for a receiver without the v2 API.
+than requested. The message therefore carries the index, term and configuration of the copy. It also carries
+the v2 tree. A receiver without the v2 API gets only the part of the tree that lists the members.
 
 Receiving: the data is written to a file. Another process checks it and converts it to a database
 (``storage/snapshot/import_bbolt.py``). A thread then builds the index, the leases and the v2 tree. Only then
@@ -151,10 +151,10 @@ class ExportedSnapshot:
 
 @final
 class _Receivers:
-    """The snapshots for the members, or those for clients. Each group is exported one at a time."""
+    """One kind of receiver of snapshots: members or clients. Each kind has one export at a time."""
 
     def __init__(self) -> None:
-        self.turn: Final = asyncio.Lock()
+        self.export_lock: Final = asyncio.Lock()
         self.outgoing = 0
 
 
@@ -221,7 +221,7 @@ class SnapshotSource:
         receivers.outgoing += 1
         started = asyncio.get_running_loop().time()
         try:
-            async with receivers.turn:
+            async with receivers.export_lock:
                 with room_for_copy(self._directory, self._export_bytes()):
                     file, exported, v2 = await self._export_to_file(v2_form)
         except BaseException:
@@ -254,7 +254,7 @@ class SnapshotSource:
 
     async def v2_tree(self) -> tuple[int, bytes]:
         """Return a log index, and the records of the v2 tree at that index. Raises: as ``open``."""
-        async with self._members.turn:
+        async with self._members.export_lock:
             exported, v2 = await self._export("records")
         return exported.position.index, v2
 

@@ -3,8 +3,8 @@
 The queue preserves the order: a watcher's events come before the response that ends it, and progress comes
 after the events that it covers. The queue is bounded (the hub's ``queue_bytes``). While it is full, events
 are not queued and their watchers are blocked. Once half of the queue has been written, they catch up from the
-history. Responses to requests are always queued, so the API stops reading requests while the stream is
-``backlogged``.
+history. Responses to requests are always queued, so the API applies backpressure: it reads no requests while
+the stream is ``backlogged``.
 
 IDs and responses are etcd's (``server/mvcc/watcher.go``, ``server/etcdserver/api/v3rpc/watch.go``).
 """
@@ -82,15 +82,15 @@ class WatchStream:
         self._client: Final = client
         self.opened_at: Final = opened_at
         self.watchers: Final[dict[bytes, Watcher]] = {}
-        """Watchers by encoded ID. Those whose history was compacted stay until the client cancels them.
+        """Watchers by encoded ID. A watcher whose history was compacted stays until it is cancelled.
 
         Clients choose IDs. The hash of a number is no secret, so some chosen numbers would need millions of
         steps for each search in a dictionary. The hashes of bytes are random.
         """
         self.reporting: Final[dict[bytes, Watcher]] = {}
-        """Those that requested progress notifications."""
+        """The watchers that requested progress notifications."""
         self.unreported: list[Watcher] = []
-        """Those that the present tick has not reached, the next one last."""
+        """The reporting watchers that the current tick has yet to visit, in reverse order."""
         self.progress_interval = 0.0
         """Seconds between progress notifications, 0 until a watch requests them."""
         self.blocked: dict[Watcher, None] = {}
@@ -100,7 +100,7 @@ class WatchStream:
         self.slow_watchers = 0
         """Number of watchers that are blocked or catching up."""
         self.later: Final[dict[bytes, Watcher]] = {}
-        """Those that begin after the next revision, and some that have begun since they were created."""
+        """The watchers that start after the next revision. The store may have reached some of them since."""
         self.progress_wanted = False
         """Whether a progress request waits for all watchers to be synced."""
         self.queue: Final[deque[Response]] = deque()

@@ -1,20 +1,18 @@
-"""Unsynced watchers, and the order in which they catch up.
+"""Watchers that are behind the store ("unsynced"), and the order in which they catch up.
 
 Watchers that need the same revision next form a cohort: a group with a cursor. One scan of the history serves
 a whole cohort, and a cohort that reaches another's cursor joins it. So each stretch of history is read once,
 however many clients reconnect at the same time. (etcd instead reads everything from the oldest watcher's
 revision to the head, for up to 512 watchers at a time: ``server/mvcc/watchable_store.go``, syncWatchers.)
 
-Turns go from the oldest cohort towards the head, and then begin again. So a cohort takes others along, which
-needs the least work in total, and new watchers of old revisions cannot hold up those that came before. But a
-watcher that is nearly up to date must not wait for one that reads a year's history. So every other turn goes
-to a cohort near the head, in the same way.
+The hub scans the cohorts in round-robin order, from the oldest to the head (the newest revision). So cohorts
+merge on the way, and new watchers of old revisions cannot starve the others. Every second scan serves a cohort
+near the head, so that a watcher that is nearly synced does not wait for one that reads a long history.
 
-To move ten thousand watchers takes a fraction of a second. So a large cohort joins another one in steps, and
-they read on when it is complete.
+Large cohorts merge in steps, so that the event loop is not blocked. Their scan continues after the merge.
 
-Invariants (``check_invariants``): ``_cursors`` are the keys of ``_cohorts``, in order. Those of ``_joining``
-are among them.
+Invariants (``check_invariants``): ``_cursors`` are the keys of ``_cohorts``, in order. The keys of
+``_joining`` are among them.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -36,9 +34,9 @@ class UnsyncedWatchers:
         """By cursor: the rest of the cohorts that are joining the one at this cursor."""
         self._near_turn = False
         self._position = 0
-        """The cursor of the last turn, apart from those near the head."""
+        """The cursor of the last scan, apart from scans near the head."""
         self._near_position = 0
-        """The cursor of the last turn near the head."""
+        """The cursor of the last scan near the head."""
 
     def __bool__(self) -> bool:
         return bool(self._cursors)
@@ -93,7 +91,7 @@ class UnsyncedWatchers:
         self._near_turn = not self._near_turn
 
     def pop(self, near: int) -> tuple[int, WatcherGroup]:
-        """Remove and return the cohort whose turn it is; ``near`` is the first cursor near the head."""
+        """Remove and return the cohort to scan next; ``near`` is the first cursor near the head."""
         first_near = bisect_left(self._cursors, near)
         if self._near_turn and first_near < len(self._cursors):
             at = bisect_right(self._cursors, self._near_position, first_near)
