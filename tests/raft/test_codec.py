@@ -124,7 +124,6 @@ def test_hard_state(state: HardState) -> None:
     assert (
         data == raft_pb2.HardState(term=state.term, vote=state.vote, commit=state.commit).SerializeToString()
     )
-    assert codec.decode_hard_state(data) == state
 
 
 @given(CONF_STATES)
@@ -139,8 +138,6 @@ def test_snapshot(snapshot: Snapshot) -> None:
     data = codec.encode_snapshot(snapshot)
     assert data == pb_snapshot(snapshot).SerializeToString()
     assert codec.decode_snapshot(data) == snapshot
-    metadata = codec.encode_snapshot_metadata(snapshot.metadata)
-    assert codec.decode_snapshot_metadata(metadata) == snapshot.metadata
 
 
 @given(CONF_CHANGES)
@@ -274,10 +271,8 @@ def test_any_bytes_are_decoded_as_by_protobuf_or_refused(data: bytes) -> None:
 @pytest.mark.parametrize(
     "decode",
     [
-        codec.decode_hard_state,
         codec.decode_conf_state,
         codec.decode_snapshot,
-        codec.decode_snapshot_metadata,
         codec.decode_conf_change,
         codec.decode_conf_change_v2,
         codec.decode_message,

@@ -35,8 +35,6 @@ class Duration(int):
         return format_duration(self)
 
 
-NANOSECOND: Final = Duration(1)
-MICROSECOND: Final = Duration(1_000)
 MILLISECOND: Final = Duration(1_000_000)
 SECOND: Final = Duration(1_000_000_000)
 MINUTE: Final = Duration(60 * SECOND)

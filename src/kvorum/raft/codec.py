@@ -158,16 +158,6 @@ def encode_hard_state(state: HardState) -> bytes:
     )
 
 
-def decode_hard_state(data: Bytes) -> HardState:
-    """Decode a hard state.
-
-    Raises:
-        CodecError: the bytes are not a hard state.
-    """
-    message = _parse(raft_pb2.HardState(), data, "a hard state")
-    return HardState(message.term, message.vote, message.commit)
-
-
 def encode_conf_state(state: ConfState) -> bytes:
     """Encode a configuration, with unpacked repeated fields (proto2), and always with ``auto_leave``."""
     parts: list[bytes] = []
@@ -229,15 +219,6 @@ def _snapshot_parts(snapshot: Snapshot) -> list[bytes]:
     if not snapshot.data:
         return [tail]
     return [b"\x0a", varint(len(snapshot.data)), snapshot.data, tail]
-
-
-def decode_snapshot_metadata(data: Bytes) -> SnapshotMetadata:
-    """Decode a snapshot's index, term and configuration.
-
-    Raises:
-        CodecError: the bytes are not snapshot metadata.
-    """
-    return _snapshot_metadata_of(_parse(raft_pb2.SnapshotMetadata(), data, "snapshot metadata"))
 
 
 def decode_snapshot(data: Bytes) -> Snapshot:

@@ -38,14 +38,6 @@ class _Metadata:
 
 
 @final
-class _Connection:
-    """A client's connection without a certificate."""
-
-    def extra_info(self, _name: str) -> None:
-        """Return None: there is no certificate."""
-
-
-@final
 class ObservedIds:
     """A member's request IDs. ``given`` is called with each ID that belongs to a client's operation."""
 

@@ -143,7 +143,6 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
     expected_revisions = [packed for packed in found if packed is not None]
     for some in (index, loaded):
         assert some.get_at(start, when) == at(start, when)
-        assert some.page_at(start, end, when, 2) == expected_revisions[:2]
         known = [key for key in sorted(twin) if key >= start and (end is None or key < end)]
         assert some.known_keys(start, end, 9, dead=True)[0] == known
         assert some.known_keys(start, end, 2, dead=True, backwards=True)[0] == known[:-3:-1]

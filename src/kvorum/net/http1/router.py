@@ -8,7 +8,6 @@ A path that contains ``//``, ``.`` or ``..`` is redirected to its clean form. ``
 import posixpath
 from collections.abc import Callable, Coroutine, Iterable
 from html import escape
-from inspect import iscoroutinefunction
 from typing import Any, Final, TypeAlias, final
 from urllib.parse import quote
 
@@ -25,18 +24,16 @@ from kvorum.net.http1.types import (
 Handler: TypeAlias = Callable[[HttpRequest], Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None]
 
 NOT_FOUND: Final = HttpResponse(404, b"404 page not found\n", (TEXT_PLAIN, NO_SNIFF))
-BAD_TARGET: Final = b"400 Bad Request"
 
 
 @final
 class Route:
     """A handler, and how its requests are read."""
 
-    __slots__ = ("handler", "is_coroutine", "long_poll", "max_body_bytes", "stream_body")
+    __slots__ = ("handler", "long_poll", "max_body_bytes", "stream_body")
 
     def __init__(self, handler: Handler, *, max_body_bytes: int, long_poll: bool, stream_body: bool) -> None:
         self.handler: Final = handler
-        self.is_coroutine: Final = iscoroutinefunction(handler)
         self.max_body_bytes: Final = max_body_bytes
         self.long_poll: Final = long_poll
         self.stream_body: Final = stream_body

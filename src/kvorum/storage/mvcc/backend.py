@@ -261,7 +261,6 @@ class Backend:
         "commit_seconds",
         "commits",
         "key_db",
-        "meta_db",
         "on_commit",
         "path",
         "pending",
@@ -333,7 +332,6 @@ class Backend:
         except (lmdb.Error, OSError) as error:
             raise BackendError(f"cannot open the database {path}: {error}") from error
         self.key_db = self._tables[KEY_TABLE]
-        self.meta_db = self._tables[META_TABLE]
 
     def _check_format(self, record: bool) -> None:
         meta, current = self._tables[META_TABLE], str(FORMAT_VERSION).encode()
@@ -425,7 +423,7 @@ class Backend:
         self._env, other._env = other._env, self._env
         self._tables, other._tables = other._tables, self._tables
         self._page_bytes, other._page_bytes = other._page_bytes, self._page_bytes
-        self.key_db, self.meta_db = self._tables[KEY_TABLE], self._tables[META_TABLE]
+        self.key_db = self._tables[KEY_TABLE]
         try:
             self._begin()
             for table in self._handed_out.values():

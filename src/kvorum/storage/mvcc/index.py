@@ -26,8 +26,7 @@ tombstone.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from heapq import merge
-from itertools import islice, pairwise
+from itertools import pairwise
 from typing import Final, final
 
 from kvorum.base.keyset import KeySet
@@ -274,14 +273,6 @@ class KeyIndex:
     def _existing(self, key: bytes, bound: bytes) -> bytes | None:
         found = self.newest_before(key, bound)
         return None if found is None or is_tombstone(found) else found
-
-    def page_at(self, key: bytes, end: bytes | None, main: int, limit: int) -> list[bytes]:
-        """Return the first ``limit`` revisions of the range as of a main revision; visits no later key."""
-        keys = self._live.iterate(key, end)
-        if self._dead.count(key, end):
-            keys = merge(keys, self._dead.iterate(key, end))
-        found = (found for found in self.newest_at(keys, after_main(main)) if found is not None)
-        return list(islice(found, limit))
 
     # --- compaction ---------------------------------------------------------------------------------------
 

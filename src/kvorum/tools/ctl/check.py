@@ -48,7 +48,6 @@ _NAMES: Final = {"small": "s", "medium": "m", "large": "l", "xLarge": "xl"}
 PERF_SECONDS = 60
 _SLOWEST_SECONDS: Final = 0.5
 _DEVIATION_SECONDS: Final = 0.1
-_CLEAN_UP_SECONDS: Final = 30
 _MEMORY: Final = b"process_resident_memory_bytes"
 
 

@@ -12,7 +12,6 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 
 NAMES: Final = ("kvorumctl", "etcdctl")
 """The names of the program."""
-FORMATS: Final = ("fields", "json", "protobuf", "simple", "table")
 
 
 _TWO_SECONDS: Final = Duration(2 * SECOND)
