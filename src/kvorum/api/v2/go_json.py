@@ -14,13 +14,38 @@ from kvorum.base.golang import quote
 from kvorum.base.limits import V2_MAX_PATTERNS_OF_ROLE, V2_USER_BODY_BYTES
 
 _SPACE: Final = " \t\r\n"
-_BLANKS: Final = re.compile(r"[ \t\r\n]*")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _MAX_DEPTH: Final = 10_000
 """Go ``scanner.go``: maxNestingDepth."""
 _MAX_ITEMS: Final = 8 * V2_MAX_PATTERNS_OF_ROLE
 """Each item of a list takes about a microsecond to check. The longest valid request has six full lists."""
-_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
+_OPEN_STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+'
+_INTEGER: Final = r"-?(?:0|[1-9][0-9]*+)"
+_DECIMAL: Final = _INTEGER + r"(?:\.[0-9]+)?+"
+_SCALARS: Final = {
+    _OPEN_STRING + '"|true|false|null': "",
+    _INTEGER + r"\.(?![0-9])": "after decimal point in numeric literal",
+    _DECIMAL + "[eE][+-]?+(?![0-9])": "in exponent of numeric literal",
+    _DECIMAL + "(?:[eE][+-]?[0-9]+)?": "",
+    "-": "in numeric literal",
+    _OPEN_STRING + r"\\u[0-9a-fA-F]*": "in \\u hexadecimal character escape",
+    _OPEN_STRING + r"\\": "in string escape code",
+    _OPEN_STRING: "in string literal",
+    **{
+        word[:length]: f"in literal {word} (expecting '{word[length]}')"
+        for word in ("true", "false", "null")
+        for length in range(len(word) - 1, 0, -1)
+    },
+    "": "looking for beginning of value",
+}
+"""The first pattern that matches a scalar gives Go's error about the next character, or none."""
+_AFTER: Final = {
+    "": "after top-level value",
+    "]": "after array element",
+    "}": "after object key:value pair",
+    ":": "after object key",
+}
+"""Go's error about a character that follows a value, by the character that would be right."""
 
 
 def _no_constant(name: str) -> NoReturn:
@@ -93,138 +118,46 @@ def kind_of(value: object) -> str:
 
 def error_text(data: bytes) -> str:
     """Return Go's text for the first error in a JSON value, or an empty text if it is valid."""
-    return _Scanner(data.decode("latin-1")).fault()
-
-
-class _FaultError(Exception):
-    """Carries the text of the first error."""
-
-
-class _Scanner:
-    """Finds the first error in a JSON text. Each character of the text stands for one byte."""
-
-    def __init__(self, text: str) -> None:
-        self._text = text
-        self._at = 0
-
-    def fault(self) -> str:
-        try:
-            self._value()
-            self._skip_blanks()
-            if self._at < len(self._text):
-                self._wrong("after top-level value")
-        except _FaultError as fault:
-            return str(fault)
+    text = data.decode("latin-1")
+    at, where = _first_error(text)
+    if not where:
         return ""
+    if at == len(text):
+        return "unexpected end of JSON input"
+    shown = {"'": "\\'", '"': '"'}.get(text[at]) or quote(text[at])[1:-1]
+    return f"invalid character '{shown}' {where}"
 
-    def _wrong(self, where: str) -> NoReturn:
-        if self._at >= len(self._text):
-            raise _FaultError("unexpected end of JSON input")
-        char = self._text[self._at]
-        shown = {"'": "'\\''", '"': "'\"'"}.get(char) or f"'{quote(char)[1:-1]}'"
-        raise _FaultError(f"invalid character {shown} {where}")
 
-    def _skip_blanks(self) -> None:
-        match = _BLANKS.match(self._text, self._at)
-        assert match is not None, "nothing is a blank, too"
-        self._at = match.end()
-
-    def _here(self) -> str:
-        return self._text[self._at : self._at + 1]
-
-    def _value(self) -> None:
-        """Scan one value. Open containers are kept on a stack, not by recursion."""
-        open_ones: list[str] = []
-        while True:
-            self._skip_blanks()
-            char = self._here()
-            if char and char in "{[":
-                if len(open_ones) >= _MAX_DEPTH:
-                    self._wrong("exceeded max depth")
-                self._at += 1
-                self._skip_blanks()
-                if self._here() != {"{": "}", "[": "]"}[char]:
-                    open_ones.append(char)
-                    if char == "{":
-                        self._name()
-                    continue
-                self._at += 1
-            else:
-                self._scalar(char)
-            if not self._close(open_ones):
-                return
-
-    def _close(self, open_ones: list[str]) -> bool:
-        """Scan the text after a value. Returns False when the outermost value is complete."""
-        while open_ones:
-            self._skip_blanks()
-            char = self._here()
-            in_object = open_ones[-1] == "{"
-            if char == ",":
-                self._at += 1
-                if in_object:
-                    self._skip_blanks()
-                    self._name()
-                return True
-            if char != ("}" if in_object else "]"):
-                self._wrong("after object key:value pair" if in_object else "after array element")
-            self._at += 1
-            open_ones.pop()
-        return False
-
-    def _name(self) -> None:
-        if self._here() != '"':
-            self._wrong("looking for beginning of object key string")
-        self._string()
-        self._skip_blanks()
-        if self._here() != ":":
-            self._wrong("after object key")
-        self._at += 1
-
-    def _scalar(self, char: str) -> None:
-        if char == '"':
-            self._string()
-        elif char and char in "tfn":
-            self._literal({"t": "true", "f": "false", "n": "null"}[char])
-        elif char == "-" or char.isdigit():
-            self._number()
+def _first_error(text: str) -> tuple[int, str]:
+    """Return the position of the first error, and Go's words for that place. Valid JSON has no words."""
+    scalars = [(re.compile(pattern).match, where) for pattern, where in _SCALARS.items()]
+    ends = [""]  # what must follow the whole value, each open container, and a key
+    at, last, wants_value = 0, "", True
+    while True:
+        while (char := text[at : at + 1]) and char in _SPACE:
+            at += 1
+        if last + char in ("[]", "{}"):
+            del ends[-2 if char == "}" else -1 :]
+            wants_value = False
+        elif not wants_value:
+            if char == "," and ends[-1] in ("]", "}"):
+                ends += [":"] if ends[-1] == "}" else []
+            elif char != (end := ends.pop()):
+                return at, _AFTER[end]
+            elif not ends:
+                return at, ""
+            wants_value = char in ",:"
+        elif ends[-1] == ":" and char != '"':
+            return at, "looking for beginning of object key string"
+        elif char in ("[", "{"):
+            if len(ends) > _MAX_DEPTH:
+                return at, "exceeded max depth"
+            ends += ["]"] if char == "[" else ["}", ":"]
         else:
-            self._wrong("looking for beginning of value")
-
-    def _literal(self, word: str) -> None:
-        for done, char in enumerate(word):
-            if self._here() != char:
-                self._wrong(f"in literal {word} (expecting '{char}')")
-            self._at += 1
-            assert done < len(word)
-
-    def _string(self) -> None:
-        self._at += 1
-        while (char := self._here()) != '"':
-            if not char or char < " ":
-                self._wrong("in string literal")
-            self._at += 1
-            if char == "\\":
-                escape = self._here()
-                if not escape or escape not in '"\\/bfnrtu':
-                    self._wrong("in string escape code")
-                self._at += 1
-                for _ in range(4 if escape == "u" else 0):
-                    if self._here() not in tuple("0123456789abcdefABCDEF"):
-                        self._wrong("in \\u hexadecimal character escape")
-                    self._at += 1
-        self._at += 1
-
-    def _number(self) -> None:
-        match = _NUMBER.match(self._text, self._at)
-        if match is None:  # a lone minus
-            self._at += 1
-            self._wrong("in numeric literal")
-        self._at = match.end()
-        rest = self._text[self._at : self._at + 3]
-        if rest[:1] == "." and "." not in match[0] and "e" not in match[0].lower():
-            self._at += 1
-            self._wrong("after decimal point in numeric literal")
-        if rest[:1] in ("e", "E") and "e" not in match[0].lower():
-            self._at += 2 if rest[1:2] in ("+", "-") else 1
-            self._wrong("in exponent of numeric literal")
+            after, where = next(
+                (found.end(), words) for match, words in scalars if (found := match(text, at))
+            )
+            if where:
+                return after, where
+            at, wants_value = after - 1, False
+        at, last = at + 1, char
