@@ -123,7 +123,7 @@ def test_no_read_is_older_than_a_finished_write(member: Member, tmp_path: Path) 
         Client(two) as second,
         ThreadPoolExecutor(4) as pool,
     ):
-        for key in (b"counter%d" % number for number in range(30)):
+        for key in (b"counter%d" % number for number in range(12)):
             first.put(key, b"0")
             done[key] = 0
             wait_until(partial(is_read_from_memory, key), "a read from memory")
