@@ -44,6 +44,7 @@ java default-jdk-headless
 nginx nginx-light
 node nodejs
 npm npm
+promtool prometheus
 wrk wrk
 END
 ((${#missing[@]})) || exit 0

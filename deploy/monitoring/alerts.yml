@@ -1,0 +1,81 @@
+# Alerts for each job whose name begins with "kvorum". docs/operating/monitoring.md has the remedies.
+groups:
+  - name: kvorum
+    rules:
+      - alert: KvorumMemberDown
+        expr: up{job=~"kvorum.*"} == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+
+      - alert: KvorumMajorityDown
+        expr: avg by (job) (up{job=~"kvorum.*"}) <= 0.5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "At least half of the members of {{ $labels.job }} are down."
+
+      - alert: KvorumNoLeader
+        expr: etcd_server_has_leader{job=~"kvorum.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no leader."
+
+      - alert: KvorumFrequentElections
+        expr: increase(etcd_server_leader_changes_seen_total{job=~"kvorum.*"}[15m]) > 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees frequent changes of the leader."
+
+      - alert: KvorumCallsFail
+        expr: |
+          sum by (job, instance) (rate(grpc_server_handled_total{job=~"kvorum.*", grpc_type="unary",
+            grpc_code=~"Internal|Unavailable|DataLoss|DeadlineExceeded|ResourceExhausted"}[5m]))
+          / sum by (job, instance) (rate(grpc_server_handled_total{job=~"kvorum.*", grpc_type="unary"}[5m])) > 0.02
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 2 % of the calls to {{ $labels.instance }} fail."
+
+      - alert: KvorumSlowDisk
+        expr: |
+          histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~"kvorum.*"}[5m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} syncs its log slowly."
+
+      - alert: KvorumApplyBacklog
+        expr: |
+          etcd_server_proposals_committed_total{job=~"kvorum.*"}
+          - etcd_server_proposals_applied_total{job=~"kvorum.*"} > 2500
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} applies entries too slowly."
+
+      - alert: KvorumDatabaseAlmostFull
+        expr: |
+          etcd_mvcc_db_total_size_in_use_in_bytes{job=~"kvorum.*"}
+          / (etcd_server_quota_backend_bytes{job=~"kvorum.*"} > 0) > 0.8
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 80 % of its quota."
+
+      - alert: KvorumProcessorBusy
+        expr: rate(process_cpu_seconds_total{job=~"kvorum.*"}[5m]) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses a whole core."
+
+      - alert: KvorumFewFileDescriptors
+        expr: process_open_fds{job=~"kvorum.*"} / process_max_fds{job=~"kvorum.*"} > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 80 % of its file descriptors."

@@ -1,0 +1,112 @@
+"""The alerts and the dashboard in deploy/monitoring are valid, and use metrics that members have."""
+
+import json
+import re
+import subprocess
+from urllib.request import urlopen
+
+import pytest
+import yaml
+
+from kvorum.embed import Cluster
+from tests.support import peers
+from tests.support.ports import free_port
+from tests.system.deploy.files import DEPLOY
+from tests.system.docs import shell
+from tests.system.docs.pages import blocks, page, page_commands
+
+pytestmark = pytest.mark.long
+
+FILES = DEPLOY / "monitoring"
+GUIDE = page("docs/operating/monitoring.md")
+RULES = yaml.safe_load((FILES / "alerts.yml").read_text())["groups"][0]["rules"]
+PANELS = json.loads((FILES / "dashboard.json").read_text())["panels"]
+TARGETS = [target for panel in PANELS for target in panel["targets"]]
+
+SERIES = {
+    "up": ("1+0", "0+0"),
+    "etcd_server_has_leader": ("1+0", "0+0"),
+    "etcd_server_leader_changes_seen_total": ("9+0", "9+1"),
+    'grpc_server_handled_total grpc_type="unary",grpc_code="OK"': ("0+100", "0+100"),
+    'grpc_server_handled_total grpc_type="unary",grpc_code="Unavailable"': ("0+1", "0+5"),
+    'grpc_server_handled_total grpc_type="bidi_stream",grpc_code="Unavailable"': ("0+50", "0+0"),
+    'etcd_disk_wal_fsync_duration_seconds_bucket le="0.128"': ("0+100", "0+90"),
+    'etcd_disk_wal_fsync_duration_seconds_bucket le="0.512"': ("0+100", "0+100"),
+    'etcd_disk_wal_fsync_duration_seconds_bucket le="+Inf"': ("0+100", "0+100"),
+    "etcd_server_proposals_committed_total": ("3000+9", "3000+9"),
+    "etcd_server_proposals_applied_total": ("2990+9", "0+9"),
+    "etcd_mvcc_db_total_size_in_use_in_bytes": ("70+0", "90+0"),
+    "etcd_server_quota_backend_bytes": ("100+0", "100+0"),
+    "process_cpu_seconds_total": ("0+30", "0+59"),
+    "process_open_fds": ("70+0", "90+0"),
+    "process_max_fds": ("100+0", "100+0"),
+}
+"""The first value and the growth per minute, at a healthy member and at one that has every fault."""
+
+
+def promtool(*arguments):
+    done = subprocess.run([peers.program("promtool"), *arguments], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_the_configuration_loads_the_rules():
+    assert f"{len(RULES)} rules found" in promtool("check", "config", FILES / "prometheus.yml")
+
+
+def test_each_alert_fires_only_for_the_faulty_cluster(tmp_path):
+    series = []
+    for selector, (healthy, faulty) in SERIES.items():
+        name, _, labels = selector.partition(" ")
+        for job, values in (("kvorum-healthy", healthy), ("kvorum", faulty), ("another-program", faulty)):
+            series.append({"series": f'{name}{{job="{job}",{labels}}}', "values": f"{values}x30"})
+    firing = {
+        "expr": 'count by (job, alertname) (ALERTS{alertstate="firing"})',
+        "eval_time": "30m",
+        "exp_samples": [
+            {"labels": f'{{job="kvorum",alertname="{rule["alert"]}"}}', "value": 1} for rule in RULES
+        ],
+    }
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
+    file = tmp_path / "test.yml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(FILES / "alerts.yml")], "tests": [test]}))
+    assert "SUCCESS" in promtool("test", "rules", file)
+
+
+def test_the_queries_of_the_dashboard_parse(tmp_path):
+    rules = [
+        {"record": f"query{number}", "expr": target["expr"].replace("$__rate_interval", "1m")}
+        for number, target in enumerate(TARGETS)
+    ]
+    file = tmp_path / "rules.yml"
+    file.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": rules}]}))
+    assert f"{len(TARGETS)} rules found" in promtool("check", "rules", file)
+
+
+def test_a_scrape_has_the_metrics_and_labels_of_all_queries():
+    with Cluster(2) as cluster, cluster.client() as client:
+        client.put("key", "value")
+        with urlopen(f"{cluster.endpoints[0]}/metrics", timeout=60) as response:
+            scrape = response.read().decode() + "up 1\n"  # Prometheus adds this metric, and the label job
+    for query in (*RULES, *TARGETS):
+        selectors = re.findall(r"(\w+)\{job[^,}]+([^}]*)\}", query["expr"])
+        assert selectors, query
+        for name, matchers in selectors:
+            samples = "".join(re.findall(rf"^{name}[ {{].*", scrape, re.MULTILINE))
+            assert samples, name
+            for label, values in re.findall(r'(\w+)[=!~]+"(.*?)"', matchers):
+                assert all(f'{label}="{value}"' in samples for value in values.split("|")), query
+
+
+def test_the_guide_shows_the_files():
+    assert re.findall(r"^\| `(Kvorum\w+)`", GUIDE, re.MULTILINE) == [rule["alert"] for rule in RULES]
+    (shown,) = (block.text for block in blocks(GUIDE) if block.language == "yaml")
+    assert shown in (FILES / "prometheus.yml").read_text()
+
+
+def test_the_commands_of_the_guide(tmp_path):
+    port, metrics_port = free_port(), free_port()
+    commands = page_commands(GUIDE.replace("2381", "$METRICS_PORT"))
+    assert commands
+    environment = shell.variables(port, free_port(), tmp_path) | {"METRICS_PORT": str(metrics_port)}
+    shell.check(commands, tmp_path / "guide", port, environment)
