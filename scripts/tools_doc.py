@@ -1,0 +1,58 @@
+"""Write the reference pages of kvorumctl and kvorumutl from their tables of commands."""
+
+import re
+from itertools import groupby
+from pathlib import Path
+
+from kvorum.tools.ctl.main import TOOL as CTL
+from kvorum.tools.utl.main import TOOL as UTL
+
+REFERENCE = Path(__file__).resolve().parent.parent / "docs" / "reference"
+VARIABLES = (
+    "Variables can set these flags, too: `ETCDCTL_DIAL_TIMEOUT` sets `--dial-timeout`. Do not set both.\n\n"
+)
+
+
+def _flags(options):
+    rows = ""
+    for option in options:
+        usage = f"{', '.join(option.names)} {option.kind.name}".strip()
+        meaning, _, described_default = option.help.partition("  [")
+        default = described_default.removesuffix("]")
+        if option.default:
+            default = "`true`" if option.default is True else f"`{option.default}`"
+        meaning = re.sub(r"([|<*])", r"\\\1", meaning)
+        rows += f"| `{usage}` | {default} | {meaning} |\n"
+    return rows and f"| flag | default | meaning |\n|---|---|---|\n{rows}\n"
+
+
+def _page(tool, note=""):
+    name, original = tool.names
+    commands = sorted(tool.commands, key=lambda command: command.name)
+    text = (
+        f"# {name}\n\n<!-- Made by scripts/tools_doc.py. Do not edit. -->\n\n{tool.help}\n"
+        f"It has the commands of `{original}`, with [a few differences](differences.md#the-tools).\n\n"
+        "| command | purpose |\n|---|---|\n"
+    )
+    sections = ""
+    for word, group in groupby(commands, lambda command: command.name.split()[0]):
+        purpose = tool.root.commands[word].help
+        text += f"| [{word}](#{word}) | {purpose} |\n"
+        sections += f"## {word}\n\n{purpose}\n\n"
+        for command in group:
+            if word in tool.groups:
+                sections += f"### {command.name}\n\n{command.help}\n\n"
+            usage = f"{name} {command.name} {command.words}".strip()
+            sections += f"`{usage}`\n\n{_flags(command.options())}"
+    text += f"\n## Flags of all commands\n\n{note}{_flags(tool.options())}{sections}"
+    return text.rstrip() + "\n"
+
+
+def pages():
+    """Return the text of each page, by its path."""
+    return {REFERENCE / "kvorumctl.md": _page(CTL, VARIABLES), REFERENCE / "kvorumutl.md": _page(UTL)}
+
+
+if __name__ == "__main__":
+    for path, text in pages().items():
+        path.write_text(text)
