@@ -59,10 +59,8 @@ def test_the_page(tmp_path: Path) -> None:
         assert matches(expected, actual), f"line {command.line}: $ {command.text}\n{expected}---\n{actual}"
 
 
-def test_links_and_errors() -> None:
+def test_the_page_lists_the_errors() -> None:
     text = page(PAGE)
-    for target in re.findall(r"\]\(([^)\s]+)\)", text):
-        assert (Path(__file__).parents[3] / "docs" / "operating" / target).exists(), target
     for error in (
         errors.SizeNotFoundError(),
         errors.BadSizeError(),

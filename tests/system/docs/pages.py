@@ -23,7 +23,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command after ``$ ``, and the output below it. A final backslash continues the command."""
+    """A command after ``$ ``, and the output below it."""
 
     text: str
     output: str
@@ -46,12 +46,22 @@ def blocks(text: str) -> list[Block]:
     ]
 
 
+def _continues(command: str) -> bool:
+    """Return whether a command ends in a backslash, in an open function, or in an open here-document."""
+    lines = command.split("\n")
+    if re.fullmatch(r"\w+\(\) \{( +#.*)?", lines[0]):
+        return lines[-1].strip() != "}"
+    if lines[0].endswith("<<END"):
+        return lines[-1] != "END"
+    return command.endswith("\\")
+
+
 def commands(block: Block) -> list[Command]:
     found: list[Command] = []
     for number, line in enumerate(block.text.splitlines(keepends=True), block.line):
         if line.startswith("$ "):
             found.append(Command(line[2:].rstrip("\n"), "", number))
-        elif found and found[-1].text.endswith("\\"):
+        elif found and _continues(found[-1].text):
             last = found.pop()
             found.append(Command(f"{last.text}\n{line.rstrip()}", "", last.line))
         else:

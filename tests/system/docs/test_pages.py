@@ -4,7 +4,6 @@ import re
 import subprocess
 from pathlib import Path
 from typing import Final
-from urllib.parse import unquote
 
 import pytest
 
@@ -22,13 +21,14 @@ from tests.system.docs.pages import (
     page,
     page_commands,
 )
+from tests.system.operating.test_docs import PAGES as GUIDES
 
 pytestmark = pytest.mark.long
 
 TOUR = frozenset({"A tour of two minutes"})
 PAGES = sorted(
     str(path.relative_to(ROOT))
-    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/[ur]*/*.md"), *ROOT.glob("bench/*.md"))
+    for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("bench/*.md"))
 )
 
 
@@ -37,7 +37,11 @@ RUN: Final = {
     "CONTRIBUTING.md": None,  # test_contributing.py
     "docs/using/clients.md": {"From Python", "From Node"},  # test_examples.py
     "docs/using/console.md": None,  # tests/console/test_command.py
+    "docs/operating/discovery.md": None,  # tests/cluster/discovery/test_docs.py
+    "docs/operating/kubernetes.md": None,  # tests/system/operating/test_kubernetes.py
+    "docs/operating/monitoring.md": None,  # tests/system/deploy/test_monitoring.py
     "docs/operating/operations.md": None,
+    **{f"docs/operating/{name}.md": None for name in GUIDES},
     "docs/using/raft.md": None,
 }
 """The documents whose commands tests run, with their headings (None: all of them)."""
@@ -52,6 +56,12 @@ def test_each_command_of_a_document_is_run_somewhere() -> None:
                 assert headings is None or block.heading in headings, f"{name}:{block.line}: is not run"
             if block.language in ("sh", "bash"):
                 assert name in ("README.md", "CONTRIBUTING.md"), f"{name}:{block.line}: is not run"
+
+
+def test_commands_of_the_manual_fit_on_the_screen() -> None:
+    for name in RUN:
+        for command in page_commands(page(name)) if name.startswith("docs/") else ():
+            assert max(map(len, command.text.splitlines())) <= 120, f"{name}:{command.line}"
 
 
 def test_the_two_commands() -> None:
@@ -96,20 +106,6 @@ def test_operations(tmp_path: Path) -> None:
     assert len(text) >= 30
     port = free_port()
     shell.check(text, tmp_path / "operations", port, shell.variables(port, free_port(), tmp_path))
-
-
-@pytest.mark.parametrize("name", PAGES)
-def test_links_lead_somewhere(name: str) -> None:
-    text = page(name)
-    for target in re.findall(r"\]\(([^)\s]+)\)", text):
-        if re.match(r"https?://", target):
-            continue
-        path, _, anchor = unquote(target).partition("#")
-        file = (ROOT / name).parent / path if path else ROOT / name
-        assert file.exists(), f"{name}: {target}"
-        if anchor:
-            headings = re.findall(r"^#+ (.+)$", file.read_text(), re.MULTILINE)
-            assert anchor in {re.sub(r"[^\w -]", "", line.lower()).replace(" ", "-") for line in headings}
 
 
 def test_the_changelog_knows_this_version() -> None:

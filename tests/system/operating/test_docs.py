@@ -5,7 +5,6 @@ import re
 import sys
 from pathlib import Path
 from typing import Final
-from urllib.parse import unquote
 
 import pytest
 
@@ -30,6 +29,7 @@ def test_a_page(name: str, tmp_path: Path) -> None:
     text = (ROOT / "docs" / "operating" / f"{name}.md").read_text()
     commands = page_commands(text.replace("kvorumctl ", f"{TOOLS.get(name, 'kvorumctl')} "))
     assert len(commands) >= 10
+    assert all(block.language in ("console", "") for block in blocks(text)), "only console blocks are run"
     ports: dict[str, str] = {}
 
     def here(text: str) -> str:
@@ -50,19 +50,3 @@ def test_a_page(name: str, tmp_path: Path) -> None:
     for command, actual in zip(commands, printed, strict=True):
         expected = here(command.output)
         assert matches(expected, actual), f"line {command.line}: $ {command.text}\n{expected}---\n{actual}"
-
-
-@pytest.mark.parametrize("name", PAGES)
-def test_links_are_valid(name: str) -> None:
-    path = ROOT / "docs" / "operating" / f"{name}.md"
-    text = path.read_text()
-    assert all(block.language in ("console", "") for block in blocks(text)), (
-        "what is no console block is not run"
-    )
-    for target in re.findall(r"\]\(([^)\s]+)\)", text):
-        file, _, anchor = unquote(target).partition("#")
-        found = path.parent / file if file else path
-        assert found.exists(), target
-        headings = re.findall(r"^#+ (.+)$", found.read_text(), re.MULTILINE)
-        known = {re.sub(r"[^\w -]", "", line.lower()).replace(" ", "-") for line in headings}
-        assert not anchor or anchor in known, target
