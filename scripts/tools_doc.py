@@ -4,6 +4,7 @@ import re
 from itertools import groupby
 from pathlib import Path
 
+from kvorum.tools.cli.help import _rows
 from kvorum.tools.ctl.main import TOOL as CTL
 from kvorum.tools.utl.main import TOOL as UTL
 
@@ -15,12 +16,10 @@ VARIABLES = (
 
 def _flags(options):
     rows = ""
-    for option in options:
-        usage = f"{', '.join(option.names)} {option.kind.name}".strip()
-        meaning, _, described_default = option.help.partition("  [")
-        default = described_default.removesuffix("]")
-        if option.default:
-            default = "`true`" if option.default is True else f"`{option.default}`"
+    for usage, text in _rows(options):
+        meaning, _, default = text.partition("  [")
+        default = default.removesuffix("]").replace("True", "true")
+        default = re.sub("default: (.*)", r"`\1`", default)
         meaning = re.sub(r"([|<*])", r"\\\1", meaning)
         rows += f"| `{usage}` | {default} | {meaning} |\n"
     return rows and f"| flag | default | meaning |\n|---|---|---|\n{rows}\n"
