@@ -95,8 +95,8 @@ def test_the_reason_for_an_invalid_configuration_is_logged(tmp_path: Path) -> No
     assert "Traceback" not in done.stderr
 
 
-def test_the_folder_of_an_etcd_member_gets_no_file(tmp_path: Path) -> None:
+def test_an_etcd_member_is_taken_over_and_its_files_are_kept(tmp_path: Path) -> None:
     process.Member(process.etcd(), tmp_path / "kept").start().stop()
-    before = sorted((tmp_path / "kept/member").iterdir())
+    before = (tmp_path / "kept/member/snap/db").read_bytes()
     with started([KVORUM, "--ephemeral", "--data-dir=kept"], tmp_path):
-        assert sorted((tmp_path / "kept/member").iterdir()) == before
+        assert (tmp_path / "kept/member/etcd-original/snap/db").read_bytes() == before
