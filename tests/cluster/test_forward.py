@@ -26,6 +26,7 @@ from kvorum.server.leases.keeper import LeaseClock, Leases
 from kvorum.server.propose import Done
 from kvorum.state.lease.lessor import Lessor
 from tests.cluster.kit import LOCAL, HandClock, Machine, member, settle
+from tests.support.lanes import most_steps
 from tests.support.peer_port import Answer, UnexpectedRequests
 from tests.support.tables import MemoryTable, MemoryTables
 
@@ -211,7 +212,7 @@ def test_cancelled_calls_take_no_turns_from_others() -> None:
 
     async def scenario(follower: Follower) -> None:
         follower.network.held = asyncio.Event()
-        count = 100 * limits.WOKEN_CALLS_PER_TURN
+        count = 32 * most_steps("requests")
         calls = [asyncio.ensure_future(follower.leases.renew_all([1])) for _ in range(count)]
         await settle()
         follower.network.held.set()

@@ -187,7 +187,7 @@ def test_an_invalid_specification_is_reported(spec: str, reason: str) -> None:
 
 
 def test_a_seed_is_printed_when_none_is_given() -> None:
-    code = "from kvorum import failpoint; import json; print(json.dumps(failpoint.enabled))"
+    code = "from kvorum.runtime import failpoint; import json; print(json.dumps(failpoint.enabled))"
     env = clean_environment({"KVORUM_FAILPOINTS": "apply_before=panic%1"})
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, env=env, check=True)
     assert json.loads(done.stdout) is True

@@ -21,6 +21,7 @@ from kvorum.storage.v2.event import V2Event
 from kvorum.storage.v2.request import V2Request
 from tests.support.client import Client, op_put, refused_with
 from tests.support.inside import Inside, running_inside
+from tests.support.lanes import one_step_a_turn
 from tests.support.simulated import leader_of, propose, simulate
 from tests.support.waiting import wait_until
 
@@ -121,7 +122,7 @@ def test_a_slow_member_takes_no_more_entries_than_may_wait(
 ) -> None:
     """A follower gets the others later from the leader. A leader makes forwarded requests wait."""
     monkeypatch.setattr(limits, "MAX_UNAPPLIED_BYTES", 300_000)
-    monkeypatch.setattr(limits, "APPLY_SECONDS_PER_TURN", -1.0)  # one entry in each turn
+    one_step_a_turn(monkeypatch, "consensus")  # one entry in each turn
 
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)

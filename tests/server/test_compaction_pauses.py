@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.options import NodeOptions
 from kvorum.state.watch.hub import WatchHub
@@ -36,8 +37,9 @@ class SlowLoop:
         """Run the slices, and yield the pause before each one but the first."""
         self._timers.pop()[1]()
         while self._timers:
-            delay, callback = self._timers.pop()
-            yield delay
+            delay, callback = self._timers.pop(0)
+            if callback != scheduler_of(self)._begin_turn:
+                yield delay
             callback()
 
 

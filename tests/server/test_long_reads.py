@@ -21,9 +21,9 @@ from kvorum.base.steps import Steps
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
+from kvorum.runtime import scheduler
+from kvorum.runtime.scheduler import SHARES
 from kvorum.server.reads.long_reads import (
-    READ_STEPS_PER_TURN,
-    READS_STARTED_PER_TURN,
     SHORT_READ_STEPS,
     LongReads,
 )
@@ -32,6 +32,7 @@ from kvorum.state.apply.range import STEP_KEYS
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
+from tests.support.lanes import most_steps
 from tests.support.turns import watched_turns
 from tests.support.waiting import wait_until
 
@@ -68,17 +69,17 @@ def test_a_long_read_does_not_block_the_loop(inside: Inside, fields: dict[str, A
     assert turns.longest < turns.allowed
 
 
-@pytest.mark.parametrize(("seconds", "distance"), [(1000.0, 1 + limits.PAUSE_TURNS), (0.0, 1)])
+@pytest.mark.parametrize(("seconds", "distance"), [(1000.0, 1 + SHARES["long"].rest_turns), (0.0, 1)])
 def test_other_work_gets_loop_turns_between_steps(
     monkeypatch: pytest.MonkeyPatch, seconds: float, distance: int
 ) -> None:
     """The pause ends early on a member whose turns are long."""
-    monkeypatch.setattr("kvorum.server.step_pauses.PAUSE_SECONDS", seconds)
+    monkeypatch.setattr(scheduler, "REST_SECONDS", seconds)
     turn = 0
     turns_with_steps = set()
 
     def steps() -> Steps[None]:
-        for _ in range(10 * READ_STEPS_PER_TURN):
+        for _ in range(10 * most_steps("long")):
             turns_with_steps.add(turn)
             yield
 
@@ -125,7 +126,7 @@ def test_a_reset_call_leaves_the_queue_of_long_reads(inside: Inside) -> None:
     queues = reads._new, reads._short.waiting, reads._long.waiting
 
     def waiting() -> int:
-        return inside.call(lambda: sum(len(queue) for some in queues for queue in some.values()))
+        return inside.call(lambda: sum(len(queue) for some in queues for queue in some.queues.values()))
 
     request = pb.RangeRequest(key=b"k", range_end=b"l", **BIG["by value, one"]).SerializeToString()
     with Client(inside.endpoint) as client:
@@ -171,11 +172,11 @@ def test_a_read_does_not_wait_for_all_reads_of_another_client() -> None:
 
     async def read() -> None:
         reads = LongReads(asyncio.get_running_loop())
-        number = 10 * READS_STARTED_PER_TURN
+        number = 10 * most_steps("requests")
         others = [asyncio.ensure_future(reads.finish("other", count)) for _ in range(number)]
         await asyncio.sleep(0)
         await reads.finish("client", count)
-        assert begun <= 3 * READS_STARTED_PER_TURN
+        assert begun <= 3 * most_steps("requests")
         await asyncio.gather(*others)
 
     asyncio.run(read())

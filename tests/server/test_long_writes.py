@@ -17,10 +17,10 @@ from bench import generator
 from google.protobuf.message import Message
 
 from kvorum.api.v3.service import apply_request
-from kvorum.base import limits
 from kvorum.errors import ERR_KEY_NOT_FOUND, ERR_TIMEOUT, ERR_TOO_MANY_OPS
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
+from kvorum.runtime import scheduler
 from kvorum.server import requests
 from kvorum.server.passwords import matches_now
 from kvorum.state.apply.applier import Result
@@ -28,6 +28,7 @@ from kvorum.state.watch.stream import WatchStream
 from tests.net.grpc.grpc_kit import prefixed
 from tests.support.client import Client, op_delete, op_put, refused_with
 from tests.support.inside import WAIT_SECONDS, Inside, running_inside
+from tests.support.lanes import one_step_a_turn
 from tests.support.streams import WatchCall
 from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
@@ -439,13 +440,15 @@ def test_a_member_is_healthy_while_it_applies_a_long_entry(
     with Client(inside.endpoint) as client:
         fill(client)
         with monkeypatch.context() as patch:
-            patch.setattr(limits, "WRITE_STEPS_PER_TURN", 0)  # the entry makes no progress
+            one_step_a_turn(patch, "long", rest_turns=10**9)
+            patch.setattr(scheduler, "REST_SECONDS", 0.3)  # the entry makes little progress
             paused = next_pause(inside)
             deleting = threading.Thread(target=client.delete, args=(b"k", b"l"))
             deleting.start()
             assert paused.wait(WAIT_SECONDS)
             with urllib.request.urlopen(f"http://{inside.endpoint}{path}", timeout=WAIT_SECONDS) as answer:
                 assert answer.status == 200
+            assert deleting.is_alive()
         deleting.join()
 
 
@@ -464,7 +467,7 @@ def test_a_member_is_healthy_while_it_applies_many_entries(
         await asyncio.gather(*puts)
         return waiting
 
-    monkeypatch.setattr(limits, "APPLY_SECONDS_PER_TURN", -1.0)  # one entry in each turn
+    one_step_a_turn(monkeypatch, "consensus")  # one entry in each turn
     assert inside.run(count_waiting_puts())
 
 

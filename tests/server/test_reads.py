@@ -11,6 +11,7 @@ from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderRequest
+from kvorum.runtime.scheduler import SHARES
 from kvorum.server.reads.linearizable import (
     READ_INDEX_RETRY_SECONDS,
     READS_PER_ROUND,
@@ -29,10 +30,14 @@ class Conversation:
 
     def __init__(self) -> None:
         self.scheduled_rounds = 0
-        self.now = 0.0
+        self.now, self.end = 0.0, 1.0
         self.answers: list[tuple[str, EtcdError | None]] = []
         self.reads = LinearizableReads(
-            RequestIdGenerator(1), self._schedule_round, Logger([]), lambda: self.now, timeout_seconds=7.0
+            RequestIdGenerator(1),
+            self._schedule_round,
+            Logger([]),
+            lambda: self.now < self.end,
+            timeout_seconds=7.0,
         )
 
     def _schedule_round(self) -> None:
@@ -177,7 +182,7 @@ def test_reads_of_large_values_are_answered_in_several_rounds() -> None:
         c.reads.wait(read)
     c.reads.confirmed(c.request(0.0), 1)
     while c.scheduled_rounds:
-        c.scheduled_rounds, began = 0, c.now
+        c.scheduled_rounds, began, c.end = 0, c.now, c.now + SHARES["consensus"].most_seconds
         c.reads.run(1)
         assert c.now - began < 0.025
     assert c.answers == [("large", None)] * 100

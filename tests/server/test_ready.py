@@ -66,7 +66,7 @@ class Follower:
         )
         self.loop.attach(
             self.proposals,
-            LinearizableReads(ids, self.loop.schedule_round, Logger([]), lambda: 0.0, timeout_seconds=7),
+            LinearizableReads(ids, self.loop.schedule_round, Logger([]), lambda: True, timeout_seconds=7),
             self,
         )
 

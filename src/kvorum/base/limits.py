@@ -44,20 +44,8 @@ SHORT_REQUEST_BYTES: Final = 4096
 """Requests and keys up to this size do not count there: the number of calls and watches bounds them."""
 HASH_POLL_SECONDS: Final = 0.01
 """How often a hash request that waits for a compaction checks whether the compaction has finished."""
-LONGEST_JOB_SLICE_SECONDS: Final = 0.02
-"""The longest slice of a compaction, a hash or a defragmentation on a busy loop. Requests wait for it."""
 MAX_LONG_READS: Final = 8
 """Clients whose long reads run concurrently. Each read holds its response in memory (etcd: no bound)."""
-READ_SECONDS_PER_TURN: Final = 0.004
-"""Time after which a turn of the loop starts no further read step. Steps with large values take longer."""
-PAUSE_TURNS: Final = 3
-"""Turns of the loop without steps of long requests, after each turn with steps. A small request takes up to
-four turns, which would otherwise all be long."""
-APPLY_SECONDS_PER_TURN: Final = 0.01
-"""Time after which a turn of the loop applies no further log entry. An entry takes 2 ms at most, but a client
-can send thousands of them together."""
-WRITE_STEPS_PER_TURN: Final = 4
-"""Steps in one turn of the loop of a log entry that changes very many keys."""
 
 # --------------------------------------------------
 RESERVED_FILE_DESCRIPTORS: Final = 150
@@ -93,8 +81,6 @@ HTTP1_FORM_PAIRS: Final = 1000
 """Pairs in one query or form, a microsecond each. etcd uses a dozen names (etcd: no bound)."""
 HTTP1_PIECE_BYTES: Final = 16 * 1024
 """Bytes parsed between two checks of HTTP1_PIPELINED_REQUESTS: some hundred requests."""
-HTTP1_SECONDS_PER_TURN: Final = 0.002
-"""Time after which a turn answers no further pipelined request. A page of metrics takes milliseconds."""
 HTTP1_WRITE_BYTES: Final = 256 * 1024
 """Responses gathered before they are handed to the transport, which then applies back-pressure."""
 
@@ -120,10 +106,6 @@ HEADER_CACHE_ENTRIES: Final = 64
 """Decoded header blocks cached for each connection. A full cache is cleared."""
 HEADER_CACHE_BLOCK_BYTES: Final = 512
 """Longer header blocks are not cached. Blocks that repeat are short: they refer to the dynamic table."""
-RECEIVE_SECONDS_PER_TURN: Final = 0.005
-"""Time after which the rest of a longer read waits for the next turn of the loop."""
-ENDED_CALLS_PER_TURN: Final = 200
-"""Calls that one turn of the loop ends together, 30 µs each: those of lost connections, or late ones."""
 MAX_UNFINISHED_BYTES: Final = 64 * 1024 * 1024
 """Bytes of requests, for each connection, that are incomplete or not yet read by their handlers. Large
 messages get their windows one after another within this bound. If small messages alone exceed it, further
@@ -260,8 +242,6 @@ MAX_WAITING_CALLS: Final = 20_000
 """Waiting Lock calls, campaigns and election observers, some 5 KiB each with their task (etcd: no bound)."""
 MAX_WAITING_CALLS_PER_CONNECTION: Final = 10_000
 """The same for one connection (etcd: no bound)."""
-WOKEN_CALLS_PER_TURN: Final = 64
-"""How many of them continue in one turn of the loop, 100 µs each."""
 ELECTION_OBSERVER_QUEUE_VALUES: Final = 256
 """The same as a number of values. Small ones need more memory than their bytes, 20 KB for each observer."""
 

@@ -401,17 +401,16 @@ class Member:
         if config.enable_grpc_gateway:
             JsonGateway(grpc, self._gate_of_gateway, config.max_request_bytes).install(http)
         if config.enable_discovery_service:
-            loop = asyncio.get_running_loop()
             own = config.advertise_client_urls[0].address
-            discovery_service(node, self.log, loop.call_soon, config.discovery_service_ttl, own).install(http)
+            discovery_service(node, self.log, config.discovery_service_ttl, own).install(http)
         for server in (http, self._ports.metrics_http):
             health.install(server)
             install_metrics(server, metrics.render)
 
     def _install_v2(self, gate: Gate) -> V2Api:
         node, config, explicit = self.node, self.config, self.config.is_given("enable-v2")
-        peers, call_soon = self._transport.connections.metrics, asyncio.get_running_loop().call_soon
-        v2 = V2Api(node, self.log, config.name, call_soon, peers, self._passwords, gate, is_explicit=explicit)
+        peers = self._transport.connections.metrics
+        v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate, is_explicit=explicit)
         v2.install(self._ports.http, config.max_request_bytes)
         return v2
 

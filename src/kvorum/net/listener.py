@@ -30,8 +30,8 @@ from kvorum.net.sockets import ANY_IPV4, ListenError, ListeningSocket
 from kvorum.net.tls.handshake_queue import HandshakeQueue, PendingHandshake, ServerTls
 from kvorum.telemetry.logging import Logger
 
-ACCEPTS_PER_TURN: Final = 64
-"""Connections accepted in one turn of the loop, so that a burst of new ones does not delay existing ones."""
+ACCEPTS_AT_ONCE: Final = 64
+"""Connections accepted for one event of a socket, so that a burst of new ones does not delay others."""
 HALF_OPEN_CONNECTIONS: Final = 4096
 """Connections whose protocol, HTTP/2 or HTTP/1.1, is not known yet. Beyond it the oldest one is closed."""
 
@@ -254,7 +254,7 @@ class Listener:
 
     def _accept(self, one: "ListeningSocket") -> None:
         """Accept the connections that wait on one socket, within the bounds."""
-        for _ in range(ACCEPTS_PER_TURN):
+        for _ in range(ACCEPTS_AT_ONCE):
             if not self._bound.has_room(for_peers=self._for_peers):
                 self._pause_accepting()
                 return

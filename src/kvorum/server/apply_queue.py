@@ -9,6 +9,7 @@ and the log applies the entry again.
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, final
 
@@ -17,12 +18,12 @@ from kvorum.base.freezer import Freezer
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime import failpoint
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server import requests
 from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.observe.durations import ApplyTimes
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots.local import Snapshots
-from kvorum.server.step_pauses import StepPauses
 from kvorum.state.apply.applier import Applier, LongRequest, Result
 from kvorum.storage.mvcc.scan import STEP_KEYS
 
@@ -36,8 +37,6 @@ JOB_GAP_SHARE: Final = 0.25
 """Such a gap is this share of the time of the entry before it. So these jobs get a fifth of the time."""
 LONGEST_JOB_GAP_SECONDS: Final = 1.0
 """The longest such gap. Other writes wait during it."""
-WRITE_SECONDS_PER_TURN: Final = 0.004
-"""Time after which a turn of the loop runs no further such step. A step takes 1 to 5 ms."""
 
 _WAKE_CHECK_SECONDS: Final = 0.1
 """How often the delay of a failpoint checks whether it was ended."""
@@ -80,7 +79,9 @@ class ApplyQueue:
         self._is_deferred = False
         self._delayed: Entry | None = None
         """The last entry that a failpoint has delayed."""
-        self._pauses: Final = StepPauses(node.timers)
+        self._lanes: Final = scheduler_of(node.timers)
+        self._resume_step: Final = partial(loop.run_or_stop_member, self._resume)
+        self._long_step: Final = partial(loop.run_or_stop_member, self._run_step)
         self.lease_backlog: Final = LeaseBacklog(raft)
         self._request_id = b""
         """The ID of the last request that has begun."""
@@ -120,12 +121,16 @@ class ApplyQueue:
         node.term = self._raft.term
         before, time, times = node.applied_index, node.timers.time, self._times
         now = time()
-        end = now + limits.APPLY_SECONDS_PER_TURN
+        end = self._lanes.consensus.end() if len(waiting) > 1 else inf
         gap = min(self._gap_until - now, limits.HASH_POLL_SECONDS)  # in parts, for the health checks
         while waiting:
-            if gap > 0 or (now > end and node.applied_index > before) or node.watch_hub.delivery is not None:
+            if gap > 0 or node.watch_hub.delivery is not None:
                 self._is_deferred = True
-                node.timers.call_later(max(gap, 0), lambda: self._loop.run_or_stop_member(self._resume))
+                node.timers.call_later(max(gap, 0), self._resume_step)
+                break
+            if now >= end and node.applied_index > before:
+                self._is_deferred = True
+                self._lanes.consensus.later(self, self._resume_step)
                 break
             if failpoint.enabled and self._is_delayed(waiting[0]):
                 break
@@ -144,7 +149,7 @@ class ApplyQueue:
                     times.end()
                     node.lease_clock.pause()
                     self._long_since = now
-                    self._schedule_steps(entry, result, last_term)
+                    self._schedule_step(entry, result, last_term)
                     return
                 node.applied_index = entry.index
                 times.applied += 1
@@ -185,7 +190,7 @@ class ApplyQueue:
         if step < seconds and not is_woken():
             timers.call_later(step, lambda: self._delay(seconds - step, is_woken))
         else:
-            timers.call_later(step, lambda: self._loop.run_or_stop_member(self._resume))
+            timers.call_later(step, self._resume_step)
 
     def _note_result(self, seconds: float, entry: Entry, result: Result) -> None:
         """Log an entry that failed or took too long, before its call is answered."""
@@ -216,11 +221,11 @@ class ApplyQueue:
         if failpoint.enabled:
             failpoint.hit("apply_after")
 
-    def _schedule_steps(self, entry: Entry, request: LongRequest, last_term: int) -> None:
-        """Schedule the next steps of a long entry for the next loop turn."""
+    def _schedule_step(self, entry: Entry, request: LongRequest, last_term: int) -> None:
+        """Pause the store, and submit the next step of a long entry."""
         self._long = entry, request, last_term
         self._node.store.paused = True
-        self._node.timers.call_later(0, lambda: self._loop.run_or_stop_member(self._run_steps))
+        self._lanes.long.later(self, self._long_step)
 
     def _plan_gap(self) -> None:
         """After a long entry, delay the next entries if a job has had no time since the last long one."""
@@ -239,37 +244,31 @@ class ApplyQueue:
         """
         return self._raft.first_index > self._node.applied_index + 1
 
-    def _run_steps(self) -> None:
-        """Run some steps of the long entry."""
+    def _run_step(self) -> None:
+        """Run one step of the long entry."""
         if self._long is None or self._is_superseded():
-            return
-        if not self._pauses.is_over():
-            self._schedule_steps(*self._long)
             return
         (entry, request, last_term), node = self._long, self._node
         time = node.timers.time
-        end = time() + WRITE_SECONDS_PER_TURN
         node.store.paused = False
         freezer = self._freezer = self._freezer or Freezer()
-        for _ in range(limits.WRITE_STEPS_PER_TURN):
-            result = request.step()
-            if result is not None:
-                self._long = self._freezer = None
-                node.lease_clock.resume()
-                self._plan_gap()
-                node.applied_index = entry.index
-                self._times.begin(requests.decode(entry.data)[1], time() - self._long_since)
-                self._times.applied += 1
-                self._note_result(time() - self._long_since, entry, result)
-                node.proposals.applied(requests.decode(entry.data)[0], entry.data, result)
-                self._after_apply(entry.index)
-                self._apply_waiting()
-                node.reads.run(node.applied_index)
-                self._loop.schedule_round()
-                return
-            freezer.step(STEP_KEYS, node.store.open_changes)
-            if node.store.commit_part(entry.index - 1, last_term) or time() > end:
-                break
+        result = request.step()
+        if result is not None:
+            self._long = self._freezer = None
+            node.lease_clock.resume()
+            self._plan_gap()
+            node.applied_index = entry.index
+            self._times.begin(requests.decode(entry.data)[1], time() - self._long_since)
+            self._times.applied += 1
+            self._note_result(time() - self._long_since, entry, result)
+            node.proposals.applied(requests.decode(entry.data)[0], entry.data, result)
+            self._after_apply(entry.index)
+            self._apply_waiting()
+            node.reads.run(node.applied_index)
+            self._loop.schedule_round()
+            return
+        freezer.step(STEP_KEYS, node.store.open_changes)
+        if node.store.commit_part(entry.index - 1, last_term):
+            self._lanes.long.spend()
         node.reads.run_health_checks(self._raft.commit)
-        self._pauses.begin()
-        self._schedule_steps(entry, request, last_term)
+        self._schedule_step(entry, request, last_term)

@@ -1,10 +1,11 @@
 """A lock for long work, for which clients take turns."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final, final
+
+from kvorum.base.round_robin import RoundRobin
 
 
 @final
@@ -16,8 +17,7 @@ class FairLock:
 
     def __init__(self, places: int = 1) -> None:
         self._free = places
-        self._waiting: Final[dict[object, OrderedDict[asyncio.Future[None], None]]] = {}
-        """The waiting tasks by client, in the order of the clients' turns."""
+        self._waiting: Final[RoundRobin[asyncio.Future[None]]] = RoundRobin()
 
     @asynccontextmanager
     async def held_for(self, client: object) -> AsyncIterator[None]:
@@ -26,17 +26,13 @@ class FairLock:
             self._free -= 1
         else:
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            queue = self._waiting.setdefault(client, OrderedDict())
-            queue[turn] = None
+            self._waiting.add(client, turn)
             try:
                 await turn
             except asyncio.CancelledError:
                 if not turn.cancelled():  # the task got the lock just before it was cancelled
                     self._pass_on()
-                elif turn in queue:
-                    del queue[turn]
-                    if not queue:
-                        del self._waiting[client]
+                self._waiting.remove(client, turn)
                 raise
         try:
             yield
@@ -45,12 +41,8 @@ class FairLock:
 
     def _pass_on(self) -> None:
         """Give the place to the next task that still waits, or free it."""
-        while self._waiting:
-            client = next(iter(self._waiting))
-            queue = self._waiting.pop(client)
-            turn = queue.popitem(last=False)[0]
-            if queue:
-                self._waiting[client] = queue  # behind the other clients
+        while self._waiting.queues:
+            _, turn = self._waiting.pop()
             if not turn.done():
                 turn.set_result(None)
                 return

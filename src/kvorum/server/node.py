@@ -42,6 +42,7 @@ from kvorum.raft.types import (
 )
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server import requests
 from kvorum.server.apply_queue import ApplyQueue
@@ -155,7 +156,8 @@ class Node:
             timeout_seconds=timeout,
             strict=options.strict_reconfig_check,
         )
-        self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, timers.time, timeout)
+        has_time = scheduler_of(timers).consensus.has_time
+        self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, has_time, timeout)
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
         self.leases: Final = Leases(self.lessor, self, snapshots.is_alone, timers, ids.next, timeout)
         self.background_jobs: Final = BackgroundJobs(store, self.watch_hub, timers, run, log, options)

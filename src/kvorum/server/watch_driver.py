@@ -5,26 +5,26 @@ New events need no timer, because applying an entry queues them. Source: etcd
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, final
 
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.state.watch.hub import WatchHub
 
 
 @final
 class WatchDriver:
-    """Runs the hub's periodic work.
-
-    Invariant: until ``stop``, a slice is scheduled (``_catching_up``) while any watcher lags.
-    """
+    """Runs the hub's periodic work. Until ``stop``, a step is submitted while any watcher lags."""
 
     def __init__(
         self, hub: WatchHub, timers: Timers, run_or_stop_member: Callable[[Callable[[], None]], None]
     ) -> None:
         self._hub: Final = hub
         self._timers: Final = timers
-        self._run_or_stop_member: Final = run_or_stop_member
-        self._catching_up = self._is_notifying = False
+        self._lane: Final = scheduler_of(timers).events
+        self._notify_step: Final = partial(run_or_stop_member, self._notify_more)
+        self._catch_up_step: Final = partial(run_or_stop_member, self._catch_up)
         self._stopped = False
         hub.on_unsynced = self._begin
 
@@ -33,13 +33,12 @@ class WatchDriver:
         progress = self._hub.progress
         progress.tick(now)
         due = progress.next_tick_at
-        if due is not None and due <= now and not self._is_notifying:
-            self._is_notifying = True
-            self._timers.call_later(0, lambda: self._run_or_stop_member(self._notify_more))
+        if due is not None and due <= now:
+            self._lane.later(self, self._notify_step)
 
     def _notify_more(self) -> None:
         """Continue with the notifications for which the last turn had no time."""
-        self._is_notifying = False
+        self._lane.spend()
         if not self._stopped:
             self.tick(self._timers.time())
 
@@ -48,17 +47,9 @@ class WatchDriver:
         self._stopped = True
 
     def _begin(self) -> None:
-        if not self._catching_up:
-            self._catching_up = True
-            self._soon()
+        self._lane.later(self, self._catch_up_step)
 
-    def _soon(self) -> None:
-        self._timers.call_later(0, lambda: self._run_or_stop_member(self._slice))
-
-    def _slice(self) -> None:
-        if self._stopped:
-            return
-        if self._hub.catch_up():
-            self._soon()
-        else:
-            self._catching_up = False
+    def _catch_up(self) -> None:
+        self._lane.spend()  # a slice is as long as the share
+        if not self._stopped and self._hub.catch_up():
+            self._begin()

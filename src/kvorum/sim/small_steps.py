@@ -7,8 +7,10 @@ The size of a step is a constant of the product. ``small_steps`` replaces these 
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Final
+from unittest.mock import patch
 
 from kvorum.base import limits
+from kvorum.runtime import scheduler
 from kvorum.server.reads import long_reads
 from kvorum.server.snapshots import local as snapshots
 from kvorum.state.apply import applier, kv, txn
@@ -31,13 +33,9 @@ _MODULES: Final = (
     v2_store,
 )
 _SIZES: Final[dict[str, float]] = {
-    "APPLY_SECONDS_PER_TURN": -1.0,
     "STEP_KEYS": 1,
     "FETCHED_AT_ONCE": 1,
     "STEPS_AT_ONCE": 1,
-    "WRITE_STEPS_PER_TURN": 1,
-    "READ_STEPS_PER_TURN": 1,
-    "PAUSE_TURNS": 1,
     "MAX_LONG_READS": 2,
     "SHORT_READ_STEPS": 4,
     "COMMIT_PART_BYTES": 1,
@@ -47,12 +45,15 @@ _SIZES: Final[dict[str, float]] = {
     "_STEP_EXPIRED": 1,
     "_CHANGES_WORTH_COUNTING": 3,
 }
+_SHARES: Final = {"consensus": scheduler.Share(0.0, 0.0), "long": scheduler.Share(0.0, 0.0, rest_turns=1)}
 _LIMITS: Final = {"MAX_GAP_BETWEEN_APPLY_AND_COMMIT": 10, "MAX_UNAPPLIED_BYTES": 1000, "_LOG_BYTES": 2000}
 
 
-def small_steps() -> AbstractContextManager[None]:
-    """Limit each step to one key while the context lasts."""
-    return _replaced(_SIZES)
+@contextmanager
+def small_steps() -> Iterator[None]:
+    """Limit each step to one key, and each turn to one entry and one long step, while the context lasts."""
+    with _replaced(_SIZES), patch.dict(scheduler.SHARES, _SHARES):
+        yield
 
 
 def small_limits() -> AbstractContextManager[None]:

@@ -17,6 +17,7 @@ from websockets.typing import Subprotocol
 from kvorum.api.json.handlers import GATEWAY_STREAM_BYTES
 from kvorum.base import limits
 from kvorum.net.http1.server import HttpServer
+from kvorum.runtime import scheduler
 from tests.api.json.test_gateway import ask, b64, comparable
 from tests.support.certificates import Authority
 from tests.support.client import Client
@@ -246,7 +247,7 @@ def test_a_large_message_does_not_block_the_member(inside: Inside, text: str) ->
 def test_a_websocket_waits_until_the_client_has_read_earlier_answers(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "HTTP1_SECONDS_PER_TURN", 1000.0)
+    monkeypatch.setattr(scheduler, "STEP_SECONDS", 1000.0)
     page = b"GET /openapi.json HTTP/1.1\r\nHost: a\r\n\r\n"
     http = inside.member._ports.http
     host, _, port = inside.endpoint.partition(":")

@@ -21,6 +21,7 @@ from kvorum.base.golang import json_string
 from kvorum.net.http1.connection import HttpConnection
 from tests.net.http1.serving import read_until
 from tests.support.inside import Inside, running_inside
+from tests.support.lanes import one_step_a_turn
 from tests.support.turns import watched_turns, with_large_values
 from tests.support.waiting import wait_until
 
@@ -147,7 +148,7 @@ def test_a_long_poll_keeps_no_request_body(inside: Inside) -> None:
 def test_an_event_for_many_long_polls_is_written_in_several_turns(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.api.v2.long_polls.V2_EVENTS_PER_TURN", 2)
+    one_step_a_turn(monkeypatch, "events")
     with ExitStack() as stack:
         clients = [stack.enter_context(asked(inside, WAIT + b"\r\n")) for _ in range(7)]
         put(inside, "awaited", b"value=1")
@@ -159,7 +160,7 @@ def test_many_events_of_one_turn_reach_all_streams_in_order(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Thousands of keys can expire together."""
-    monkeypatch.setattr("kvorum.api.v2.long_polls.V2_EVENTS_PER_TURN", 7)
+    one_step_a_turn(monkeypatch, "events")
     store, request = inside.node.v2.store, b"GET /v2/keys/many?wait=true&stream=true&recursive=true" + HOST
     with ExitStack() as stack:
         clients = [stack.enter_context(asked(inside, request + b"\r\n")) for _ in range(3)]

@@ -36,4 +36,4 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
             wait_until(lambda: inside.call(lambda: inside.node.reads.bytes) >= 20 * 2048, "all streams wait")
             assert inside.run(tasks_after_timeout()) < 1500
             # Single renewals can wait long, so they must not make the batches of other streams smaller.
-            assert inside.node.leases.batches.waiting == 0
+            wait_until(lambda: inside.node.leases.batches.waiting == 0, "the end of the batches")

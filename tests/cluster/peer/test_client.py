@@ -26,6 +26,7 @@ from kvorum.net.sockets import TCP_KEEPALIVE_SECONDS
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_hostile import STREAM, chunk, peer_that, saying
 from tests.cluster.peer.test_transport import Run, run
+from tests.support.lanes import one_step_a_turn
 from tests.support.waiting import wait_until
 
 __all__ = ["run"]
@@ -412,7 +413,7 @@ def test_answers_that_are_none(run: Run, answer: bytes, told: str) -> None:
 
 def test_a_long_read_is_handled_in_several_turns(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """A stream of empty messages blocked a member for 13 s."""
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    one_step_a_turn(monkeypatch, "input", "consensus")
     body = random.Random(1).randbytes(2_000_000)
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -15,8 +15,10 @@ from kvorum.base import limits
 from kvorum.net.grpc.server import GrpcOptions, StreamCall, UnaryCall
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import DEFAULT_WINDOW, ENHANCE_YOUR_CALM, MAX_WINDOW, PROTOCOL_ERROR, frame
+from kvorum.runtime.scheduler import SHARES, scheduler_of
 from tests.net.grpc.grpc_kit import SECONDS, RawClient, Running, channel, prefixed, running
 from tests.net.http2.engine_kit import Frame, block, parse_frames
+from tests.support.lanes import one_step_a_turn
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -149,7 +151,7 @@ def test_requests_that_waited_do_not_run_all_at_once(server: Running) -> None:
 
     def work(call: UnaryCall, _message: bytes) -> None:
         turns.append(turn)
-        time.sleep(limits.RECEIVE_SECONDS_PER_TURN / 2)
+        time.sleep(SHARES["input"].most_seconds / 2)
         call.reply(b"")
 
     server.ask(lambda: server.server.unary("/test.Svc/Work", work))
@@ -451,7 +453,7 @@ def test_requests_that_never_finish_are_answered() -> None:
 @pytest.mark.parametrize("fields", [[], [("grpc-timeout", "300m")]])
 def test_many_late_calls_end_in_steps(monkeypatch: pytest.MonkeyPatch, fields: list[tuple[str, str]]) -> None:
     """The calls are unfinished requests, or have a deadline."""
-    monkeypatch.setattr(limits, "ENDED_CALLS_PER_TURN", 4)
+    monkeypatch.setattr("kvorum.net.grpc.protocol._LATE_CALLS_AT_ONCE", 4)
     options = GrpcOptions(unfinished_request_seconds=SECONDS if fields else 0.3)
     ended = threading.Event()
     with running(options=options) as server, Bare(server) as bare:
@@ -504,11 +506,11 @@ class Busy:
 
 def test_a_client_is_not_cut_off_while_its_bytes_wait_to_be_handled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvorum.net.grpc.protocol.RECEIVE_PIECE_BYTES", 50)
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    one_step_a_turn(monkeypatch, "input")
 
     options = GrpcOptions(keepalive_interval=0.1, keepalive_timeout=1.0)
     with running(options=options) as server, RawClient(server) as client:
-        server.ask(lambda: server.server.receive_queue.add(Busy(200)))
+        server.ask(lambda: scheduler_of(server.loop).input.submit(None, Busy(200).receive_piece))
         echo = client.request("/test.Svc/Echo", prefixed(bytes(8000)))
         assert client.finish(echo)["grpc-status"] == "0"
 
@@ -518,10 +520,10 @@ def test_a_shutdown_does_not_reset_a_connection_with_unread_requests(
 ) -> None:
     """A reset would discard answers that the client has not received yet."""
     monkeypatch.setattr("kvorum.net.grpc.protocol.RECEIVE_PIECE_BYTES", 4096)
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    one_step_a_turn(monkeypatch, "input")
     monkeypatch.setattr("kvorum.net.grpc.protocol.GOAWAY_SECONDS", 0.2)
     with Bare(server) as bare:
-        server.ask(lambda: server.server.receive_queue.add(Busy(60)))
+        server.ask(lambda: scheduler_of(server.loop).input.submit(None, Busy(60).receive_piece))
         ping = frame(frames.PING, 0, 0, bytes(8))
         calls = [bare.call(number, "/test.Svc/Sum", bytes(15000)) for number in range(1, 181, 2)]
         bare.send(b"".join(calls) + ping)

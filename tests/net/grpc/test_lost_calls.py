@@ -6,13 +6,13 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from kvorum.base import limits
 from kvorum.net.http2 import frames
 from tests.net.http2.engine_kit import REQUEST, block
 from tests.support.inside import Inside, running_inside
+from tests.support.lanes import most_steps
 from tests.support.waiting import wait_until
 
-CALLS: Final = 5 * limits.ENDED_CALLS_PER_TURN
+CALLS: Final = 5 * most_steps("requests")
 KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
@@ -40,4 +40,4 @@ def test_the_calls_of_a_lost_connection_end_in_steps(tmp_path: Path) -> None:
 
             inside.call(look)
         wait_until(lambda: seen[-1] <= before, "the end of the calls")
-    assert max(one - following for one, following in pairwise(seen)) <= limits.ENDED_CALLS_PER_TURN + 1
+    assert max(one - following for one, following in pairwise(seen)) <= most_steps("requests") + 1

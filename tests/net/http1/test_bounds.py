@@ -20,8 +20,10 @@ from kvorum.base import limits
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
+from kvorum.runtime import scheduler
 from kvorum.runtime.buffer_limit import BufferLimit
 from tests.net.http1.serving import HOST, Serving, read_all, serving
+from tests.support.lanes import one_step_a_turn
 
 PAGE = b"p" * 100_000
 CLIENTS = 10
@@ -133,7 +135,7 @@ def test_a_long_read_is_parsed_in_several_turns(handlers: Handlers, monkeypatch:
         return receive(connection)
 
     monkeypatch.setattr(HttpConnection, "receive_piece", counted)
-    monkeypatch.setattr(limits, "HTTP1_SECONDS_PER_TURN", 0)
+    monkeypatch.setattr(scheduler, "STEP_SECONDS", 0.0)
     head = b"POST /body HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n" + HOST + b"\r\n"
     chunks = b"1\r\nx\r\n" * 300_000
     with serving(handlers.install, plain=True) as server:
@@ -143,7 +145,7 @@ def test_a_long_read_is_parsed_in_several_turns(handlers: Handlers, monkeypatch:
 
 def test_connections_share_the_time_of_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hundreds of clients can request a page that takes some milliseconds at the same time."""
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0)
+    one_step_a_turn(monkeypatch, "requests")
     is_blocked, may_continue = threading.Event(), threading.Event()
     turn, answered_in = 0, list[int]()
 
@@ -186,7 +188,9 @@ def test_connections_share_the_time_of_a_turn(monkeypatch: pytest.MonkeyPatch) -
 
 def test_other_work_gets_turns_between_slow_pipelined_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     """A put needs several turns. It must not wait for pages of metrics in each of them."""
-    monkeypatch.setattr(limits, "HTTP1_SECONDS_PER_TURN", -1)
+    monkeypatch.setattr(scheduler, "STEP_SECONDS", -1.0)
+    monkeypatch.setattr(scheduler, "REST_SECONDS", 1000.0)
+    one_step_a_turn(monkeypatch, "input", rest_turns=3)
     turn, answered_in = 0, list[int]()
 
     def next_turn() -> None:
@@ -205,7 +209,7 @@ def test_other_work_gets_turns_between_slow_pipelined_requests(monkeypatch: pyte
     with serving(lambda http: http.route("GET", "/", answer), plain=True) as server:
         answers = server.talk((get + b"\r\n") * (CLIENTS - 1) + get + b"Connection: close\r\n\r\n")
     assert answers.count(b" 200 OK") == CLIENTS
-    assert min(later - earlier for earlier, later in pairwise(answered_in)) > limits.PAUSE_TURNS
+    assert min(later - earlier for earlier, later in pairwise(answered_in[1:])) > 3
 
 
 def test_an_idle_connection_is_closed(server: Serving) -> None:

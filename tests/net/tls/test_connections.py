@@ -28,12 +28,12 @@ from kvorum.net.listener import Listener
 from kvorum.net.tls import ServerTls, TlsInfo, common_name
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.dial import ClientTls, HandshakeError
-from kvorum.net.tls.handshake_queue import TLS_HANDSHAKES_PER_TURN
 from kvorum.telemetry.logging import Logger
 from tests.cluster.peer.test_transport import Run, run
 from tests.net.http1.serving import HOST, Serving, read_all, serving
 from tests.support.certificates import DAY, Authority, Pair
 from tests.support.examples import examples
+from tests.support.lanes import most_steps, one_step_a_turn
 from tests.support.waiting import wait_until
 
 __all__ = ["run"]
@@ -68,7 +68,7 @@ def server_context(server_pair: Pair) -> ssl.SSLContext:
 
 @pytest.fixture
 def one_piece_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "RECEIVE_SECONDS_PER_TURN", 0.0)
+    one_step_a_turn(monkeypatch, "input", "consensus")
 
 
 def routes(http: HttpServer) -> None:
@@ -362,27 +362,35 @@ def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority)
     assert queue is not None
     most: list[int] = []
     begun = [0]
-    begin = type(next(iter([queue])))._turn
+    proceed, turn = queue._proceed, 0
 
-    def counted() -> None:
+    def next_turn() -> None:
+        nonlocal turn
+        turn += 1
+        if begun[0] < BOUND:
+            asyncio.get_running_loop().call_soon(next_turn)
+
+    def counted() -> bool:
         before = len(queue._ready)
-        begin(queue)
-        most.append(before - len(queue._ready))
-        begun[0] += most[-1]
+        has_more = proceed()
+        most.extend([turn] * (before - len(queue._ready)))
+        begun[0] = len(most)
+        return has_more
 
     hello, *_ = client_hello(authority.context())
     clients = [server.connect() for _ in range(BOUND)]
     server.wait_until(lambda: len(queue.pending) == BOUND)
 
     def block() -> None:
-        queue._turn = counted  # type: ignore[method-assign]
+        queue._proceed = counted
+        next_turn()
         for client in clients:
             client.sendall(hello)
         time.sleep(0.05)  # all of them have arrived when the loop continues
 
     server.thread.call(block)
     server.wait_until(lambda: begun[0] == BOUND)
-    assert max(most) == TLS_HANDSHAKES_PER_TURN
+    assert max(map(most.count, most)) <= most_steps("long") < BOUND
     for client in clients:
         client.close()
 

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from kvorum.api.v3.watch import WATCH_ENDS_PER_TURN
 from kvorum.errors import CANCELLED, INTERNAL
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.kv_pb2 import Event
@@ -101,7 +100,7 @@ def test_watches_of_many_small_streams_do_not_end_in_one_turn(tmp_path: Path) ->
         hub = inside.node.watch_hub
         while before := hub.watchers:
             await asyncio.sleep(0)
-            assert before - hub.watchers <= 2 * WATCH_ENDS_PER_TURN
+            assert before - hub.watchers <= 400
 
     with running_inside(tmp_path / "m") as inside, Client(inside.endpoint) as client, ExitStack() as stack:
         others = inside.call(asyncio.all_tasks)

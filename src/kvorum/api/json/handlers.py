@@ -29,15 +29,12 @@ from kvorum.net.http1.websocket import WebSocket, handshake_refusal, wants_webso
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
-from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.runtime.tasks import checkpoint, lanes
 
 GATEWAY_REQUESTS_REMEMBERED: Final = 128
 """Pairs of method and metadata that the JSON gateway has checked. One may have 64 KiB."""
 GATEWAY_STREAM_BYTES: Final = 1024 * 1024
 """Answers of one stream that wait for a client of the JSON gateway."""
-GATEWAY_STEPS_PER_TURN: Final = 8
-"""Answers, or parts of large ones, that the JSON gateway writes in one turn of the loop. Thousands of watches
-can have an event at the same time. Objects that streams receive count as well."""
 
 Gate = Callable[[HttpRequest], HttpResponse | None]
 
@@ -166,9 +163,6 @@ class JsonGateway:
         self._gate: Final = gate
         self._max_request_bytes: Final = 2 * max_request_bytes + GRPC_OVERHEAD_BYTES
         """Base64 takes a third more than the data."""
-        self._steps: Final = TurnSteps(GATEWAY_STEPS_PER_TURN)
-        self._large_requests: Final = TurnSteps(1)
-        """To parse one takes up to 30 ms."""
         self._prepare: Final = lru_cache(GATEWAY_REQUESTS_REMEMBERED)(partial(prepare, grpc))
         self._methods: Final[dict[str, MethodDescriptor]] = {}
         self._document: HttpResponse | None = None
@@ -225,7 +219,8 @@ class JsonGateway:
         self, method: MethodDescriptor, kind: type[Message], path: str, request: HttpRequest
     ) -> HttpResponse | None:
         """Begin one call with a large request in each turn of the loop."""
-        await self._large_requests.next()
+        await checkpoint(lanes().long)
+        lanes().long.spend()  # parsing takes up to 30 ms
         return self._call(method, kind, path, request)
 
     def _call(
@@ -254,7 +249,7 @@ class JsonGateway:
         elif sum(map(len, answer)) <= to_json.STEP_BYTES:
             request.respond(_small_answer(method, b"".join(answer)))
         else:
-            pieces = write_in_steps(method.output_type, answer, self._steps, self._grpc.unsent, request)
+            pieces = write_in_steps(method.output_type, answer, self._grpc.unsent, request)
             request.respond(HttpResponse(200, pieces, _HEADERS))
 
     # --- streams ------------------------------------------------------------------------------------------
@@ -309,7 +304,7 @@ class JsonGateway:
         self, method: MethodDescriptor, connection: LoopbackConnection, path: str, metadata: Metadata
     ) -> JsonStream:
         limit = self._max_request_bytes
-        return JsonStream(method, connection, path, metadata, limit, self._steps, self._large_requests)
+        return JsonStream(method, connection, path, metadata, limit)
 
 
 def _small_answer(method: MethodDescriptor, message: bytes) -> HttpResponse:

@@ -20,7 +20,7 @@ from kvorum.api.json.json_errors import error_body
 from kvorum.api.json.loopback import LoopbackConnection, Metadata, Received
 from kvorum.net.grpc.messages import PREFIX_BYTES
 from kvorum.proto.descriptors import message_class
-from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.runtime.tasks import checkpoint, lanes
 
 GATEWAY_SPLIT_BYTES: Final = 2048
 """Bytes of a stream that are searched for objects in one such step, in about a millisecond at most."""
@@ -54,15 +54,11 @@ class JsonStream:
         path: str,
         metadata: Metadata,
         max_request_bytes: int,
-        steps: TurnSteps,
-        large_requests: TurnSteps,
     ) -> None:
         self._method: Final = method
         self._is_wrapped: Final = method.client_streaming or method.server_streaming
         self._connection: Final = connection
         self._max_request_bytes: Final = max_request_bytes
-        self._steps: Final = steps
-        self._large_requests: Final = large_requests
         self._messages: Final[deque[Received]] = deque()
         self._status: tuple[int, str] | None = None
         self._changed: Final = asyncio.Event()
@@ -115,13 +111,13 @@ class JsonStream:
         try:
             while True:
                 while self._messages:
-                    await self._steps.next()
+                    await checkpoint(lanes().events)
                     message = self._messages.popleft()
                     if self._is_wrapped:
                         pieces.append(b'{"result":')
                     for _ in to_json.write(self._method.output_type, message, pieces):
                         yield to_json.take(pieces)
-                        await self._steps.next()
+                        await checkpoint(lanes().long)
                     pieces.append(b"}\n" if self._is_wrapped else b"\n")
                     yield to_json.take(pieces)
                     self._count_unsent(-len(message))
@@ -194,4 +190,4 @@ class JsonStream:
 
     async def _turn_for(self, size: int) -> None:
         """Return when the next step of an object of this size may run."""
-        await (self._large_requests if size > GATEWAY_SPLIT_BYTES else self._steps).next()
+        await checkpoint(lanes().long if size > GATEWAY_SPLIT_BYTES else lanes().input)

@@ -7,11 +7,11 @@ from google.protobuf.descriptor import Descriptor
 
 from kvorum.api.json import to_json
 from kvorum.runtime.buffer_limit import BufferedConnection, BufferLimit
-from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.runtime.tasks import checkpoint, lanes
 
 
 async def write_in_steps(
-    kind: Descriptor, answer: list[bytes], steps: TurnSteps, unsent: BufferLimit, client: BufferedConnection
+    kind: Descriptor, answer: list[bytes], unsent: BufferLimit, client: BufferedConnection
 ) -> AsyncIterator[bytes]:
     """Yield the JSON of a large message in pieces, and let other work run between them.
 
@@ -26,12 +26,12 @@ async def write_in_steps(
         message = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
         answer.reverse()
         while answer:
-            await steps.next()
+            await checkpoint(lanes().long)
             message.write(answer.pop())
         for _ in to_json.write(kind, memoryview(message), pieces):
             if pieces:
                 yield to_json.take(pieces)
-            await steps.next()
+            await checkpoint(lanes().long)
         yield to_json.take(pieces)
     finally:
         unsent.forget(client)

@@ -6,7 +6,6 @@ authentication is off, that costs one lookup in the tree. Source: etcd 3.4.23 ``
 ``auth_requests.go``, ``v2http/client_auth.go``.
 """
 
-import asyncio
 import json
 from collections.abc import Awaitable, Callable, Hashable, Iterable
 from functools import lru_cache
@@ -20,6 +19,7 @@ from kvorum.base import limits
 from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import EtcdError
 from kvorum.net.http1.types import HttpRequest
+from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.passwords import PasswordHasher
 from kvorum.server.v2.store import V2Server
 from kvorum.storage.v2.errors import KEY_NOT_FOUND, NODE_EXIST, TEST_FAILED, V2Error
@@ -35,8 +35,6 @@ PREFIX: Final = "/2"
 
 _ENABLED: Final = PREFIX + "/enabled"
 _READ: Final = frozenset(("GET", "HEAD"))
-_ROLES_PER_TURN: Final = 4
-"""Roles that one request parses in a turn of the loop. The largest take 2 ms each."""
 _UPDATE_ATTEMPTS: Final = 100
 """Each round of concurrent updates of one user or role has one that succeeds."""
 _NEEDS_V3_ROOT: Final = (
@@ -436,10 +434,9 @@ class V2Access:
         write = request.method not in _READ
         user = await self._user(request)
         is_guest = user is None and not request.header("authorization")
-        for count, name in enumerate(self._roles_of(user) if user is not None else (), 1):
+        for name in self._roles_of(user) if user is not None else ():
+            await checkpoint(lanes().requests, request.peer)
             self._role_or_none(name)  # parse it now, because ``is_allowed`` cannot pause
-            if not count % _ROLES_PER_TURN:
-                await asyncio.sleep(0)
 
         def is_allowed() -> bool:
             for name in self._roles_of(user) if user is not None else (GUEST,) * is_guest:

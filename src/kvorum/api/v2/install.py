@@ -12,7 +12,7 @@ from kvorum.api.v2.credentials import Credentials, V2Access, V2Passwords
 from kvorum.api.v2.discovery import DiscoveryService, RateLimiter
 from kvorum.api.v2.key_request import PREFIX
 from kvorum.api.v2.keys import METHODS, KeyOperations, KeysHandler
-from kvorum.api.v2.long_polls import CallSoon, LongPolls
+from kvorum.api.v2.long_polls import LongPolls
 from kvorum.api.v2.members import MembersHandler
 from kvorum.api.v2.responses import V2Responses
 from kvorum.api.v2.stats import PeerStats, StatsHandlers
@@ -41,7 +41,6 @@ class V2Api:
         node: Node,
         log: Logger,
         name: str,
-        call_soon: CallSoon,
         peers: PeerStats,
         passwords: PasswordHasher,
         gate: Gate,
@@ -56,7 +55,7 @@ class V2Api:
         access = V2Access(credentials, None if is_explicit else v3, log)
         self.membership: Final = MembershipAccess(v3, access, node.catch_up, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
-        keys = KeyOperations(v2, responses, LongPolls(v2, responses, call_soon, log))
+        keys = KeyOperations(v2, responses, LongPolls(v2, responses, log))
         self._keys: Final = KeysHandler(keys, responses, access, node.linearizable_read, time.time_ns)
         self._auth: Final = AuthHandlers(responses, credentials, access, node.background_jobs.reads)
         self._members: Final = MembersHandler(
@@ -77,15 +76,13 @@ class V2Api:
         self._stats.install(http)
 
 
-def discovery_service(
-    node: Node, log: Logger, call_soon: CallSoon, ttl_ns: int, fallback_host: str
-) -> DiscoveryService:
+def discovery_service(node: Node, log: Logger, ttl_ns: int, fallback_host: str) -> DiscoveryService:
     """Return the discovery service of a member. The caller installs it."""
     responses = V2Responses(node, node.cluster.id)
     return DiscoveryService(
         node.v2,
         responses,
-        KeyOperations(node.v2, responses, LongPolls(node.v2, responses, call_soon, log)),
+        KeyOperations(node.v2, responses, LongPolls(node.v2, responses, log)),
         ttl_ns=ttl_ns,
         wall_clock=time.time_ns,
         rate_limiter=RateLimiter(

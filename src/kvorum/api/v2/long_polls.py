@@ -4,7 +4,7 @@ The headers are sent at once, so that the client knows the index from which it w
 their log entry is applied. They are written at the end of the event loop's turn. The JSON of an event is
 created once for all clients.
 
-An event with a long value is written in pieces, one in each turn of the event loop.
+An event with a long value is written in pieces, one in each step.
 
 If a streaming client doesn't read, its events stay in the watcher. Their values count for the limit on
 answers that are not read. A watcher with too many events is closed. Then the response ends, and the client
@@ -16,48 +16,31 @@ continues from the last index that it has seen.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
-from typing import Final, Protocol, final
+from collections.abc import Iterator
+from typing import Final, final
 
 from kvorum.api.v2.responses import KEYS, V2Responses
 from kvorum.net.http1.types import HttpRequest
 from kvorum.runtime.callbacks import call_back
+from kvorum.runtime.tasks import lanes
 from kvorum.server.v2.store import V2Server
 from kvorum.storage.v2.event import LONG_VALUE, V2Event
 from kvorum.storage.v2.hub import V2Watcher
 from kvorum.storage.v2.request import V2Request
 from kvorum.telemetry.logging import Logger
 
-V2_EVENTS_PER_TURN: Final = 500
-"""Events written to long polls in one turn of the loop, 10 µs each (etcd: a goroutine for each poll)."""
-
-_CHARACTERS_PER_EVENT: Final = 256
-"""Characters of a key or value whose JSON may take as long as the rest of an event."""
-
-
-class CallSoon(Protocol):
-    """The event loop's ``call_soon``."""
-
-    def __call__(self, callback: Callable[[], None], /) -> object:
-        """Call ``callback`` at the end of the event loop's turn."""
-
 
 @final
 class LongPolls:
-    """All long polls with events to write.
+    """Begins long polls, and shares the JSON of an event between them."""
 
-    Invariants: ``_scheduled`` contains each at most once. While ``_is_due``, ``_write_scheduled`` will run.
-    """
-
-    def __init__(self, v2: V2Server, responses: V2Responses, call_soon: CallSoon, log: Logger) -> None:
+    def __init__(self, v2: V2Server, responses: V2Responses, log: Logger) -> None:
         self._log: Final = log
         self._v2: Final = v2
         self._responses: Final = responses
-        self._call_soon: Final = call_soon
         self._scheduled: Final[deque[LongPoll]] = deque()
-        self._is_due = False
-        self._written = 0
-        """Events written in this turn of the loop."""
+        """The polls with events to write, each at most once."""
+        self.lane: Final = lanes().events
         self._last: V2Event | None = None
         self._last_json = b""
 
@@ -78,34 +61,20 @@ class LongPolls:
     def add(self, poll: "LongPoll") -> None:
         """Schedule a long poll's events for writing at the end of the turn, or in one of the next turns."""
         self._scheduled.append(poll)
-        if not self._is_due:
-            self._is_due = True
-            self._call_soon(self._write_scheduled)
+        self.lane.later(self, self._write_scheduled)
 
-    def _write_scheduled(self) -> None:
-        self._written = 0
-        while self._scheduled and not self.turn_is_over:
+    def _write_scheduled(self) -> bool:
+        while self._scheduled:
             poll = self._scheduled.popleft()
             if not call_back(self._log, poll.write_events):
                 poll.abort()
-        self._is_due = bool(self._scheduled)
-        if self._is_due:
-            self._call_soon(self._write_scheduled)
-
-    @property
-    def turn_is_over(self) -> bool:
-        """Whether further events should wait for the next turn of the loop."""
-        return self._written >= V2_EVENTS_PER_TURN
-
-    def count_long(self) -> None:
-        """End the turn after a piece of an event with a long value."""
-        self._written = V2_EVENTS_PER_TURN
+            if not self.lane.has_time():
+                break
+        return bool(self._scheduled)
 
     def json(self, event: V2Event) -> bytes:
         """Return an event's line, to write it now. The last one is cached for the next client."""
-        self._written += 1
         if event is not self._last:
-            self._written += (event.value_size + 2 * len(event.node.key)) // _CHARACTERS_PER_EVENT
             self._last, self._last_json = event, event.to_json(KEYS) + b"\n"
         return self._last_json
 
@@ -160,7 +129,7 @@ class LongPoll:
                 request.on_writable = self._resume
                 self._note_unsent()
                 return
-            if polls.turn_is_over and (watcher.events or self._pieces is not None):
+            if (watcher.events or self._pieces is not None) and not polls.lane.has_time():
                 self.wake()
                 return
         if watcher.closed and not request.cancelled:
@@ -173,7 +142,7 @@ class LongPoll:
             if event is None or event.value_size < LONG_VALUE:
                 return None if event is None else self._polls.json(event)
             self._pieces, self._held = event.in_pieces(KEYS), event.value_size
-        self._polls.count_long()
+        self._polls.lane.spend()
         piece = next(self._pieces, None)
         if piece is None:
             self._pieces, self._held = None, 0

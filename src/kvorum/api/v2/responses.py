@@ -5,15 +5,14 @@ routes pass a list of headers. Headers are sorted by name, as Go sends them. Sou
 ``v2http/client.go`` (writeKeyEvent, handleKeyWatch), ``v2error``, ``httptypes``.
 """
 
-import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
-from itertools import chain
 from typing import Final, Protocol, final
 
 from kvorum.base.golang import json_string
 from kvorum.errors import EtcdError
 from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
+from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.v2.store import Outcome
 from kvorum.storage.v2.errors import RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import LONG_VALUE, V2Event
@@ -46,7 +45,6 @@ class V2Responses:
         self._cluster_line: Final = f"X-Etcd-Cluster-Id: {hex_id(cluster_id)}\r\n".encode()
         self.cluster: Final = ("X-Etcd-Cluster-Id", hex_id(cluster_id))
         """The header for responses that are not about keys."""
-        self._turn: Final = asyncio.Lock()
 
     def outcome(self, request: HttpRequest, outcome: Outcome, no_value: bool = False) -> HttpResponse:
         """Return the response to a request for a key. ``no_value`` is ``noValueOnSuccess``."""
@@ -65,18 +63,15 @@ class V2Responses:
         size = outcome.value_size
         if size < LONG_VALUE:
             return HttpResponse(status, outcome.to_json(KEYS) + b"\n", ())
-        return HttpResponse(status, self._in_turns(outcome), (), held_bytes=size)
+        return HttpResponse(status, self._in_steps(outcome), (), held_bytes=size)
 
-    async def _in_turns(self, outcome: V2Event | V2Error) -> AsyncIterator[bytes]:
-        """Yield the JSON of a long value. Each turn of the event loop makes one piece for all clients."""
-        pieces = chain(outcome.in_pieces(KEYS), ("\n",))
-        while True:
-            async with self._turn:
-                await asyncio.sleep(0)
-                piece = next(pieces, None)
-            if piece is None:
-                return
+    async def _in_steps(self, outcome: V2Event | V2Error) -> AsyncIterator[bytes]:
+        """Yield the JSON of a long value, one piece in each step."""
+        await checkpoint(lanes().long)
+        for piece in outcome.in_pieces(KEYS):
             yield piece.encode()
+            await checkpoint(lanes().long)
+        yield b"\n"
 
     def listing(self, request: HttpRequest, node: deque[bytes], index: int) -> HttpResponse:
         """Return the response to a read of a directory. ``node`` contains the pieces of its JSON."""

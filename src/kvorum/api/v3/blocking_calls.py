@@ -17,7 +17,7 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http2.streams import CLOSED
-from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.runtime.tasks import lanes, paced
 
 WAITING_CALLS_NAME_BYTES: Final = 64 * 1024 * 1024
 """Long names of the locks and elections for which calls wait; each call has some copies (etcd: no bound)."""
@@ -27,8 +27,6 @@ _End = Callable[[EtcdError], None]
 
 _SHORT_NAME_BYTES: Final = 4096
 """The number of calls bounds the memory for names up to this length."""
-_STEPS_PER_TURN: Final = 128
-"""Calls that begin or continue in one turn of the loop, fewer if they take long."""
 
 
 @final
@@ -53,7 +51,6 @@ class BlockingCalls:
         self._by_connection: Final[dict[CallConnection, dict[UnaryCall | StreamCall, tuple[_End, int]]]] = {}
         """By call: how to end it, and the size of its name if that is long."""
         self._tasks: Final[dict[UnaryCall, _End]] = {}
-        self._steps: Final = TurnSteps(_STEPS_PER_TURN)
         self._stopped = False
         self._long_names = 0
         """The size of the long names of locks and elections for which calls wait."""
@@ -142,7 +139,7 @@ class BlockingCalls:
         except EtcdError:
             answer.close()
             raise
-        task = asyncio.get_running_loop().create_task(self._steps.run(answer, call.connection))
+        task = asyncio.get_running_loop().create_task(paced(lanes().requests, call.connection, answer))
         result = result_of or result_without_code
 
         def reply() -> None:

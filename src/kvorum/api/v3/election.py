@@ -23,7 +23,6 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
-from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
 from kvorum.net.grpc.server import StreamCall, UnaryCall
@@ -37,7 +36,7 @@ from kvorum.proto.v3election_pb2 import (
     ResignRequest,
 )
 from kvorum.proto.wire import delimited, varint
-from kvorum.runtime.turn_queue import TurnQueue
+from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.node import Node
 from kvorum.state.apply.range import mod_revision_of
 
@@ -71,8 +70,6 @@ class ElectionService(V3Service):
         self._client: Final = queues.client
         self._blocking_calls: Final = blocking_calls
         self._streams: Final = streams
-        self._woken_observers: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
-        """The Observe calls that can continue. Campaigns don't wait for them."""
         self._kept: Final = KeptValues()
         self._unsent: Final[WeakValueDictionary[tuple[bytes, int], _Leader]] = WeakValueDictionary()
         """The leaders that Observe calls have read and not yet sent, by key and revision."""
@@ -198,7 +195,7 @@ class ElectionService(V3Service):
         with self._streams.track(call), self._blocking_calls.track(call, len(prefix)):
             woken = asyncio.Event()
             leadership = Leadership(
-                partial(self._woken_observers.add, woken.set, call.connection),
+                partial(lanes().events.wake, call.connection, woken.set),
                 ELECTION_OBSERVER_QUEUE_BYTES,
                 self._client.shared_key,
                 self._kept,
@@ -222,10 +219,10 @@ class ElectionService(V3Service):
     ) -> None:
         while True:
             if leadership.queued:
-                await self._send_queued(call, leadership, woken)
+                await self._send_queued(call, leadership)
             elif leadership.state == UNSURE:
                 shared = await self._read_leader(call, prefix, leadership, subscription)
-                await self._send_queued(call, leadership, woken)
+                await self._send_queued(call, leadership)
                 del shared
             else:
                 woken.clear()
@@ -249,7 +246,7 @@ class ElectionService(V3Service):
         leadership.store_read(revision, leader.kv)
         return leader
 
-    async def _send_queued(self, call: StreamCall, leadership: Leadership, woken: asyncio.Event) -> None:
+    async def _send_queued(self, call: StreamCall, leadership: Leadership) -> None:
         """Send all queued values. None of them is kept afterwards."""
         while led := leadership.take():
             revision, kv = led
@@ -260,9 +257,7 @@ class ElectionService(V3Service):
                     raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
                 await call.drained()
             if leadership.queued:  # thousands of observers may have as many values
-                woken.clear()
-                self._woken_observers.add(woken.set, call.connection)
-                await woken.wait()
+                await checkpoint(lanes().events, call.connection)
 
 
 def _nomination(key: bytes, value: bytes, lease: int) -> TxnRequest:

@@ -14,7 +14,6 @@ from typing import Final, TypeVar, final
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
-from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
 from kvorum.base.steps import Steps
 from kvorum.net.grpc.server import StreamCall, UnaryCall
@@ -29,7 +28,7 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.runtime.callbacks import settle
-from kvorum.runtime.turn_queue import TurnQueue
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
@@ -70,8 +69,7 @@ class LocalClient:
         self.node: Final = node
         self._gate: Final = gate
         self._max_txn_ops: Final = max_txn_ops
-        self._woken_calls: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
-        """The calls that can continue."""
+        self._wake: Final = scheduler_of(node.timers).requests.wake
 
     async def txn(
         self, call: UnaryCall, request: TxnRequest, succeeded: Done = _ignore
@@ -148,7 +146,7 @@ class LocalClient:
     async def _answer(self, call: UnaryCall | StreamCall, ask: Callable[[Callable[[T], None]], object]) -> T:
         """Pass a callback to ``ask``, and return what the callback is called with."""
         answered: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        ask(lambda answer: self._woken_calls.add(partial(settle, answered, answer), call.connection))
+        ask(lambda answer: self._wake(call.connection, partial(settle, answered, answer)))
         return await answered
 
     def delete_as_root(self, key: bytes, conditions: list[Compare], done: Done) -> None:
@@ -161,7 +159,7 @@ class LocalClient:
         )
 
         def applied(result: Result) -> None:
-            self._woken_calls.add(partial(done, result))
+            self._wake(self, partial(done, result))
 
         try:
             self.node.propose(requests.TXN, request.SerializeToString(), applied, None, self.node.auth.root())
@@ -252,7 +250,7 @@ class LocalClient:
 
         def changed(_key: bytes, kv: bytes | None) -> None:
             if kv is None:
-                self._woken_calls.add(partial(settle, gone, None), call.connection)
+                self._wake(call.connection, partial(settle, gone, None))
 
         observer = self.node.key_observers.observe_key(key, changed)
         try:

@@ -11,11 +11,10 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final, Protocol, final
 
-from kvorum.base import limits
 from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED
 from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.runtime.tasks import lanes
 from kvorum.runtime.timers import Timers
-from kvorum.runtime.turn_queue import TurnQueue
 
 MAX_NO_LEADER_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require a leader end (etcd:
@@ -56,7 +55,6 @@ class LongLivedStreams:
         self._member: Final = member
         self._open: Final[dict[StreamCall, bool]] = {}
         """By call: whether its client requires a leader."""
-        self._ending: Final = TurnQueue(limits.ENDED_CALLS_PER_TURN)
         self._check_scheduled = False
         self._elections_without_leader = 0
         self._stopped = False
@@ -113,7 +111,7 @@ class LongLivedStreams:
         calls = [call for call, needs_leader in self._open.items() if needs_leader]
         if self._elections_without_leader >= MAX_NO_LEADER_ELECTIONS or self._disk_hangs():
             for call in calls:
-                self._ending.add(partial(call.close, ERR_NO_LEADER.code, ERR_NO_LEADER.message))
+                lanes().requests.submit(self, partial(call.close, ERR_NO_LEADER.code, ERR_NO_LEADER.message))
             self._elections_without_leader = 0
         elif calls and not self._stopped:
             self._schedule_leader_check()

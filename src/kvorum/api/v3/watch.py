@@ -15,7 +15,6 @@ import asyncio
 import time
 from collections import deque
 from functools import partial
-from itertools import islice
 from typing import Final, final
 
 from kvorum.api.gate import Gate
@@ -26,19 +25,17 @@ from kvorum.errors import INTERNAL, UNAVAILABLE
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import WatchRequest
 from kvorum.runtime import failpoint
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server.node import Node
 from kvorum.state.watch.response import LongResponse
 from kvorum.state.watch.stream import WatchStream
 
-WATCH_WRITES_PER_TURN: Final = 4000
-"""Watch responses handed to connections in one turn of the loop, some 10 ms, before other work continues."""
-WATCH_BYTES_PER_TURN: Final = 4 * 1024 * 1024
-"""The same in bytes. The connections need 2 ms for each MiB."""
-WATCH_ENDS_PER_TURN: Final = 200
-"""Watches of closed streams that are ended in one turn of the loop, 20 µs each at most."""
-
-_WRITES_OF_A_CONNECTION: Final = 10
-"""Sending the responses of one more connection takes as long as writing so many responses."""
+_ENDS_AT_ONCE: Final = 50
+"""Watches of a closed stream that one step ends."""
+_SECONDS_PER_END: Final = 0.000025
+_SECONDS_PER_CONNECTION: Final = 0.000025
+_SECONDS_PER_BYTE: Final = 0.002 / (1 << 20)
+"""Estimates for sending responses, which the connections do in the next turn."""
 _READING_SECONDS: Final = 5.0
 """How long a queue may have no room before its stream is ended, while the hub is full."""
 _CHECK_SECONDS: Final = 0.5
@@ -62,6 +59,10 @@ class _Feed:
         self.blocked = False
         self.backlog_cleared: asyncio.Future[None] | None = None
 
+    def end_unread(self) -> None:
+        """End the call, because its client does not read."""
+        self.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
+
 
 @final
 class WatchService(V3Service):
@@ -77,12 +78,10 @@ class WatchService(V3Service):
         self._streams: Final = streams
         self._feeds: Final[dict[WatchStream, _Feed]] = {}
         self._ready: Final[deque[WatchStream]] = deque()
-        self._closing: Final[deque[WatchStream]] = deque()
-        """Closed streams whose watches are being ended. Their queues are no longer read."""
+        self._lanes: Final = scheduler_of(node.timers)
         self._behind: Final[dict[_Feed, float]] = {}
         """The streams whose queues have no room, and since when. The oldest come first."""
         self._is_checking = False
-        self._scheduled = False
         self._hub.on_ready = self._flush_soon
 
     def register(self, server: Methods) -> None:
@@ -107,26 +106,19 @@ class WatchService(V3Service):
                 self._close(stream)
 
     def _close(self, stream: WatchStream) -> None:
-        """Close a stream. Its watches end in steps, after those of the streams closed before it.
+        """Close a stream. Its watches end in steps, and its queue is no longer read meanwhile."""
 
-        Hundreds of streams can end in one turn, so only a single watch ends at once.
-        """
+        def end_some() -> bool:
+            self._lanes.events.spend(min(len(stream.watchers), _ENDS_AT_ONCE) * _SECONDS_PER_END)
+            if stream.end_some(_ENDS_AT_ONCE):
+                return True
+            stream.close()
+            return False
+
         if len(stream.watchers) <= 1:
             stream.close()
-            return
-        self._closing.append(stream)
-        if len(self._closing) == 1:
-            self.node.timers.call_later(0, self._close_more)
-
-    def _close_more(self) -> None:
-        left = WATCH_ENDS_PER_TURN
-        while self._closing and left > 0:
-            count = len(self._closing[0].watchers)
-            if not self._closing[0].end_some(left):
-                self._closing.popleft().close()
-            left -= count
-        if self._closing:
-            self.node.timers.call_later(0, self._close_more)
+        else:
+            self._lanes.events.later(self._hub, end_some)
 
     # --- requests -----------------------------------------------------------------------------------------
 
@@ -159,17 +151,13 @@ class WatchService(V3Service):
     # --- responses ----------------------------------------------------------------------------------------
 
     def _flush_soon(self) -> None:
-        if not self._scheduled:
-            self._scheduled = True
-            asyncio.get_running_loop().call_soon(self._flush)
+        self._lanes.events.later(self, self._flush)
 
-    def _flush(self) -> None:
-        """Write queued responses, up to a limit for each turn of the event loop."""
-        self._scheduled = False
-        ready, feeds = self._ready, self._feeds
+    def _flush(self) -> bool:
+        """Write queued responses while the lane has time. Returns whether more are left."""
+        ready, feeds, lane = self._ready, self._feeds, self._lanes.events
         ready.extend(self._hub.take_ready())
-        writes = size = 0
-        while ready and writes < WATCH_WRITES_PER_TURN and size < WATCH_BYTES_PER_TURN:
+        while ready:
             feed = feeds.get(ready.popleft())
             if feed is None:
                 continue
@@ -178,18 +166,20 @@ class WatchService(V3Service):
                 continue
             connection = feed.call.connection
             before = connection.call_counters.sent_bytes
-            writes += 0 if connection.flush_pending else _WRITES_OF_A_CONNECTION
+            seconds = 0 if connection.flush_pending else _SECONDS_PER_CONNECTION
             try:
-                writes += self._drain(feed) or 1
-                size += connection.call_counters.sent_bytes - before
+                self._drain(feed)
             except Exception as error:
                 feed.call.connection.handler_failed(feed.call, error)
                 feed.call.close(INTERNAL, "internal error")
-        if ready:
-            self._flush_soon()
+            if ready:
+                lane.spend(seconds + (connection.call_counters.sent_bytes - before) * _SECONDS_PER_BYTE)
+                if not lane.has_time():
+                    break
+        return bool(ready)
 
-    def _drain(self, feed: _Feed) -> int:
-        """Write until the queue is empty or the call accepts no more. Returns how many were written."""
+    def _drain(self, feed: _Feed) -> None:
+        """Write until the queue is empty or the call accepts no more."""
         call, stream = feed.call, feed.stream
         began = time.perf_counter()
         writes = 0
@@ -211,7 +201,6 @@ class WatchService(V3Service):
             self._note_room(feed)
         if writes:
             self.node.times.watches.observe(time.perf_counter() - began, writes)
-        return writes
 
     def _note_room(self, feed: _Feed) -> None:
         """Note since when a client has not made room in its queue."""
@@ -228,9 +217,9 @@ class WatchService(V3Service):
         timers = self.node.timers
         if self._hub.is_full:
             late = timers.time() - _READING_SECONDS
-            for feed, since in [*islice(self._behind.items(), WATCH_WRITES_PER_TURN)]:
+            for feed, since in list(self._behind.items()):
                 if since <= late:
-                    feed.call.close(UNAVAILABLE, "etcdserver: too many unread watch responses")
+                    self._lanes.requests.submit(self, feed.end_unread)
         self._is_checking = bool(self._behind)
         if self._is_checking:
             timers.call_later(_CHECK_SECONDS, self._check_queues)

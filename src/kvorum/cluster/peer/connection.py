@@ -13,7 +13,8 @@ from typing import Any, Final, TypeAlias, cast, final
 import httptools
 
 from kvorum.base import limits
-from kvorum.net.receive_queue import PacedReading, ReceiveQueue
+from kvorum.net.paced_reading import PacedReading
+from kvorum.runtime.tasks import lanes
 
 PEER_SNAPSHOT_PIECE_BYTES: Final = 256 * 1024
 """Bytes of an upload written before the connection's buffer is checked again."""
@@ -101,7 +102,7 @@ class ClientConnection(asyncio.Protocol):
         """Store the transport and limit its buffer."""
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=PEER_SNAPSHOT_PIECE_BYTES)
-        self._reading = PacedReading(self._transport, ReceiveQueue(), self._parse_piece)
+        self._reading = PacedReading(self._transport, lanes().consensus, self._parse_piece)
 
     def data_received(self, data: bytes) -> None:
         """Begin to parse the bytes."""

@@ -39,6 +39,7 @@ from kvorum.net.http2.engine import Engine
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN, ResponseTemplate, Stream, StreamFactory
 from kvorum.net.sockets import end_sending
+from kvorum.runtime.scheduler import WAKE_SECONDS, scheduler_of
 
 if TYPE_CHECKING:
     from kvorum.net.grpc.server import GrpcServer
@@ -60,6 +61,8 @@ _TIMER_GRAIN_SECONDS: Final = 0.002
 """Deadlines closer together than this are checked together."""
 _WRITERS_AT_ONCE: Final = 16
 """Writers that a connection resumes together. More follow in the next turn, if these have left room."""
+_LATE_CALLS_AT_ONCE: Final = 200
+"""Calls that one search of a connection's streams ends, 30 µs each."""
 _CLOSE_SECONDS: Final = 1.0
 """How long a client may take to read a GOAWAY before its connection is cut (as in grpc-go)."""
 
@@ -76,6 +79,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         "_close_at",
         "_goaway_at",
         "_handlers",
+        "_lanes",
         "_last_read",
         "_loop",
         "_made_at",
@@ -96,7 +100,6 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         "_unhandled",
         "_unhandled_at",
         "_until",
-        "_waking",
         "open_http",
     )
 
@@ -113,9 +116,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._until = 0.0
         """When the engine has to stop handling the bytes that it has now."""
         self._scheduled = False
-        """Whether the connection is in the server's ``receive_queue``."""
-        self._waking = False
-        """Whether the connection is in the server's ``woken_writers``."""
+        """Whether ``receive_piece`` is submitted to the scheduler."""
         self._noted = self._noted_unsent = self._noted_calls = 0
         self._handlers = 0
         """The tasks of streaming calls."""
@@ -134,6 +135,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """Start to serve a transport, new or taken over."""
         self._transport = cast("asyncio.Transport", transport)
         self._loop = asyncio.get_running_loop()
+        self._lanes = scheduler_of(self._loop)
         options = self._server.options
         now = self._loop.time()
         self._made_at = self._last_read = now
@@ -165,23 +167,23 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._unhandled_at = 0
             return
         self.flush_pending = True
-        self._until = self._server.receive_queue.short_reads.end(self._loop, now)
+        self._until = self._lanes.requests.end()
         if len(data) <= RECEIVE_PIECE_BYTES and now < self._until:
             data = self.engine.receive(data, now, self._has_time)
         if data:
             self._unhandled = bytes(data)
-            self._take_turn()
+            self._submit()
         self.flush()  # which stops reading while bytes are unhandled
         self._note_unfinished()
 
     def _has_time(self) -> bool:
         return self._loop.time() < self._until and not self.engine.must_flush
 
-    def _take_turn(self) -> None:
+    def _submit(self) -> None:
         """Continue with waiting requests and a long read, now or after other connections."""
         if not self._scheduled:
             self._scheduled = True
-            self._server.receive_queue.add(self)
+            self._lanes.input.submit(self, self.receive_piece)
 
     def receive_piece(self) -> bool:
         """Run a request that waited, or handle a piece of a long read. Returns whether there are more."""
@@ -210,7 +212,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if piece:
             self.flush_soon()
             now = self._loop.time()
-            self._until = now + limits.RECEIVE_SECONDS_PER_TURN
+            self._until = self._lanes.input.end()
             try:
                 rest = self.engine.receive(piece, now, self._has_time)
             except Exception:
@@ -292,7 +294,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             assert self._transport is not None, "it has received the request"
             return HttpStream(stream_id, request, send_window, self, self._transport, self.open_http())
         else:
-            call = StreamCall(stream_id, request, send_window, self, self._server.stream_reads)
+            call = StreamCall(stream_id, request, send_window, self, self._lanes.requests)
         if plan.timeout < NO_DEADLINE:
             call.deadline = deadline = self.engine.now + plan.timeout
             if deadline < self._next_deadline:
@@ -302,8 +304,20 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def lost(self, streams: list[Stream]) -> None:
         """Cancel the calls of this connection, because it is lost: up to 16,384, some in each turn."""
-        streams.reverse()
-        self._server.lost_calls.add_repeated(lambda: streams.pop().aborted(frames.CANCEL), len(streams), self)
+
+        def cancel_one() -> bool:
+            self._server.lost_calls -= 1
+            call = streams.pop()
+            try:
+                call.aborted(frames.CANCEL)
+            except Exception:
+                self._server.logger.exception("cannot cancel a call")
+            return bool(streams)
+
+        if streams:
+            streams.reverse()
+            self._server.lost_calls += len(streams)
+            self._lanes.requests.submit(self, cancel_one)
 
     # -- CallConnection ------------------------------------------------------------------------------------
 
@@ -359,7 +373,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if (self.waiting or self.writers) and engine.send_budget > 0:
             self._resume_waiting()
         if self._unhandled and not engine.must_flush:
-            self._take_turn()
+            self._submit()
         if engine.paused or self._unhandled or not self._reading:
             self._pause_or_resume_reading(transport)
         if out and not engine.paused:
@@ -373,20 +387,19 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""
-        if self.writers and not self._waking:
-            self._waking = True
-            self._server.woken_writers.add(self._wake_writers, self)
+        if self.writers:
+            self._lanes.events.submit(self, self._wake_writers)
         if self._can_resume():
-            self._take_turn()
+            self._submit()
 
     def _wake_writers(self) -> None:
         """Resume the writers that have waited longest. A small window would wake thousands in vain."""
-        self._waking = False
         engine = self.engine
         if self._transport is None or engine.send_budget <= 0:
             return
         able = (call for call in self.writers if engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES)
         first = list(islice(able, _WRITERS_AT_ONCE))
+        self._lanes.events.spend(WAKE_SECONDS)
         for call in first:
             call.writable()
         if len(first) == _WRITERS_AT_ONCE:
@@ -454,19 +467,27 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         if now >= self._goaway_at:
             self._goaway_at = NO_DEADLINE
             self.engine.goaway_final()
-        has_time = now < self._server.time_for_late_calls.end(self._loop, now)  # all connections share it
-        if now >= self._next_deadline and has_time:
-            self._expire(now)
-        if now >= self._sweep_at and has_time:
-            self._sweep(now)
+        if now >= min(self._next_deadline, self._sweep_at):
+            self._lanes.requests.submit(self, self._end_late_calls)
         when = min(self._close_at, self._goaway_at, self._next_deadline, self._sweep_at, self._alive_at())
         self._arm(max(when, now + _TIMER_GRAIN_SECONDS))
+        self.flush_soon()
+
+    def _end_late_calls(self) -> None:
+        """End some calls whose time is over. The next tick continues."""
+        if self._transport is None:
+            return
+        now = self._loop.time()
+        if now >= self._next_deadline:
+            self._expire(now)
+        if now >= self._sweep_at:
+            self._sweep(now)
         self.flush_soon()
 
     def _expire(self, now: float) -> None:
         """End calls whose deadline has passed, and find the next deadline."""
         following = NO_DEADLINE
-        left = limits.ENDED_CALLS_PER_TURN
+        left = _LATE_CALLS_AT_ONCE
         for stream in list(self.engine.streams.values()):
             call = cast("UnaryCall | StreamCall", stream)
             deadline = call.deadline
@@ -516,7 +537,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _sweep(self, now: float) -> None:
         """End requests that began before the last sweep and are still incomplete."""
-        left = limits.ENDED_CALLS_PER_TURN
+        left = _LATE_CALLS_AT_ONCE
         engine = self.engine
         if (engine.buffer or engine.block is not None) and engine.progress == self._sweep_progress:
             engine.terminate(frames.PROTOCOL_ERROR, "request never finished")

@@ -17,23 +17,14 @@ from kvorum.net.grpc.methods import GrpcOptions, MethodTable
 from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
-from kvorum.net.receive_queue import ReceiveQueue
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.buffer_limit import BufferLimit
-from kvorum.runtime.turn_queue import TurnQueue, TurnTime
-from kvorum.runtime.turn_steps import TurnSteps
-
-STREAM_READS_PER_TURN: Final = 250
-"""Messages that the handlers of all streams read in one turn of the loop, fewer if they take long (etcd: a
-goroutine for each stream)."""
 
 __all__ = [
     "GrpcOptions", "GrpcProtocol", "GrpcServer", "MethodCounters", "RpcCounters", "StatusError",
     "StreamCall", "UnaryCall", "unreadable_message",
 ]  # fmt: skip
 
-_WAKING_CONNECTIONS_PER_TURN: Final = 32
-"""Connections that resume some writers in one turn of the loop. Each takes up to half a millisecond."""
 
 AllowsOrigin: TypeAlias = Callable[[str, str, CallConnection], bool]
 """Returns whether a call with this ``origin`` and ``:authority`` on a connection may be answered."""
@@ -82,19 +73,8 @@ class GrpcServer:
         )
         self.unsent: Final[BufferLimit] = BufferLimit(unsent_bytes) if alike is None else alike.unsent
         self.open_calls: Final[BufferLimit] = BufferLimit(call_bytes) if alike is None else alike.open_calls
-        self.receive_queue: Final[ReceiveQueue] = ReceiveQueue() if alike is None else alike.receive_queue
-        self.stream_reads: Final[TurnSteps] = (
-            TurnSteps(STREAM_READS_PER_TURN) if alike is None else alike.stream_reads
-        )
-        self.lost_calls: Final[TurnQueue] = (
-            TurnQueue(limits.ENDED_CALLS_PER_TURN) if alike is None else alike.lost_calls
-        )
-        self.woken_writers: Final[TurnQueue] = (
-            TurnQueue(_WAKING_CONNECTIONS_PER_TURN) if alike is None else alike.woken_writers
-        )
-        self.time_for_late_calls: Final[TurnTime] = (
-            TurnTime(limits.READ_SECONDS_PER_TURN) if alike is None else alike.time_for_late_calls
-        )
+        self.lost_calls = 0
+        """The calls of lost connections that are not cancelled yet."""
         self._stopping = False
         self._all_closed: asyncio.Event | None = None
 
@@ -129,7 +109,8 @@ class GrpcServer:
         if self.connections:
             self._all_closed = asyncio.Event()
             await wait_or_abort(self.connections, self._all_closed, grace_seconds)
-        self.lost_calls.finish()
+        while self.lost_calls:  # noqa: ASYNC110 - each turn cancels some
+            await asyncio.sleep(0)
 
     # -- for GrpcProtocol ----------------------------------------------------------------------------------
 

@@ -33,7 +33,8 @@ from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import Stream
 from kvorum.runtime.callbacks import settle
-from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.runtime.scheduler import Lane
+from kvorum.runtime.tasks import checkpoint
 
 
 @final
@@ -46,11 +47,11 @@ class StreamCall(Stream):
 
     __slots__ = (
         "_ended",
+        "_lane",
         "_messages",
         "_on_writable",
         "_reader",
         "_started",
-        "_steps",
         "_writers",
         "connection",
         "deadline",
@@ -62,7 +63,7 @@ class StreamCall(Stream):
     )
 
     def __init__(
-        self, stream_id: int, request: Request, send_window: int, connection: CallConnection, steps: TurnSteps
+        self, stream_id: int, request: Request, send_window: int, connection: CallConnection, lane: Lane
     ) -> None:
         super().__init__(stream_id, request, send_window)
         self.connection = connection
@@ -75,7 +76,7 @@ class StreamCall(Stream):
         self._messages: deque[tuple[bytes, int]] = deque()
         self._ended = False
         self._started = False
-        self._steps = steps
+        self._lane = lane
         self._reader: asyncio.Future[None] | None = None
         self._writers: list[asyncio.Future[None]] = []
         self._on_writable: Callable[[], None] | None = None
@@ -105,7 +106,7 @@ class StreamCall(Stream):
         If the handlers of all streams have used up this turn of the loop, the message waits for a later one.
         """
         if await self._arrived():
-            await self._steps.next(self.connection)
+            await checkpoint(self._lane, self.connection)
         if not self._messages and not await self._arrived():  # the end of the call drops its messages
             return None
         message, size = self._messages.popleft()

@@ -23,14 +23,17 @@ from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import end_sending
+from kvorum.runtime import scheduler
+from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.tasks import paced
 
 if TYPE_CHECKING:
     from kvorum.net.http1.server import HttpServer
 
 HTTP1_PIPELINED_REQUESTS: Final = 64
 """Requests read ahead of the one being answered. Beyond it the server stops reading from the connection."""
-HTTP1_ANSWERS_PER_TURN: Final = 4
-"""Pipelined requests that are answered in one turn of the loop."""
+_ANSWERS_AT_ONCE: Final = 4
+"""Pipelined requests that are answered in one step."""
 
 
 @final
@@ -38,21 +41,46 @@ class HttpConnection(asyncio.Protocol):
     """One connection, with its queued requests and the one that is being answered."""
 
     __slots__ = (
-        "_attached", "_closing", "_current", "_current_bytes", "_deadline", "_dispatching", "_eof",
-        "_feeding", "_loop", "_out", "_out_bytes", "_parser", "_queue", "_queued_bytes", "_reading_paused",
-        "_scheduled", "_server", "_stall_bytes", "_stall_since", "_started_at", "_task", "_transport",
-        "_turn_ends_at", "_unread_since", "_unwritten", "_writable", "_write_paused",
+        "_attached",
+        "_closing",
+        "_current",
+        "_current_bytes",
+        "_deadline",
+        "_dispatching",
+        "_eof",
+        "_feeding",
+        "_lanes",
+        "_loop",
+        "_out",
+        "_out_bytes",
+        "_parser",
+        "_queue",
+        "_queued_bytes",
+        "_reading_paused",
+        "_scheduled",
+        "_server",
+        "_stall_bytes",
+        "_stall_since",
+        "_started_at",
+        "_step_ends_at",
+        "_task",
+        "_transport",
+        "_unread_since",
+        "_unwritten",
+        "_writable",
+        "_write_paused",
     )  # fmt: skip
 
     def __init__(self, server: "HttpServer", loop: asyncio.AbstractEventLoop) -> None:
         self._server: Final = server
         self._loop: Final = loop
+        self._lanes: Final = scheduler_of(loop)
         self._transport: asyncio.Transport | None = None
         self._attached: object = None
         # Reading.
         self._parser: Final = RequestParser(server, self)
         self._feeding = False
-        self._turn_ends_at = 0.0
+        self._step_ends_at = 0.0
         self._reading_paused = False
         self._unread_since = 0.0
         self._eof = False
@@ -103,15 +131,19 @@ class HttpConnection(asyncio.Protocol):
         if self._closing:
             return  # bytes are dropped until the client closes
         self._parser.ahead += data
-        self._take_turn()
+        self._submit()
         if self._scheduled:
             self._pause_or_resume_reading()
 
-    def _take_turn(self) -> None:
+    def _submit(self) -> None:
         """Continue with the client's requests, now or after other connections."""
         if not self._scheduled:
             self._scheduled = True
-            self._server.turns.add(self)
+            self._lanes.requests.submit(self, self._receive_first)
+
+    def _receive_first(self) -> None:
+        if self.receive_piece():
+            self._lanes.input.submit(self, self.receive_piece)
 
     def receive_piece(self) -> bool:
         """Parse some bytes, and answer some requests. Returns whether there are more."""
@@ -120,21 +152,11 @@ class HttpConnection(asyncio.Protocol):
         except Exception:
             self.abort()
             raise
-        if self._scheduled and self._queue and self.turn_is_over:
-            self._rest(limits.PAUSE_TURNS + 1)
-            return False
         return self._scheduled
-
-    def _rest(self, turns: int) -> None:
-        """Continue after some turns of the loop, because pipelined requests have used up this one."""
-        if turns:
-            self._loop.call_soon(self._rest, turns - 1)
-        else:
-            self._server.turns.add(self)
 
     def _continue(self) -> bool:
         self._feeding = True
-        self._turn_ends_at = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
+        self._step_ends_at = self._loop.time() + scheduler.STEP_SECONDS
         try:
             self._parser.feed()
         finally:
@@ -257,9 +279,9 @@ class HttpConnection(asyncio.Protocol):
         return is_long or self._queued_bytes > limits.HTTP1_WRITE_BYTES
 
     @property
-    def turn_is_over(self) -> bool:
+    def step_is_over(self) -> bool:
         """Whether other connections should be served before more bytes are parsed."""
-        return self._loop.time() > self._turn_ends_at
+        return self._loop.time() > self._step_ends_at
 
     def send_continue(self) -> bool:
         """Send 100 Continue. Returns False if earlier answers have to be sent first."""
@@ -390,14 +412,14 @@ class HttpConnection(asyncio.Protocol):
             return
         self._flush()
         if (self._queue or self._parser.ahead) and self._is_free():
-            self._take_turn()
+            self._submit()
 
     def _answer_some(self) -> None:
         """Answer some queued requests, until one has to wait, or the client does not read."""
         self._dispatching = True
-        until = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
+        until = self._loop.time() + scheduler.STEP_SECONDS
         try:
-            for _ in range(HTTP1_ANSWERS_PER_TURN):
+            for _ in range(_ANSWERS_AT_ONCE):
                 if self._queue and self._is_free():
                     self._start(self._queue.popleft())
                     if self._queue and self._loop.time() > until:
@@ -461,7 +483,7 @@ class HttpConnection(asyncio.Protocol):
 
     async def _run(self, request: HttpRequest, handling: Coroutine[Any, Any, HttpResponse | None]) -> None:
         try:
-            response = await self._server.handler_steps.run(handling, self)
+            response = await paced(self._lanes.requests, self, handling)
         except ConnectionError:
             self.abort()
             return

@@ -49,7 +49,7 @@ class ParserOwner(Exchange, Protocol):
         """Whether enough pipelined requests are queued."""
 
     @property
-    def turn_is_over(self) -> bool:
+    def step_is_over(self) -> bool:
         """Whether other connections should be served before more bytes are parsed."""
 
     def send_continue(self) -> bool:
@@ -116,7 +116,7 @@ class RequestParser:
         """
         data, self.ahead = self.ahead, b""
         for at in range(0, len(data), limits.HTTP1_PIECE_BYTES):
-            if self._owner.has_enough_queued or (at and self._owner.turn_is_over):
+            if self._owner.has_enough_queued or (at and self._owner.step_is_over):
                 self.ahead = data[at:]
                 return
             self._feed_piece(data[at : at + limits.HTTP1_PIECE_BYTES])

@@ -29,10 +29,8 @@ from kvorum.base import limits
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.router import Handler, Router
 from kvorum.net.http1.types import HttpRequest, HttpResponse
-from kvorum.net.receive_queue import ReceiveQueue
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.buffer_limit import BufferLimit
-from kvorum.runtime.turn_steps import TurnSteps
 from kvorum.telemetry.logging import Logger
 
 HTTP1_BUFFERED_BYTES: Final = 256 * 1024 * 1024
@@ -45,8 +43,6 @@ HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
 Gate: TypeAlias = Callable[[HttpRequest], HttpResponse | None]
 
 _SWEEP_SECONDS: Final = 1.0
-_HANDLER_STEPS_PER_TURN: Final = 128
-"""Handlers with a task that begin or continue in one turn of the loop. So many short ones fill its time."""
 
 
 class ServedConnection(Protocol):
@@ -104,8 +100,6 @@ class HttpServer:
         self.router: Final = Router()
         self.connections: Final[dict[ServedConnection, None]] = {}
         self.unfinished: Final[dict[ServedConnection, None]] = {}
-        self.turns: Final = ReceiveQueue()
-        self.handler_steps: Final = TurnSteps(_HANDLER_STEPS_PER_TURN)
         self.buffered_bytes = 0
         self.closing = False
         self.now = 0.0

@@ -23,6 +23,8 @@ from kvorum.net.http1.parser import BodyReader
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import end_sending
+from kvorum.runtime import scheduler
+from kvorum.runtime.tasks import lanes
 
 WEBSOCKET_PIECE_BYTES: Final = 1024
 """Bytes of a WebSocket that are parsed between two looks at the clock: up to 170 frames in 2 ms."""
@@ -118,7 +120,7 @@ class WebSocket(asyncio.Protocol):
             ConnectionError: the client is gone.
         """
         piece = await self._messages.read()
-        self._take_turn()
+        self._submit()
         return piece
 
     def hold(self, more: int) -> None:
@@ -163,19 +165,19 @@ class WebSocket(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Parse frames."""
         self._unparsed.extend(data)
-        self._take_turn()
+        self._submit()
 
-    def _take_turn(self) -> None:
+    def _submit(self) -> None:
         """Continue with the client's bytes, now or after other connections."""
         if not self._scheduled:
             self._scheduled = True
-            self._server.turns.add(self)
+            lanes().input.submit(self, self.receive_piece)
         if self._scheduled:
             self._pause_or_resume_reading()
 
     def receive_piece(self) -> bool:
         """Parse bytes for a moment. The rest waits for this connection's next turn, or for free space."""
-        until = self._loop.time() + limits.HTTP1_SECONDS_PER_TURN
+        until = self._loop.time() + scheduler.STEP_SECONDS
         while self._unparsed and not self._is_full() and self._loop.time() <= until:
             piece = bytes(self._unparsed[:WEBSOCKET_PIECE_BYTES])
             del self._unparsed[:WEBSOCKET_PIECE_BYTES]
@@ -203,7 +205,7 @@ class WebSocket(asyncio.Protocol):
     def resume_writing(self) -> None:
         """Continue to write and to read."""
         self._writable.set()
-        self._take_turn()
+        self._submit()
 
     # --- what the server calls ------------------------------------------------------------------------------
 

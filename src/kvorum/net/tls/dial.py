@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, cast, final
 
-from kvorum.net.receive_queue import ReceiveQueue
 from kvorum.net.tls.certificate_policy import name_refusal, shown_certificates
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import check_pairs, client_context
@@ -15,6 +14,7 @@ from kvorum.net.tls.handshake_threads import handshake_in_thread
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.transport import TlsTransport
 from kvorum.runtime.system.changing_files import FileSource
+from kvorum.runtime.tasks import lanes
 from kvorum.telemetry.logging import Logger
 
 
@@ -110,7 +110,7 @@ class ClientHandshake(asyncio.Protocol):
         if transport.is_closing():  # the last write has failed
             raise HandshakeError("EOF")
         transport.resume_reading()  # first, because the session may pause it again
-        TlsTransport(transport, self._channel, {}, ReceiveQueue()).begin(protocol)
+        TlsTransport(transport, self._channel, {}, lanes().consensus).begin(protocol)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the ClientHello."""

@@ -27,7 +27,6 @@ from typing import Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import UNIX_CLIENT, format_remote_address, split_host_port
-from kvorum.net.receive_queue import ReceiveQueue
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
 from kvorum.net.tls.channel import Channel
@@ -40,16 +39,14 @@ from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.net.tls.transport import TlsTransport
 from kvorum.runtime.system.changing_files import FileSource
+from kvorum.runtime.tasks import lanes
 from kvorum.telemetry.logging import Logger
 
-TLS_HANDSHAKES_PER_TURN: Final = 4
-"""Steps of handshakes in one turn of the loop: 1 to 4 ms of signing. Steps with certificates count more."""
-
-_BYTES_PER_STEP: Final = 4096
-"""A client that has sent so much more counts as another one: reading its certificates takes long."""
+_BYTES_PER_MILLISECOND: Final = 4096
+"""Reading the certificates of a client takes a millisecond for so many bytes."""
 _THREADS: Final = 4
 """Steps that run in threads at the same time. With one, a slow handshake would delay all others."""
-_TIMEOUTS_PER_TURN: Final = 32
+_TIMEOUTS_AT_ONCE: Final = 32
 """Refusing so many connections takes a few milliseconds, with their lines in the log."""
 
 
@@ -125,13 +122,11 @@ class HandshakeQueue:
         self.endpoint: Final = "peer" if for_peers else "client"
         self.refused = 0
         """The number of refused connections."""
-        self.long_reads: Final = ReceiveQueue()
-        """The listener's established connections with records that they have not decrypted yet."""
         self._bound: Final = bound
         self._seconds: Final = seconds
         self._ready: Final[deque[PendingHandshake]] = deque()
         self._busy_threads = 0
-        self._turn_is_due = False
+        self._is_reloading = False
         self._sweeper: asyncio.TimerHandle | None = None
         self._tasks: Final[set[asyncio.Task[None]]] = set()
 
@@ -157,7 +152,7 @@ class HandshakeQueue:
     def can_proceed(self, handshake: "PendingHandshake") -> None:
         """Schedule the next step of a handshake: its ClientHello is complete, or more bytes have arrived."""
         self._ready.append(handshake)
-        self._turn_soon()
+        self._proceed_soon()
 
     def step_in_thread(
         self, channel: Channel, data: bytes, done: Callable[[Callable[[], bool]], None]
@@ -167,7 +162,7 @@ class HandshakeQueue:
         def ended(step: "asyncio.Future[bool]") -> None:
             self._busy_threads -= 1
             if self._ready:
-                self._turn_soon()
+                self._proceed_soon()
             done(step.result)
 
         self._busy_threads += 1
@@ -178,35 +173,35 @@ class HandshakeQueue:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def _turn_soon(self) -> None:
-        if not self._turn_is_due:
-            self._turn_is_due = True
-            asyncio.get_running_loop().call_soon(self._turn)
+    def _proceed_soon(self) -> None:
+        if not self._is_reloading:
+            lanes().long.later(self, self._proceed)
 
-    def _turn(self) -> None:
-        """Proceed with a few handshakes. If the certificate files are due for a check, do that first."""
+    def _proceed(self) -> bool:
+        """Proceed with one handshake. If the certificate files are due for a check, do that first."""
         if self.tls.context.is_due or self.tls.revoked.is_due:
+            self._is_reloading = True
             self.spawn(asyncio.get_running_loop().create_task(self._reload_files()))
-            return
-        self._turn_is_due = False
-        steps = 0
-        while self._ready and steps < TLS_HANDSHAKES_PER_TURN and self._busy_threads < _THREADS:
+            return False
+        while self._ready and self._busy_threads < _THREADS:
             handshake = self._ready.popleft()
             if handshake in self.pending:
-                steps += 1 + handshake.received_bytes // _BYTES_PER_STEP
+                lanes().long.spend(handshake.received_bytes // _BYTES_PER_MILLISECOND / 1000)
                 handshake.proceed()
-        if self._ready and self._busy_threads < _THREADS:
-            self._turn_soon()
+                return bool(self._ready)
+        return False
 
     async def _reload_files(self) -> None:
         await asyncio.gather(self.tls.context.fresh(), self.tls.revoked.fresh())
-        self._turn()
+        self._is_reloading = False
+        if self._proceed():
+            self._proceed_soon()
 
     def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
         """Refuse the connections whose time is over, and schedule the next sweep."""
         self._sweeper = None
         now = loop.time()
-        for oldest in list(islice(self.pending, _TIMEOUTS_PER_TURN)):
+        for oldest in list(islice(self.pending, _TIMEOUTS_AT_ONCE)):
             if oldest.since + self._seconds <= now:
                 oldest.refuse(f"read tcp {oldest.endpoints()}: i/o timeout")
         if self.pending:
@@ -443,4 +438,4 @@ class PendingHandshake(asyncio.Protocol):
         known: dict[str, object] = {EXTRA_INFO: None}
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
-        TlsTransport(transport, channel, known, self._queue.long_reads).begin(self._queue.make_protocol())
+        TlsTransport(transport, channel, known, lanes().input).begin(self._queue.make_protocol())

@@ -10,9 +10,10 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, Final, cast, final
 
-from kvorum.net.receive_queue import PacedReading, ReceiveQueue
+from kvorum.net.paced_reading import PacedReading
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.go_error_texts import explain
+from kvorum.runtime.scheduler import Lane
 
 
 @final
@@ -28,14 +29,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         transport: asyncio.Transport,
         channel: Channel,
         session_info: Mapping[str, object],
-        queue: ReceiveQueue,
+        lane: Lane,
     ) -> None:
         """``session_info`` is added to the results of `get_extra_info`."""
         super().__init__()
         self._transport: Final = transport
         self._channel: Final = channel
         self._session_info: Final = session_info
-        self._reading: Final = PacedReading(transport, queue, self._deliver_records)
+        self._reading: Final = PacedReading(transport, lane, self._deliver_records)
         self._protocol: asyncio.Protocol | None = None
         self._closing = False
         self._lost = False

@@ -33,8 +33,8 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.proto.wire import delimited
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
+from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.runtime.timers import Timers, pause
-from kvorum.runtime.turn_queue import TurnQueue
 from kvorum.server import requests
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.leases.renewal_budget import RenewalBudget
@@ -198,9 +198,6 @@ class Leases:
         self._singles: Final = RenewalBudget()
         """Renewals with a task of their own. They are counted apart, because those of expired leases can wait
         for many seconds, and must not make the batches of other streams smaller."""
-        self._woken: Final = TurnQueue(limits.WOKEN_CALLS_PER_TURN)
-        self._turns: Final[deque[asyncio.Future[None]]] = deque()
-        """The calls that wait for their turn. ``_woken`` has a callback for each."""
 
     def choose_id(self) -> int:
         """Return an ID for a lease whose client did not choose one."""
@@ -328,7 +325,7 @@ class Leases:
                 break
             if self._timers.time() - started <= self._member.election_seconds:
                 return self._member.is_leader
-        await self._take_turn()  # not after a success, because the wait would make it too old
+        await self._checkpoint()  # not after a success, because the wait would make it too old
         return False
 
     def _renew(self, lease_id: int) -> int | None:
@@ -364,7 +361,7 @@ class Leases:
             remote = self.leader_leases
             if remote is not None and remote.has_leader:
                 (ttl,) = [RENEW_SINGLY] if is_single else await remote.renew_many([lease_id])
-                await self._take_turn()
+                await self._checkpoint()
                 if ttl == RENEW_SINGLY:
                     renew = partial(remote.renew, lease_id)
                     ttl = await self._ask_leader(self._single_renewals, client, deadline, renew)
@@ -412,7 +409,7 @@ class Leases:
         while left and remote is not None and not self.lessor.primary:
             batch = list(left) if remote.has_leader else []
             renewals = zip(batch, await remote.renew_many(batch), strict=True)
-            await self._take_turn()
+            await self._checkpoint()
             ttls |= {lease_id: ttl for lease_id, ttl in renewals if ttl is not None}
             left.difference_update(ttls)
             if left:
@@ -562,20 +559,9 @@ class Leases:
             return False
         return True
 
-    async def _take_turn(self) -> None:
+    async def _checkpoint(self) -> None:
         """Continue in a later turn of the loop if many calls were woken. One answer can wake thousands."""
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._turns.append(turn)
-        self._woken.add(self._wake_next)
-        await turn
-
-    def _wake_next(self) -> None:
-        """Wake the first call that still waits. Cancelled ones must not delay it until its lease expires."""
-        while self._turns:
-            turn = self._turns.popleft()
-            if not turn.done():
-                turn.set_result(None)
-                return
+        await checkpoint(lanes().requests, self)
 
     async def _wait_to_retry(self, deadline: float) -> None:
         """Wait before the next attempt.
@@ -589,7 +575,7 @@ class Leases:
             raise errors.ERR_TIMEOUT if leader else errors.ERR_NO_LEADER
         seconds = limits.LEASE_PRIMARY_RETRY_SECONDS if leader else LEASE_LEADER_RETRY_SECONDS
         await pause(self._timers, min(seconds, left))
-        await self._take_turn()
+        await self._checkpoint()
 
 
 def _checkpoints(due: Sequence[tuple[int, int]]) -> bytes:

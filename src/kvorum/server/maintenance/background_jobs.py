@@ -12,10 +12,11 @@ from kvorum.base import limits
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV, ERR_STOPPED
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import call_back
+from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.tasks import checkpoint
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.maintenance.defragmentation import Defragmenter, database_sizes
-from kvorum.server.maintenance.job_share import JobShare
 from kvorum.server.options import NodeOptions
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
@@ -130,10 +131,8 @@ class Hashes:
             began = self._timers.time()
             job = begin()
             try:
-                share = JobShare(self._timers.time)
-                while not any(self._step(job) for _ in share.steps()):
-                    share.end_slice()
-                    await pause(self._timers, 0)
+                while not self._step(job):
+                    await checkpoint(scheduler_of(self._timers).long, self)
                 seconds.observe(self._timers.time() - began)
                 return job.result
             finally:
@@ -307,7 +306,8 @@ class BackgroundJobs:
         store, clock = self._store, self._timers.time
         to_keep_up = (store.puts - self._puts) * COMPACTION_SECONDS_PER_PUT
         self._puts = store.puts
-        end = clock() + min(max(COMPACTION_SLICE_SECONDS, to_keep_up), limits.LONGEST_JOB_SLICE_SECONDS)
+        lane = scheduler_of(self._timers).maintenance
+        end = min(clock() + max(COMPACTION_SLICE_SECONDS, to_keep_up), lane.end())
         while not self._waits_for_watchers():
             finished = store.finished_compact_revision
             done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)

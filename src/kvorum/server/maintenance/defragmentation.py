@@ -17,8 +17,8 @@ from kvorum.base import limits
 from kvorum.base.golang import human_bytes
 from kvorum.errors import ERR_STOPPED, UNKNOWN, EtcdError
 from kvorum.runtime import failpoint
+from kvorum.runtime.scheduler import Lane, scheduler_of
 from kvorum.runtime.timers import Timers, pause
-from kvorum.server.maintenance.job_share import JobShare
 from kvorum.storage.mvcc.backend import Backend, BackendError
 from kvorum.storage.mvcc.defragment import AT_ONCE, Change, DatabaseCopy, Defragmentation, ReplacedError
 from kvorum.storage.mvcc.lmdb_files import FileIdentity
@@ -31,7 +31,7 @@ from kvorum.telemetry.metrics import Histogram, histogram
 
 _MAX_ROUNDS: Final = 20
 """How often to write the changes to the copy before the last ones are written at once."""
-_TURN_SECONDS: Final = 0.001
+_PAUSE_SECONDS: Final = 0.001
 """How long the loop runs at least between two shares of the thread."""
 
 
@@ -46,9 +46,7 @@ def database_sizes(backend: Backend) -> dict[str, object]:
     }
 
 
-async def _write(
-    copy: DatabaseCopy, changes: list[Change], thread: ThreadPoolExecutor, share: JobShare
-) -> None:
+async def _write(copy: DatabaseCopy, changes: list[Change], thread: ThreadPoolExecutor, lane: Lane) -> None:
     """Write changes to the copy in its thread.
 
     Beside a busy loop, the thread waits for the interpreter's lock at each record, and clients write faster
@@ -62,11 +60,10 @@ async def _write(
         finally:
             ended.set()
 
-    writing = asyncio.get_running_loop().run_in_executor(thread, write)
-    while len(changes) >= AT_ONCE and not writing.done() and not ended.wait(share.seconds()):
-        share.end_slice()
-        await asyncio.wait([writing], timeout=_TURN_SECONDS)
-    share.end_slice()
+    loop = asyncio.get_running_loop()
+    writing = loop.run_in_executor(thread, write)
+    while len(changes) >= AT_ONCE and not writing.done() and not ended.wait(lane.end() - loop.time()):
+        await asyncio.wait([writing], timeout=_PAUSE_SECONDS)
     await writing
 
 
@@ -210,12 +207,14 @@ class Defragmenter:
         self, work: Defragmentation, copy: DatabaseCopy, thread: ThreadPoolExecutor
     ) -> None:
         """Write changes to the copy, until one trip to the thread has had all of them."""
-        share = JobShare(self._timers.time)
+        lane = scheduler_of(self._timers).maintenance
         while True:
             await self._until_unpaused()
-            changes = [change for _ in share.steps() for change in work.take()]
+            changes = work.take()
+            while work.waiting and lane.admits(self):
+                changes += work.take()
             is_last = not work.waiting
-            await _write(copy, changes, thread, share)
+            await _write(copy, changes, thread, lane)
             if is_last:
                 return
 

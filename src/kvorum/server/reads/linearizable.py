@@ -26,8 +26,6 @@ _CALL_BYTES: Final = 2048
 READS_PER_ROUND: Final = 1024
 """Reads that one round of the Ready loop answers, 10 µs each. Without a leader, 100,000 of them may wait."""
 
-_SECONDS_PER_ROUND: Final = 0.015
-"""Time after which further reads wait for the next round. A read of a large value takes 2 ms."""
 
 _READS_AT_ONCE: Final = 8
 """Reads between two checks of the time."""
@@ -78,9 +76,9 @@ class LinearizableReads:
 
     __slots__ = (
         "_asked",
-        "_clock",
         "_confirmed",
         "_failed",
+        "_has_time",
         "_ids",
         "_log",
         "_schedule_round",
@@ -99,11 +97,11 @@ class LinearizableReads:
         ids: RequestIdGenerator,
         schedule_round: Callable[[], None],
         log: Logger,
-        clock: Callable[[], float],
+        has_time: Callable[[], bool],
         timeout_seconds: float,
     ) -> None:
         self._log: Final = log
-        self._clock: Final = clock
+        self._has_time: Final = has_time
         self._ids: Final = ids
         self._schedule_round: Final = schedule_round
         self._timeout_seconds: Final = timeout_seconds
@@ -180,9 +178,8 @@ class LinearizableReads:
 
     def _run_confirmed(self, applied_index: int) -> None:
         confirmed, left = self._confirmed, READS_PER_ROUND
-        end = self._clock() + _SECONDS_PER_ROUND
         while confirmed and confirmed[0].index <= applied_index:
-            if left <= 0 or self._clock() > end:
+            if left <= 0 or (left < READS_PER_ROUND and not self._has_time()):
                 self._schedule_round()
                 return
             batch = confirmed[0]

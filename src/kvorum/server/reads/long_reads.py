@@ -11,25 +11,20 @@ half of the steps.
 
 import asyncio
 import sys
-from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Generic, Protocol, TypeVar, final
 
 from kvorum.base import limits
+from kvorum.base.round_robin import RoundRobin
 from kvorum.base.steps import Steps
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, EtcdError
+from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
-from kvorum.server.step_pauses import StepPauses
 from kvorum.storage.mvcc.scan import StoreReplacedError
 
 SHORT_READ_STEPS: Final = 16
 """Steps after which such a read counts as long: about 8,000 keys."""
-READ_STEPS_PER_TURN: Final = 4
-"""Steps of these long reads in one turn of the loop: 2 to 4 ms in all, for which other requests wait."""
-READS_STARTED_PER_TURN: Final = 64
-"""Ranges started in one turn of the loop; the others wait for the next turn. Most ranges end with their first
-step, which takes a millisecond at most."""
 
 T = TypeVar("T")
 
@@ -56,21 +51,6 @@ class LongRead(Protocol):
 
     def refuse(self, error: EtcdError) -> None:
         """Answer the read with an error."""
-
-
-_Queues = dict[object, OrderedDict[LongRead, None]]
-"""Waiting reads by client, in the order of the clients' turns. No queue is empty."""
-
-
-def _remove(queues: _Queues, read: LongRead) -> bool:
-    """Remove a read. Returns whether it was there."""
-    queue = queues.get(read.client)
-    if queue is None or read not in queue:
-        return False
-    del queue[read]
-    if not queue:
-        del queues[read.client]
-    return True
 
 
 @final
@@ -134,7 +114,7 @@ class _Slots:
         self._leave: Final = leave
         self._running: Final[dict[object, tuple[LongRead, int]]] = {}
         """By client: the read in the client's slot, and the number of its steps."""
-        self.waiting: Final[_Queues] = {}
+        self.waiting: Final[RoundRobin[LongRead]] = RoundRobin()
 
     def __bool__(self) -> bool:
         return bool(self._running)
@@ -146,7 +126,7 @@ class _Slots:
             self._running[client] = read, 0
         else:
             read.restart()
-            self.waiting.setdefault(client, OrderedDict())[read] = None
+            self.waiting.add(client, read)
 
     def run(self, step: Callable[[LongRead], bool]) -> None:
         """Run one step of the read whose turn it is. There must be one."""
@@ -162,47 +142,34 @@ class _Slots:
 
     def _fill(self) -> None:
         """Give a free slot to the client that has waited longest and has no slot."""
-        client = next((client for client in self.waiting if client not in self._running), None)
-        if client is None:
-            return
-        queue = self.waiting.pop(client)
-        self._running[client] = queue.popitem(last=False)[0], 0
-        if queue:
-            self.waiting[client] = queue
+        for client in self.waiting.queues:
+            if client not in self._running:
+                self._running[client] = self.waiting.pop_of(client), 0
+                return
 
     def clear(self) -> list[LongRead]:
         """Remove and return all reads."""
         reads = [read for read, _ in self._running.values()]
-        reads += (read for queue in self.waiting.values() for read in queue)
         self._running.clear()
-        self.waiting.clear()
-        return reads
+        return reads + self.waiting.clear()
 
 
 @final
 class LongReads:
-    """Runs the steps of all long reads.
-
-    Invariant: until ``stop``, a turn is scheduled (``_scheduled``) while any read is queued.
-    """
+    """Runs all long reads: the first step in the lane of requests, the others in that of long work."""
 
     def __init__(self, timers: Timers) -> None:
-        self._timers: Final = timers
-        self._first_steps = 0
+        self._lanes: Final = scheduler_of(timers)
         self._long_requests = 0
         """The size of the long requests of all reads."""
         self._of_client: Final[dict[object, int]] = {}
         """The same for each client that has such reads."""
-        self._spent = 0.0
-        """Time used by steps in this loop turn."""
-        self._new: Final[_Queues] = {}
+        self._new: Final[RoundRobin[LongRead]] = RoundRobin()
         """The reads that wait for their first step."""
         self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never)
         self._short: Final = _Slots(4 * limits.MAX_LONG_READS, SHORT_READ_STEPS, self._long.add)
         self._next: tuple[_Slots, _Slots] = self._short, self._long
         """The slots that get the next step, and those that get it if these are empty."""
-        self._pauses: Final = StepPauses(timers)
-        self._scheduled = False
         self._stopped = False
 
     def start(self, read: LongRead) -> None:
@@ -218,15 +185,15 @@ class LongReads:
         except EtcdError as error:
             read.refuse(error)
             return
-        self._schedule()
-        if self._may_begin():
+        if self._lanes.requests.admits(read.client) and read.client not in self._new.queues:
             self._begin(read)
         else:
-            self._new.setdefault(read.client, OrderedDict())[read] = None
+            self._new.add(read.client, read)
+            self._lanes.requests.later(self, self._begin_next)
 
     def cancel(self, read: LongRead) -> None:
         """Drop a read that waits for its turn. One that has a slot ends at its next step."""
-        if any(_remove(queues, read) for queues in (self._new, self._short.waiting, self._long.waiting)):
+        if any(one.remove(read.client, read) for one in (self._new, self._short.waiting, self._long.waiting)):
             self._forget_read(read)
 
     def _count_read(self, read: LongRead) -> None:
@@ -288,64 +255,32 @@ class LongReads:
     def stop(self) -> None:
         """Fail all reads with "server stopped", because the store is about to be closed."""
         self._stopped = True
-        new = [read for queue in self._new.values() for read in queue]
-        for read in (*new, *self._short.clear(), *self._long.clear()):
+        for read in (*self._new.clear(), *self._short.clear(), *self._long.clear()):
             read.refuse(ERR_STOPPED())
-        self._new.clear()
 
-    def _schedule(self) -> None:
-        if not self._scheduled:
-            self._scheduled = True
-            self._timers.call_later(0, self._turn)
+    def _begin_next(self) -> bool:
+        if self._new.queues:
+            self._begin(self._new.pop()[1])
+        return bool(self._new.queues)
 
-    def _turn(self) -> None:
-        """Run the steps of one loop turn."""
-        self._scheduled = False
-        self._first_steps = 0
-        self._spent = 0.0
-        while self._new and self._may_begin():
-            self._begin(self._take_new())
-        if (self._short or self._long) and self._pauses.is_over():
-            self._run_slots()
-            self._pauses.begin()
-        if self._new or self._short or self._long:
-            self._schedule()
+    def _begin(self, read: LongRead) -> None:
+        if not self._step(read):
+            self._short.add(read)
+            self._lanes.long.later(self, self._run_slot)
 
-    def _take_new(self) -> LongRead:
-        """Remove and return the next read that has not begun."""
-        client = next(iter(self._new))
-        queue = self._new.pop(client)
-        read = queue.popitem(last=False)[0]
-        if queue:
-            self._new[client] = queue  # behind the other clients
-        return read
-
-    def _run_slots(self) -> None:
-        """Run the next steps of the long reads."""
-        for _ in range(READ_STEPS_PER_TURN):
-            first, second = self._next
-            if not (first or second):
-                break
+    def _run_slot(self) -> bool:
+        """Run the next step of a read with a slot. Returns whether more are left."""
+        first, second = self._next
+        if first or second:
             self._next = second, first
             (first or second).run(self._step)
-            if self._spent >= limits.READ_SECONDS_PER_TURN:
-                break
-
-    def _may_begin(self) -> bool:
-        return self._first_steps < READS_STARTED_PER_TURN and self._spent < limits.READ_SECONDS_PER_TURN
+        return bool(first or second)
 
     def _step(self, read: LongRead) -> bool:
-        began = self._timers.time()
         done = read.step()
         if done:
             self._forget_read(read)
-        self._spent += self._timers.time() - began
         return done
-
-    def _begin(self, read: LongRead) -> None:
-        self._first_steps += 1
-        if not self._step(read):
-            self._short.add(read)
 
 
 def _never(_read: LongRead) -> None:

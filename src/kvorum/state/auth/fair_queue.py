@@ -7,9 +7,10 @@ full, a new item of a user with fewer items replaces an item of the user with th
 user cannot keep other users out of the queue.
 """
 
-from collections import deque
 from collections.abc import Hashable
 from typing import Final, Generic, TypeVar, final
+
+from kvorum.base.round_robin import RoundRobin
 
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
@@ -17,7 +18,7 @@ T = TypeVar("T")
 
 @final
 class FairQueue(Generic[T]):
-    """Waiting items by user and connection.
+    """Distinct items by user and connection.
 
     Invariants (``check_invariants``): every user and every connection in the queue has an item; ``_held``
     counts the items of each connection, ``_counts`` those of each user; their sum is ``len``, which is within
@@ -29,7 +30,7 @@ class FairQueue(Generic[T]):
     def __init__(self, max_items: int, max_per_connection: int) -> None:
         self._max_items: Final = max_items
         self._max_per_connection: Final = max_per_connection
-        self._users: Final[dict[str, dict[Hashable, deque[T]]]] = {}
+        self._users: Final[dict[str, RoundRobin[T]]] = {}
         self._held: Final[dict[Hashable, int]] = {}
         self._counts: Final[dict[str, int]] = {}
         self._size = 0
@@ -50,7 +51,7 @@ class FairQueue(Generic[T]):
             out = self._evict(user, connection)
             if out is None:
                 return item
-        self._users.setdefault(user, {}).setdefault(connection, deque()).append(item)
+        self._users.setdefault(user, RoundRobin()).add(connection, item)
         self._count(user, connection, 1)
         return out
 
@@ -64,7 +65,7 @@ class FairQueue(Generic[T]):
         ``user``. If ``user`` itself has the most items, the same rule compares its connections instead.
         """
         most = max(self._counts, key=self._counts.__getitem__)
-        connections = self._users[most]
+        connections = self._users[most].queues
         longest = max(connections, key=lambda each: len(connections[each]))
         if most == user:
             waiting = len(connections[connection]) if connection in connections else 0
@@ -72,19 +73,16 @@ class FairQueue(Generic[T]):
                 return None
         elif self._counts[most] < self._counts.get(user, 0) + 2:
             return None
-        out = connections[longest][-1]
+        out = next(reversed(connections[longest]))
         self.discard(most, longest, out)
         return out
 
     def discard(self, user: str, connection: Hashable, item: T) -> None:
         """Remove an item if it still waits."""
-        connections = self._users.get(user, {})
-        if item not in connections.get(connection, ()):
+        connections = self._users.get(user)
+        if connections is None or not connections.remove(connection, item):
             return
-        connections[connection].remove(item)
-        if not connections[connection]:
-            del connections[connection]
-        if not connections:
+        if not connections.queues:
             del self._users[user]
         self._count(user, connection, -1)
 
@@ -99,12 +97,8 @@ class FairQueue(Generic[T]):
             return None
         user = next(iter(self._users))
         connections = self._users.pop(user)
-        connection = next(iter(connections))
-        items = connections.pop(connection)
-        item = items.popleft()
-        if items:
-            connections[connection] = items  # after the user's other connections
-        if connections:
+        connection, item = connections.pop()
+        if connections.queues:
             self._users[user] = connections  # after the other users
         self._count(user, connection, -1)
         return item
@@ -113,12 +107,12 @@ class FairQueue(Generic[T]):
         """Assert the invariants of the class docstring."""
         held: dict[Hashable, int] = {}
         for connections in self._users.values():
-            assert connections, "a user without a connection"
-            for connection, items in connections.items():
+            assert connections.queues, "a user without a connection"
+            for connection, items in connections.queues.items():
                 assert items, "a connection without an item"
                 held[connection] = held.get(connection, 0) + len(items)
         assert held == self._held, "connections are miscounted"
-        by_user = {user: sum(map(len, each.values())) for user, each in self._users.items()}
+        by_user = {user: sum(map(len, each.queues.values())) for user, each in self._users.items()}
         assert by_user == self._counts, "users are miscounted"
         assert sum(held.values()) == self._size <= self._max_items, "items are miscounted"
 

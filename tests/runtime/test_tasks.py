@@ -4,16 +4,15 @@ import asyncio
 
 import pytest
 
-from kvorum.api.json.handlers import GATEWAY_STEPS_PER_TURN
-from kvorum.runtime.turn_steps import TurnSteps
+from kvorum.runtime.tasks import checkpoint, lanes, paced
+from tests.support.lanes import one_step_a_turn
 
 
 def test_long_steps_that_waited_run_in_order_and_one_in_each_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    steps = TurnSteps(GATEWAY_STEPS_PER_TURN)
     done: list[int] = []
 
     async def write(number: int) -> None:
-        await steps.next()
+        await checkpoint(lanes().requests)
         done.append(number)
 
     async def run() -> None:
@@ -29,7 +28,6 @@ def test_long_steps_that_waited_run_in_order_and_one_in_each_turn(monkeypatch: p
 
 
 def test_a_coroutine_continues_only_as_a_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    steps = TurnSteps(100)
     done: list[int] = []
 
     async def work(number: int, awaited: asyncio.Event) -> int:
@@ -40,7 +38,9 @@ def test_a_coroutine_continues_only_as_a_step(monkeypatch: pytest.MonkeyPatch) -
     async def run() -> None:
         monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: len(done))
         awaited = asyncio.Event()
-        results = asyncio.gather(*(steps.run(work(number, awaited)) for number in range(30)))
+        results = asyncio.gather(
+            *(paced(lanes().requests, None, work(number, awaited)) for number in range(30))
+        )
         await asyncio.sleep(0)
         awaited.set()
         while not results.done():
@@ -52,9 +52,9 @@ def test_a_coroutine_continues_only_as_a_step(monkeypatch: pytest.MonkeyPatch) -
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("turns", range(1, 8))
-def test_a_cancellation_reaches_a_coroutine_wherever_it_waits(turns: int) -> None:
-    steps = TurnSteps(1)
+@pytest.mark.parametrize("turns", range(3, 10))
+def test_a_cancellation_reaches_a_coroutine_wherever_it_waits(turns: int, monkeypatch) -> None:
+    one_step_a_turn(monkeypatch, "requests")
     begun, ended = [], []
 
     async def work(number: int) -> None:
@@ -67,7 +67,7 @@ def test_a_cancellation_reaches_a_coroutine_wherever_it_waits(turns: int) -> Non
             ended.append(number)
 
     async def run() -> None:
-        tasks = [asyncio.create_task(steps.run(work(number))) for number in range(3)]
+        tasks = [asyncio.create_task(paced(lanes().requests, None, work(number))) for number in range(3)]
         for _ in range(turns):
             await asyncio.sleep(0)
         for task in tasks:

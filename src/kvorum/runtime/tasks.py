@@ -1,0 +1,80 @@
+"""Lets coroutines run in the lanes of the scheduler."""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Generator
+from contextvars import Context, copy_context
+from functools import partial
+from types import coroutine
+from typing import Any, TypeVar, cast, final
+
+from kvorum.runtime.scheduler import Lane, Scheduler, scheduler_of
+
+T = TypeVar("T")
+
+
+def lanes() -> Scheduler:
+    """Return the scheduler of the running loop."""
+    return scheduler_of(asyncio.get_running_loop())
+
+
+@final
+class _Checkpoint(asyncio.Future[None]):
+    """A future that resumes its task at once, not in the next turn. So the lane sees the task's time."""
+
+    def add_done_callback(self, callback: Callable[[Any], object], *, context: Context | None = None) -> None:
+        super().add_done_callback(callback, context=context)
+        self._task = callback, copy_context() if context is None else context
+
+    def resume(self) -> None:
+        """Run the task until it waits again, unless it is cancelled."""
+        if not self.done():
+            callback, context = self._task
+            self.remove_done_callback(callback)
+            self.set_result(None)
+            context.run(callback, self)
+
+
+async def checkpoint(lane: Lane, owner: object = None) -> None:
+    """Return when the lane has time for the caller's next step, which may be at once."""
+    if not lane.admits(owner):
+        waiting = _Checkpoint()
+        lane.later(owner, waiting.resume)
+        try:
+            await waiting
+        finally:
+            lane.waiting.remove(owner, waiting.resume)
+            del waiting  # a cycle: an error's traceback refers to this frame
+
+
+async def paced(lane: Lane, owner: object, work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine with a checkpoint at its start, and after each of its waits.
+
+    A thousand tasks may wait for the same event, such as the leader's confirmation of their reads. Without
+    this, all would continue in the same turn. A cancellation or an error is passed on at once.
+    """
+    waiting = checkpoint(lane, owner)
+    while True:
+        try:
+            await waiting
+        except BaseException as error:
+            resume = partial(work.throw, error)
+        else:
+            resume = partial(work.send, None)
+        try:
+            waiting = _checkpoint_after(resume(), lane, owner)
+        except StopIteration as end:
+            return cast("T", end.value)
+        finally:
+            del resume  # an error in it would refer to this frame, and keep the request in a cycle
+
+
+async def _checkpoint_after(awaited: object, lane: Lane, owner: object) -> None:
+    await _suspend(awaited)
+    if not isinstance(awaited, _Checkpoint):
+        await checkpoint(lane, owner)
+
+
+@coroutine
+def _suspend(awaited: object) -> Generator[object, None, None]:
+    """Pass to the task what a coroutine has yielded: a future, or None for one turn of the loop."""
+    yield awaited
