@@ -75,6 +75,7 @@ ONLY_IN: Final = (
         r"\bWriteTxn\b", ("state/apply/", "tools/utl/", "storage/mvcc/", "sim/"), "only apply writes to mvcc"
     ),
     OnlyIn(r"(?<![\w.])print\(", ("tools/ctl/", "tools/utl/", "sim/"), "a server logs; it does not print"),
+    OnlyIn(r"_PER_TURN\b", ("client/",), "the scheduler decides how much work a turn does"),
     OnlyIn(r"\bNotImplementedError\b", (), "a method that does not exist is not declared"),
     OnlyIn(
         r"\bset\[(?:asyncio|[A-Z])",
