@@ -11,6 +11,7 @@ from typing import Final, Protocol
 import pytest
 from hypothesis import HealthCheck, settings
 
+from kvorum.runtime import garbage
 from tests.support import process
 from tests.support.client import Client
 from tests.support.examples import examples
@@ -67,6 +68,7 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
+        garbage.own_process()  # members in this process freeze their keys, as real ones do
         gc.freeze()
         gc.enable()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -192,3 +193,27 @@ def test_refused_requests_leave_no_garbage(tmp_path: Path) -> None:
                 assert gc.collect() < 20, method
             finally:
                 gc.enable()
+
+
+PROGRAM_WITH_A_MEMBER = """
+import asyncio, gc
+from kvorum.embed import LoopMember
+
+def is_frozen(thing):
+    return not any(found is thing for found in gc.get_objects())
+
+async def main():
+    early = []
+    gc.freeze()
+    late, settings = [], (gc.get_threshold(), [*gc.callbacks], True)
+    async with LoopMember():
+        print(is_frozen(late), settings == (gc.get_threshold(), gc.callbacks, gc.isenabled()))
+    print(is_frozen(early))
+
+asyncio.run(main())
+"""
+
+
+def test_a_member_in_another_program_neither_freezes_nor_unfreezes_its_objects():
+    printed = subprocess.check_output([sys.executable, "-c", PROGRAM_WITH_A_MEMBER], text=True)
+    assert printed.split() == ["False", "True", "True"]

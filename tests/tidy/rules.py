@@ -76,6 +76,7 @@ ONLY_IN: Final = (
     ),
     OnlyIn(r"(?<![\w.])print\(", ("tools/ctl/", "tools/utl/", "sim/"), "a server logs; it does not print"),
     OnlyIn(r"_PER_TURN\b", ("client/",), "the scheduler decides how much work a turn does"),
+    OnlyIn(r"\b(?:import|from) gc\b", ("runtime/garbage.py",), "the garbage collector has one owner"),
     OnlyIn(r"\bNotImplementedError\b", (), "a method that does not exist is not declared"),
     OnlyIn(
         r"\bset\[(?:asyncio|[A-Z])",

@@ -18,9 +18,9 @@ from collections.abc import Collection, Iterator
 from itertools import accumulate, islice
 from typing import Final, final
 
-from kvorum.base.freezer import untracked
 from kvorum.base.large_dict import LargeDict
 from kvorum.base.steps import interruptible
+from kvorum.base.untracked import untracked
 
 LOAD: Final = 512
 """A block is split at twice this many keys. A sparse block and its neighbour are merged below this many."""

@@ -1,7 +1,6 @@
 """``LoopMember``: an etcd member in the event loop of the program."""
 
 import asyncio
-import gc
 import os
 import shutil
 import weakref
@@ -161,7 +160,6 @@ class LoopMember(Served):
             self._needs_stop = False
             self._stopping = self._stopping or asyncio.create_task(self._member.stop())
             await self._stopping
-            gc.unfreeze()  # the member has excluded its keys from collections, and all else with them
         if self._remove_data is not None:
             self._remove_data()
 

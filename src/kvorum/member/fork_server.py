@@ -8,7 +8,6 @@ of the member's input, output, errors, and of a pipe; then the text. The pipe ge
 once, and its exit status later. When the program ends, this process stops all members, then itself.
 """
 
-import gc
 import importlib
 import json
 import os
@@ -23,6 +22,7 @@ from typing import Final, final
 
 from kvorum.member import clock_steps
 from kvorum.member.lifetime import remove_at_end
+from kvorum.runtime import garbage
 
 LENGTH_BYTES: Final = 4
 NUMBER_BYTES: Final = 8
@@ -143,10 +143,10 @@ def serve(descriptor: int, directory: str) -> bool:
     remove_at_end(directory)
     clock_steps.install()
     server = ForkServer(socket.socket(fileno=descriptor))
-    gc.disable()  # imports leave no garbage, and collections take a tenth of their time
-    for name in _LOADED:
-        with suppress(ImportError):  # uvloop does not exist for every platform
-            importlib.import_module(name)
-    gc.freeze()
-    gc.enable()
+    garbage.own_process()
+    with garbage.paused():  # imports leave no garbage, and collections take a tenth of their time
+        for name in _LOADED:
+            with suppress(ImportError):  # uvloop does not exist for every platform
+                importlib.import_module(name)
+        garbage.freeze(None)
     return server.serve()

@@ -1,10 +1,12 @@
-"""Keeps garbage collections short, because they block the event loop.
+"""Owns the garbage collector, and keeps its collections short, because they block the event loop.
 
 A full collection scans all objects, which takes 0.2 s with 20,000 open watches. So after a collection that
 took long, the objects that are left are excluded from later ones. They are still freed when nothing refers to
 them. Only objects that refer to each other in a cycle stay in memory. When the number of memory blocks in use
 has doubled, one collection scans all objects again. (Counting the excluded objects would take as long as a
-collection.) A very large transaction may use more memory than that for a while (``base/freezer.py``).
+collection.) A very large transaction may use more memory than that for a while (``Freezer``).
+
+Freezing excludes all objects of the process. So a member in another program's event loop freezes nothing.
 
 What lives long must leave no cycles (``tests/net/grpc/test_closed_connections.py``).
 """
@@ -12,9 +14,12 @@ What lives long must leave no cycles (``tests/net/grpc/test_closed_connections.p
 import gc
 import sys
 import time
-from typing import Any, Final
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final, final
+from weakref import WeakSet
 
-from kvorum.base.freezer import freezers
+from kvorum.base.limits import MIN_KEYS_TO_FREEZE
 
 COLLECTION_THRESHOLDS: Final = (700, 10, 3)
 """Python's defaults, except that a full collection comes after 3 smaller ones, not 10. Then it has 30,000 new
@@ -29,15 +34,77 @@ _GROWTH: Final = 2
 _GROWTH_DURING_LARGE_WORK: Final = 16
 """The same during a very large transaction. A deletion's events take four times the blocks of its keys."""
 
+_owns_process = False
 _began = 0.0
 _scans_all = True
 """Whether the next full collection scans all objects."""
 _left = 0
 """The number of memory blocks in use after the last such collection."""
+_freezers: Final[WeakSet["Freezer"]] = WeakSet()
+"""The freezers of all large work that has not ended."""
+
+
+@final
+class Freezer:
+    """Freezes all objects at intervals during one piece of large work. Drop it when the work ends.
+
+    Such work has few lists with very many items, and a collection would visit each item.
+    """
+
+    def __init__(self) -> None:
+        self._keys_left = 0
+        _freezers.add(self)
+
+    def step(self, keys: int, total: int) -> None:
+        """Count a step that has handled some keys. ``total`` is the number of keys that the work holds."""
+        if total < MIN_KEYS_TO_FREEZE:
+            return
+        self._keys_left -= keys
+        if self._keys_left < 0:
+            self._keys_left = MIN_KEYS_TO_FREEZE // 2
+            freeze()
+
+
+def own_process() -> None:
+    """Allow freezing: this process runs no other program."""
+    global _owns_process
+    _owns_process = True
+
+
+def freeze(generation: int | None = 1) -> None:
+    """Collect up to a generation, if one is given, and exclude all other objects from later collections."""
+    if _owns_process:
+        if generation is not None:
+            gc.collect(generation)
+        gc.freeze()
+
+
+def collect_young() -> None:
+    """Scan the objects that were created since the last collection."""
+    gc.collect(0)
+
+
+def collect_all() -> None:
+    """Scan all objects, including the frozen ones."""
+    gc.unfreeze()
+    gc.collect()
+
+
+@contextmanager
+def paused() -> Iterator[None]:
+    """Start no collection during a block."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def keep_collections_short() -> None:
     """Limit the duration of all later collections of this process."""
+    own_process()
     gc.set_threshold(*COLLECTION_THRESHOLDS)
     if _watch not in gc.callbacks:
         gc.callbacks.append(_watch)
@@ -54,7 +121,7 @@ def _watch(phase: str, info: dict[str, Any]) -> None:
     if time.thread_time() - _began > LONG_COLLECTION_SECONDS:
         gc.freeze()
     blocks = sys.getallocatedblocks()
-    growth = _GROWTH_DURING_LARGE_WORK if freezers else _GROWTH
+    growth = _GROWTH_DURING_LARGE_WORK if _freezers else _GROWTH
     if _scans_all:
         _scans_all, _left = False, blocks
     elif blocks > growth * max(_left, MIN_BLOCKS_TO_SCAN_AGAIN // 2):

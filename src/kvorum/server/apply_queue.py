@@ -14,10 +14,10 @@ from math import inf
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base import limits
-from kvorum.base.freezer import Freezer
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime import failpoint
+from kvorum.runtime.garbage import Freezer
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server import requests
 from kvorum.server.leases.backlog import LeaseBacklog

@@ -9,7 +9,6 @@ every lease without keep-alives must have expired. Then some runs restart a memb
 """
 
 import asyncio
-import gc
 import logging
 import os
 import random
@@ -22,6 +21,7 @@ from dataclasses import dataclass
 from typing import Any, Final, final
 
 from kvorum.proto.rpc_pb2 import PutRequest, RangeRequest
+from kvorum.runtime import garbage
 from kvorum.sim import catching_up, linearizability, replaying, unusual
 from kvorum.sim import profile as profiles
 from kvorum.sim.access import AccessClient
@@ -138,8 +138,7 @@ class Run:
                 member.erase()
             shutil.rmtree(self.directory, ignore_errors=True)
             self._loop.close()
-            gc.unfreeze()
-            gc.collect()  # frees what members froze; without it, a thousand runs take gigabytes
+            garbage.collect_all()  # without it, a thousand runs take gigabytes
         if failure is not None and not isinstance(failure, ViolationError):
             failure = ViolationError("program", repr(failure)).with_traceback(failure.__traceback__)
         return self._make_verdict(failure)

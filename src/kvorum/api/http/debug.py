@@ -9,7 +9,6 @@ Source: etcd ``etcdhttp/debug.go``, ``pkg/debugutil/pprof.go``.
 """
 
 import asyncio
-import gc
 import json
 import resource
 import sys
@@ -23,6 +22,7 @@ from typing import Final, final
 
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import TEXT_PLAIN, HttpRequest, HttpResponse, error_response
+from kvorum.runtime import garbage
 from kvorum.telemetry.redaction import without_secrets
 
 PATH: Final = "/debug/pprof/"
@@ -134,14 +134,8 @@ def _thread_stacks() -> dict[int, list[tuple[FrameType, int]]]:
     Python 3.11 can begin a garbage collection while it creates the object for a frame. That frame's thread
     may then run and end it, and the process crashes.
     """
-    with _collector_lock:
-        was_enabled = gc.isenabled()
-        gc.disable()
-        try:
-            return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
-        finally:
-            if was_enabled:
-                gc.enable()
+    with _collector_lock, garbage.paused():
+        return {ident: [*traceback.walk_stack(top)][::-1] for ident, top in sys._current_frames().items()}
 
 
 def _name(frame: FrameType) -> str:

@@ -12,7 +12,6 @@ installs it refuses all requests for v2 keys until it has got the tree from anot
 """
 
 import asyncio
-import gc
 from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias, final
@@ -23,6 +22,7 @@ from kvorum.base.tables import BackendTables
 from kvorum.cluster.membership import Cluster
 from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
+from kvorum.runtime import garbage
 from kvorum.server import requests
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.server.timed_out import LogPositions, TimedOutProposals, is_timeout
@@ -360,8 +360,7 @@ class V2Server:
         """
         made = self.store.nodes_made
         if made - self._frozen_at >= limits.MIN_KEYS_TO_FREEZE:
-            gc.collect(1)
-            gc.freeze()
+            garbage.freeze()
             self._frozen_at = made
 
     def _synced(self, result: Result) -> None:

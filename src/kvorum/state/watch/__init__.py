@@ -5,6 +5,6 @@
 queued responses.
 
 May import: ``mvcc`` (the encoding of KeyValues and revisions, and sorting, nothing that reads or writes),
-``proto``, ``errors``, ``limits``, ``freezer``. Sockets, tasks and timers are outside; time is an argument.
+``proto``, ``errors``, ``limits``, ``garbage``. Sockets, tasks and timers are outside; time is an argument.
 ``api`` checks permissions with ``auth``.
 """

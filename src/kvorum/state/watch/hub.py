@@ -41,7 +41,6 @@ from itertools import islice, repeat
 from operator import attrgetter
 from typing import Final, final
 
-from kvorum.base.freezer import untracked
 from kvorum.base.limits import (
     TOTAL_UNSENT_BYTES,
     WATCH_CATCH_UP_BYTES,
@@ -50,6 +49,7 @@ from kvorum.base.limits import (
     WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE,
     WATCH_TOTAL_QUEUE_BYTES,
 )
+from kvorum.base.untracked import untracked
 from kvorum.runtime import failpoint
 from kvorum.runtime.shared_bytes import SharedBytes
 from kvorum.state.watch import response

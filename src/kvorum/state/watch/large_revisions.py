@@ -16,7 +16,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, Final, Protocol, final
 
-from kvorum.base.freezer import Freezer
+from kvorum.runtime.garbage import Freezer
 from kvorum.state.watch.response import Event, EventBatch, PreviousValues
 from kvorum.state.watch.watcher import Watcher, WatcherGroup
 from kvorum.storage.mvcc.scan import CompactedError

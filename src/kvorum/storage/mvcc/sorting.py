@@ -10,13 +10,13 @@ Long values are not sampled, because even the samples could have hundreds of meg
 one item at a time, which takes longer in total.
 """
 
-import gc
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar, final
 
+from kvorum.runtime import garbage
 from kvorum.storage.mvcc.keyvalue import key_of
 
 Item = TypeVar("Item")
@@ -95,7 +95,7 @@ class Sorter(Generic[Item]):
         self._runs.append(tuple(run))
         # The garbage collector stops tracking a tuple of bytes when it first scans it. If it scanned all runs
         # at once, that would take 100 ms for a million items.
-        gc.collect(0)
+        garbage.collect_young()
 
     def parts(self) -> Iterator[list[Item]]:
         """Yield all items in order, in parts, which may be empty."""

@@ -22,8 +22,8 @@ to delete; the index's own invariants hold.
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from itertools import chain
 from typing import Final, Unpack, final
 
@@ -37,7 +37,7 @@ from kvorum.base.limits import (
     MAP_HEADROOM_BYTES,
     MIN_KEYS_TO_FREEZE,
 )
-from kvorum.runtime import failpoint
+from kvorum.runtime import failpoint, garbage
 from kvorum.storage.mvcc.backend import (
     CHANGE_OVERHEAD_BYTES,
     CONF_STATE,
@@ -197,19 +197,14 @@ class Store:
             synced=synced,
             record_format=not read_only,
         )
-        collecting = gc.isenabled() and not beside_loop
-        if collecting:
-            gc.disable()
         try:
-            store = cls(backend)
+            with nullcontext() if beside_loop else garbage.paused():
+                store = cls(backend)
             if backend.pending and not read_only:  # an unfinished revision was removed
                 backend.commit()
         except BaseException:
             backend.abandon()
             raise
-        finally:
-            if collecting:
-                gc.enable()
         backend.before_commit = store._write_consistent_index
         if not read_only:
             backend.remap()
@@ -344,8 +339,7 @@ class Store:
 
     def _freeze_keys(self, generation: int = 1) -> None:
         """Exclude the keys from garbage collection: scanning them would free nothing."""
-        gc.collect(generation)
-        gc.freeze()
+        garbage.freeze(generation)
         self._freeze_above = len(self.index) + max(MIN_KEYS_TO_FREEZE, len(self.index) >> 3)
 
     def commit_if_due(self, now: float) -> bool:

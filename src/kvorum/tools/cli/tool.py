@@ -2,7 +2,6 @@
 
 import atexit
 import errno
-import gc
 import io
 import os
 import sys
@@ -12,6 +11,7 @@ from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 from kvorum.config.flags import Flag
+from kvorum.runtime import garbage
 from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.tools.cli.arguments import CommandNode, ParsedCommand, find_command, parse, values_of
 from kvorum.tools.cli.completion import COMPLETE, candidates
@@ -64,7 +64,8 @@ class Tool:
         """
         open_standard_streams()
         if argv is None:
-            atexit.register(gc.freeze)  # the collections at the end take a sixth of a short command's time
+            garbage.own_process()
+            atexit.register(garbage.freeze, None)  # the last collections take a sixth of a short command
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(errors="surrogateescape")  # file names may have any bytes
         try:
