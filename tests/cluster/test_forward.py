@@ -116,7 +116,19 @@ class Follower:
         self.leader_leases = LeaderLeases(self.to_leader)
         self.lessor = Lessor(MemoryTable(), minimum_ttl=2)
         self.leases = Leases(
-            self.lessor, self, lambda: False, self.clock, iter(range(9)).__next__, TIMEOUT_SECONDS
+            self.lessor,
+            self,
+            self.lease_clock,
+            self.election_seconds,
+            self.propose,
+            self.propose_as_leader,
+            self.linearizable_read,
+            self.may_change_lease,
+            self.lease_logged_at,
+            lambda: False,
+            self.clock,
+            iter(range(9)).__next__,
+            TIMEOUT_SECONDS,
         )
         self.leases.leader_leases = self.leader_leases
 

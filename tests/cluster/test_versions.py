@@ -193,7 +193,9 @@ class Watched:
         self.member = Leading()
         self.cluster = Cluster(1, LOCAL, MemoryTables())
         self.cluster.assume([member(LOCAL), *map(member, others)])
-        self.monitor = VersionMonitor(self.cluster, self.member, self.network, self.clock, SILENT)
+        self.monitor = VersionMonitor(
+            self.cluster, self.member, self.member.propose, self.network, self.clock, SILENT
+        )
 
     async def __aenter__(self) -> "Watched":
         self.task = asyncio.ensure_future(self.monitor.run())

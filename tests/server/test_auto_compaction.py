@@ -57,7 +57,9 @@ class Years:
 
 
 def start(member: Years, rule: Periodic | ByRevision) -> AutoCompaction:
-    compaction = AutoCompaction(member, rule, member, Logger([]))
+    compaction = AutoCompaction(
+        member, lambda: member.revision, member.propose_as_leader, rule, member, Logger([])
+    )
     compaction.start()
     return compaction
 

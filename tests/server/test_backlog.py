@@ -51,9 +51,9 @@ def time_out_without_applying(inside: Inside, begin: Callable[[], Future[Any]]) 
     node = inside.node
     wait_until(lambda: node.cluster.version, "the member's own last entry")
     failpoint.set_terms(APPLY, 'sleep("1m")')
-    before = node.log_end
+    before = node.position.log_end
     call = begin()
-    wait_until(lambda: node.log_end > before, "the entry")
+    wait_until(lambda: node.position.log_end > before, "the entry")
     inside.call(lambda: node.proposals.fail_all(ERR_TIMEOUT()))
     wait([call])
 

@@ -40,7 +40,19 @@ class Member:
         self.granted_again: dict[int, int] = {}
         self.lease_clock = LeaseClock(self)
         self.leases = Leases(
-            self.lessor, self, lambda: False, self, iter([0, 5, 6]).__next__, TIMEOUT_SECONDS
+            self.lessor,
+            self,
+            self.lease_clock,
+            self.election_seconds,
+            self.propose,
+            self.propose_as_leader,
+            self.linearizable_read,
+            self.may_change_lease,
+            self.lease_logged_at,
+            lambda: False,
+            self,
+            iter([0, 5, 6]).__next__,
+            TIMEOUT_SECONDS,
         )
         self.lessor.promote(0.0, 0.0)
 

@@ -64,6 +64,7 @@ class Follower:
         self.proposals: Final = Proposals(
             ids, self.loop.schedule_round, timeout_seconds=7, clock=lambda: 0.0, log=silent_log()
         )
+        self.position = self
         self.loop.attach(
             self.proposals,
             LinearizableReads(ids, self.loop.schedule_round, Logger([]), lambda: True, timeout_seconds=7),

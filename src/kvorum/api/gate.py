@@ -20,15 +20,18 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.http.access_control import TransportInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.runtime.timers import Timers
 from kvorum.server.auth import Auth
-from kvorum.server.node import Node
+from kvorum.server.position import MemberPosition
 from kvorum.server.requests import LEASE_REVOKE
 from kvorum.state.apply.auth import refuses_txn
 from kvorum.state.apply.txn import ParsedTxn
 from kvorum.state.auth.identity import ANONYMOUS, Identity, decode
 from kvorum.state.auth.store import LENIENT_VERSIONS, AuthStore
+from kvorum.state.lease.lessor import Lessor
 from kvorum.telemetry.logging import Logger
 
 COMMON_NAME: Final = "common_name"
@@ -195,13 +198,36 @@ class Gate:
     still take time: test ``users.enabled`` first.
     """
 
-    __slots__ = ("_auth", "_by_certificate", "_log", "_node", "_quiet_until", "users")
+    __slots__ = (
+        "_auth",
+        "_by_certificate",
+        "_cluster",
+        "_lessor",
+        "_log",
+        "_position",
+        "_quiet_until",
+        "_timers",
+        "users",
+    )
 
-    def __init__(self, node: Node, log: Logger, *, by_certificate: bool = False) -> None:
+    def __init__(
+        self,
+        auth: Auth,
+        position: MemberPosition,
+        cluster: Cluster,
+        lessor: Lessor,
+        timers: Timers,
+        log: Logger,
+        *,
+        by_certificate: bool = False,
+    ) -> None:
         """``by_certificate``: the name in a client's certificate is its user (``--client-cert-auth``)."""
-        self.users: Final[AuthStore] = node.auth.store
-        self._auth: Final[Auth] = node.auth
-        self._node: Final = node
+        self.users: Final[AuthStore] = auth.store
+        self._auth: Final[Auth] = auth
+        self._position: Final = position
+        self._cluster: Final = cluster
+        self._lessor: Final = lessor
+        self._timers: Final = timers
         self._log: Final = log
         self._by_certificate: Final = by_certificate
         self._quiet_until = 0.0
@@ -240,7 +266,7 @@ class Gate:
         if found is not None:
             return found
         index = tokens.index_of(token)
-        if not final and index > self._node.applied_index:
+        if not final and index > self._position.applied_index:
             raise TokenNotAppliedError(index)
         self._log_invalid_token(token, peer)
         raise errors.ERR_INVALID_AUTH_TOKEN
@@ -254,7 +280,7 @@ class Gate:
 
     def _log_invalid_token(self, token: str, peer: str) -> None:
         """Log an invalid token at most once a second. The log shows a hash, not the token."""
-        now = self._node.timers.time()
+        now = self._timers.time()
         if now >= self._quiet_until:
             self._quiet_until = now + 1
             fingerprint = sha256(token.encode("latin-1", "replace")).hexdigest()[:12]
@@ -302,7 +328,7 @@ class Gate:
         Members of ``LENIENT_VERSIONS`` may execute an entry that this member will refuse. A revocation in
         the log makes the renewals of its lease wait, even if it is refused later.
         """
-        if number != LEASE_REVOKE and self._node.cluster.version not in LENIENT_VERSIONS:
+        if number != LEASE_REVOKE and self._cluster.version not in LENIENT_VERSIONS:
             return False
         is_newer = decode(user).revision > self.users.revision
         return is_newer or self._auth.applier.refusal(number, body, parsed, user) is not None
@@ -315,7 +341,7 @@ class Gate:
     def check_txn(self, call: UnaryCall, opened: ParsedTxn) -> None:
         """Refuse a transaction that the user may not run. Call it in the same turn as the reads."""
         user = self.user_of(call)
-        _raise_if_refused(refuses_txn(self.users, self._node.lessor, user, opened))
+        _raise_if_refused(refuses_txn(self.users, self._lessor, user, opened))
         self.check_current(user)
 
     def check_current(self, user: Identity) -> None:
@@ -351,7 +377,7 @@ class Gate:
         if not user.revision:  # the call began before authentication was enabled
             raise refused
         self.check_current(user)
-        lessor = self._node.lessor
+        lessor = self._lessor
         for lease_id in dict.fromkeys(lease_ids):
             refused = self.users.refuses_keys(user, lessor.attached(lease_id), write=True)
             if refused is not None:
@@ -367,7 +393,7 @@ class Gate:
             return
         if not user.revision:  # the call began before authentication was enabled
             raise refused
-        lessor = self._node.lessor
+        lessor = self._lessor
         for lease_id in lease_ids:
             _raise_if_refused(self.users.refuses_keys(user, lessor.attached(lease_id), write=False))
         self.check_current(user)

@@ -189,13 +189,13 @@ class ClusterServices:
     ) -> None:
         """``schedule_round`` runs the Ready loop."""
         connections, cluster, timers = transport.connections, node.cluster, node.timers
-        timeout = float(config.request_timeout.seconds)
+        client, timeout = connections.client, float(config.request_timeout.seconds)
         self._config: Final = config
         self._log: Final = log
         self._node: Final = node
         self._connections: Final = connections
         transport.callbacks.node = node
-        to_leader = LeaderClient(cluster, node, connections.client, timers, timeout_seconds=timeout)
+        to_leader = LeaderClient(cluster, node.position, client, timers, timeout_seconds=timeout)
         node.reconfigure.to_leader = to_leader
         self._leases: Final = LeaderLeases(to_leader)
         node.leases.leader_leases = self._leases
@@ -203,15 +203,18 @@ class ClusterServices:
             raft,
             cluster,
             connections,
-            node,
+            node.position,
             timers,
             log,
             schedule_round=schedule_round,
             timeout_seconds=timeout,
         )
-        self._monitor: Final = VersionMonitor(cluster, node, connections.client, timers, log)
+        self._monitor: Final = VersionMonitor(cluster, node.position, node.propose, client, timers, log)
         self._monitoring: Final[list[asyncio.Task[None]]] = []
-        self.corruption: Final = CorruptionChecks(node, connections.client, log, timeout_seconds=timeout)
+        self.corruption: Final = CorruptionChecks(
+            node.position, cluster, node.store, node.background_jobs, node.propose, node.linearizable_read,
+            timers, client, log, timeout_seconds=timeout,
+        )  # fmt: skip
         node.term_began = self._monitor.term_began
         node.v2.peer_without_v2 = self._peer_without_v2
         node.auth.has_old_peers = connections.has_old_tokens
@@ -219,7 +222,8 @@ class ClusterServices:
             node.v2, cluster.id, transport.callbacks.source.v2_tree, log
         )
         self._tree_recovery: Final = TreeRecovery(
-            node,
+            node.propose,
+            timers,
             node.v2,
             cluster,
             connections.client,

@@ -152,7 +152,7 @@ class Member:
         self._cluster_services.begin(self._ports.peer_http)
         self._ports.serve_peers()
         self._ports.serve_metrics()
-        await Publisher(self.config, self.node, self.node.cluster.id, self.failed, self.log).publish()
+        await Publisher(self.config, self.node.propose, self.node.cluster, self.failed, self.log).publish()
         join_check.finish()
         if self._recent is not None:
             self._recent.start()
@@ -308,7 +308,7 @@ class Member:
         assert self._streams is not None, "installed before"
         tracer = RaftTracer(self._parts.raft, self._ready, node.timers, self.log)
         service = InspectService(self._recent, tracer, self._streams)
-        service.register(CheckedMethods(grpc, node, node.cluster, gate))
+        service.register(CheckedMethods(grpc, node.position, node.cluster, gate))
 
     async def _defragment_if_asked(self) -> None:
         """Defragment the database if ``--bootstrap-defrag-threshold-megabytes`` can be freed."""
@@ -347,7 +347,9 @@ class Member:
                 if is_periodic
                 else ByRevision(retention)
             )
-            self._auto_compaction = AutoCompaction(node, rule, loop, self.log)
+            self._auto_compaction = AutoCompaction(
+                node.position, lambda: node.revision, node.propose_as_leader, rule, loop, self.log
+            )
             self._auto_compaction.start()
 
     def _serve(self) -> None:
@@ -355,7 +357,15 @@ class Member:
         node, config, grpc, http = self.node, self.config, self._ports.grpc, self._ports.http
         if self._tokens is not None:
             self._tokens.start()
-        gate = Gate(node, self.log, by_certificate=bool(config.value("client-cert-auth")))
+        gate = Gate(
+            node.auth,
+            node.position,
+            node.cluster,
+            node.lessor,
+            node.timers,
+            self.log,
+            by_certificate=bool(config.value("client-cert-auth")),
+        )
         v2 = self._install_v2(gate) if config.enable_v2 else None
         self._streams = install_services(
             grpc,
@@ -418,7 +428,8 @@ class Member:
         """Begin to log slow calls. All methods must be registered."""
         self._reports = CallReports(
             grpc.call_counters,
-            self.node,
+            self.node.times.apply,
+            self.node.timers,
             self.log,
             self.config.warning_unary_request_duration.seconds,
             extensive=self.config.metrics == "extensive",

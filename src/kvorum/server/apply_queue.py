@@ -11,24 +11,30 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime import failpoint
 from kvorum.runtime.garbage import Freezer
 from kvorum.runtime.scheduler import scheduler_of
+from kvorum.runtime.timers import Timers
 from kvorum.server import requests
 from kvorum.server.leases.backlog import LeaseBacklog
+from kvorum.server.leases.keeper import LeaseClock
+from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.observe.durations import ApplyTimes
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import Proposals
+from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.state.apply.applier import Applier, LongRequest, Result
+from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.scan import STEP_KEYS
-
-if TYPE_CHECKING:
-    from kvorum.server.node import Node
+from kvorum.storage.mvcc.store import Store
 
 JOB_GAP_SECONDS: Final = 0.025
 """The shortest gap that long log entries in a row leave for backups, hashes and compactions that wait. It is
@@ -44,7 +50,7 @@ _WAKE_CHECK_SECONDS: Final = 0.1
 
 @final
 class ApplyQueue:
-    """The committed entries that one member (``node``) has yet to apply.
+    """The committed entries that one member has yet to apply.
 
     Invariants: while a long entry is in progress (``_long``), the store is paused. Remaining work is
     scheduled, unless a snapshot is about to replace the store. This work is the next steps of the long entry,
@@ -53,14 +59,32 @@ class ApplyQueue:
 
     def __init__(
         self,
-        node: "Node",
+        position: MemberPosition,
+        store: Store,
+        proposals: Proposals,
+        reads: LinearizableReads,
+        reconfigure: Reconfigure,
+        watch_hub: WatchHub,
+        background_jobs: BackgroundJobs,
+        lease_clock: LeaseClock,
+        timers: Timers,
+        begin_term: Callable[[], None],
         raft: RawNode,
         applier: Applier,
         snapshots: Snapshots,
         loop: ReadyLoop,
         times: ApplyTimes,
     ) -> None:
-        self._node: Final = node
+        self._position: Final = position
+        self._store: Final = store
+        self._proposals: Final = proposals
+        self._reads: Final = reads
+        self._reconfigure: Final = reconfigure
+        self._watch_hub: Final = watch_hub
+        self._background_jobs: Final = background_jobs
+        self._lease_clock: Final = lease_clock
+        self._timers: Final = timers
+        self._begin_term: Final = begin_term
         self._raft: Final = raft
         self._applier: Final = applier
         self._snapshots: Final = snapshots
@@ -79,7 +103,7 @@ class ApplyQueue:
         self._is_deferred = False
         self._delayed: Entry | None = None
         """The last entry that a failpoint has delayed."""
-        self._lanes: Final = scheduler_of(node.timers)
+        self._lanes: Final = scheduler_of(self._timers)
         self._resume_step: Final = partial(loop.run_or_stop_member, self._resume)
         self._long_step: Final = partial(loop.run_or_stop_member, self._run_step)
         self.lease_backlog: Final = LeaseBacklog(raft)
@@ -111,24 +135,24 @@ class ApplyQueue:
     def discard(self) -> None:
         """Drop all entries not yet applied: a snapshot that contains them replaces the store."""
         if self._long is not None:
-            self._node.store.abandon_write()
-            self._node.lease_clock.resume()
+            self._store.abandon_write()
+            self._lease_clock.resume()
         self.stop()
 
     def _apply_waiting(self) -> None:
-        node, waiting = self._node, self._waiting
-        store, applier, proposals = node.store, self._applier, node.proposals
-        node.term = self._raft.term
-        before, time, times = node.applied_index, node.timers.time, self._times
+        position, waiting = self._position, self._waiting
+        store, applier, proposals = self._store, self._applier, self._proposals
+        position.term = self._raft.term
+        before, time, times = position.applied_index, self._timers.time, self._times
         now = time()
         end = self._lanes.consensus.end() if len(waiting) > 1 else inf
         gap = min(self._gap_until - now, limits.HASH_POLL_SECONDS)  # in parts, for the health checks
         while waiting:
-            if gap > 0 or node.watch_hub.delivery is not None:
+            if gap > 0 or self._watch_hub.delivery is not None:
                 self._is_deferred = True
-                node.timers.call_later(max(gap, 0), self._resume_step)
+                self._timers.call_later(max(gap, 0), self._resume_step)
                 break
-            if now >= end and node.applied_index > before:
+            if now >= end and position.applied_index > before:
                 self._is_deferred = True
                 self._lanes.consensus.later(self, self._resume_step)
                 break
@@ -136,7 +160,7 @@ class ApplyQueue:
                 break
             entry = waiting.popleft()
             self._waiting_bytes -= len(entry.data)
-            assert entry.index == node.applied_index + 1, "entries are applied without gaps or repeats"
+            assert entry.index == position.applied_index + 1, "entries are applied without gaps or repeats"
             last_term = store.term
             store.consistent_index, store.term = entry.index, entry.term
             if entry.type == ENTRY_NORMAL and entry.data:
@@ -147,28 +171,28 @@ class ApplyQueue:
                 result = applier.begin(number, body, proposals.parsed(request_id, entry.data), identity)
                 if isinstance(result, LongRequest):
                     times.end()
-                    node.lease_clock.pause()
+                    self._lease_clock.pause()
                     self._long_since = now
                     self._schedule_step(entry, result, last_term)
                     return
-                node.applied_index = entry.index
+                position.applied_index = entry.index
                 times.applied += 1
                 began, now = now, time()
                 if result.error is not None or now - began > times.slow_seconds:
                     self._note_result(now - began, entry, result)
                 proposals.applied(request_id, entry.data, result)
                 continue
-            node.applied_index = entry.index
+            position.applied_index = entry.index
             if entry.type != ENTRY_NORMAL:
-                node.reconfigure.apply(entry)
+                self._reconfigure.apply(entry)
             else:
-                node.begin_term()
+                self._begin_term()
             now = time()
-        self._after_apply(node.applied_index)
+        self._after_apply(position.applied_index)
 
     def _is_awaited(self) -> bool:
         """Return whether a call of this member waits for the response to the current request."""
-        return self._node.proposals.is_awaited(self._request_id)
+        return self._proposals.is_awaited(self._request_id)
 
     def _is_delayed(self, entry: Entry) -> bool:
         """Return whether a failpoint delays an entry. Only applying waits, as in etcd, not the event loop."""
@@ -185,7 +209,7 @@ class ApplyQueue:
 
     def _delay(self, seconds: float, is_woken: Callable[[], bool]) -> None:
         """Resume after some time, or soon after the failpoint's sleeps were ended."""
-        timers = self._node.timers
+        timers = self._timers
         step = min(seconds, _WAKE_CHECK_SECONDS)
         if step < seconds and not is_woken():
             timers.call_later(step, lambda: self._delay(seconds - step, is_woken))
@@ -205,18 +229,17 @@ class ApplyQueue:
         if self._is_deferred and not self._is_superseded():
             self._is_deferred = False
             self._apply_waiting()
-            self._node.reads.run(self._node.applied_index)
-            self._node.reads.run_health_checks(self._raft.commit)
+            self._reads.run(self._position.applied_index)
+            self._reads.run_health_checks(self._raft.commit)
             self._loop.schedule_round()
 
     def _after_apply(self, index: int) -> None:
         """Report progress to Raft, and run the jobs that depend on the applied index."""
-        node = self._node
         self._times.end()
-        node.proposals.times.observe_answered()
+        self._proposals.times.observe_answered()
         self._raft.applied_to(index)
-        node.store.commit_if_due(node.timers.time())
-        node.background_jobs.compact()
+        self._store.commit_if_due(self._timers.time())
+        self._background_jobs.compact()
         self._snapshots.after_apply(index)
         if failpoint.enabled:
             failpoint.hit("apply_after")
@@ -224,12 +247,12 @@ class ApplyQueue:
     def _schedule_step(self, entry: Entry, request: LongRequest, last_term: int) -> None:
         """Pause the store, and submit the next step of a long entry."""
         self._long = entry, request, last_term
-        self._node.store.paused = True
+        self._store.paused = True
         self._lanes.long.later(self, self._long_step)
 
     def _plan_gap(self) -> None:
         """After a long entry, delay the next entries if a job has had no time since the last long one."""
-        store, now = self._node.store, self._node.timers.time()
+        store, now = self._store, self._timers.time()
         if store.is_awaited:
             share = min((now - self._long_since) * JOB_GAP_SHARE, LONGEST_JOB_GAP_SECONDS)
             if self._long_since - self._long_ended < max(share, JOB_GAP_SECONDS) / 2:
@@ -242,33 +265,33 @@ class ApplyQueue:
         Raft then already has the snapshot's configuration, and no membership change in this queue may modify
         it.
         """
-        return self._raft.first_index > self._node.applied_index + 1
+        return self._raft.first_index > self._position.applied_index + 1
 
     def _run_step(self) -> None:
         """Run one step of the long entry."""
         if self._long is None or self._is_superseded():
             return
-        (entry, request, last_term), node = self._long, self._node
-        time = node.timers.time
-        node.store.paused = False
+        entry, request, last_term = self._long
+        time = self._timers.time
+        self._store.paused = False
         freezer = self._freezer = self._freezer or Freezer()
         result = request.step()
         if result is not None:
             self._long = self._freezer = None
-            node.lease_clock.resume()
+            self._lease_clock.resume()
             self._plan_gap()
-            node.applied_index = entry.index
+            self._position.applied_index = entry.index
             self._times.begin(requests.decode(entry.data)[1], time() - self._long_since)
             self._times.applied += 1
             self._note_result(time() - self._long_since, entry, result)
-            node.proposals.applied(requests.decode(entry.data)[0], entry.data, result)
+            self._proposals.applied(requests.decode(entry.data)[0], entry.data, result)
             self._after_apply(entry.index)
             self._apply_waiting()
-            node.reads.run(node.applied_index)
+            self._reads.run(self._position.applied_index)
             self._loop.schedule_round()
             return
-        freezer.step(STEP_KEYS, node.store.open_changes)
-        if node.store.commit_part(entry.index - 1, last_term):
+        freezer.step(STEP_KEYS, self._store.open_changes)
+        if self._store.commit_part(entry.index - 1, last_term):
             self._lanes.long.spend()
-        node.reads.run_health_checks(self._raft.commit)
+        self._reads.run_health_checks(self._raft.commit)
         self._schedule_step(entry, request, last_term)

@@ -6,7 +6,7 @@ token's entry. Such a call waits here until the entry is applied.
 """
 
 from collections.abc import Callable
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.cluster.membership import Cluster
@@ -14,6 +14,7 @@ from kvorum.runtime.callbacks import call_back
 from kvorum.runtime.timers import Timers
 from kvorum.server.options import NodeOptions
 from kvorum.server.passwords import hash_in_steps
+from kvorum.server.position import MemberPosition
 from kvorum.state.apply.auth import AuthApplier, LeaseKeys
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ROOT, AuthStore
@@ -30,16 +31,6 @@ MAX_CALLS_WAITING_FOR_TOKEN: Final = 1000
 _POLL_SECONDS: Final = 0.005
 
 
-class Applying(Protocol):
-    """The member that applies the log (``node.Node``)."""
-
-    applied_index: int
-
-    @property
-    def cluster(self) -> Cluster:
-        """The members and their version."""
-
-
 @final
 class Auth:
     """The users of one member, and the tokens that it knows.
@@ -49,14 +40,15 @@ class Auth:
 
     def __init__(
         self,
-        member: Applying,
+        position: MemberPosition,
+        cluster: Cluster,
         store: Store,
         leases: LeaseKeys,
         timers: Timers,
         log: Logger,
         options: NodeOptions,
     ) -> None:
-        self.store: Final = AuthStore(store, lambda: member.cluster.version)
+        self.store: Final = AuthStore(store, lambda: cluster.version)
         self.has_old_peers: Callable[[], bool] = lambda: False
         """As for ``SimpleTokens``."""
         self.tokens: Final[TokenProvider] = options.tokens or SimpleTokens(
@@ -72,7 +64,7 @@ class Auth:
             log=log,
         )
         self._random: Final = options.random
-        self._member: Final = member
+        self._position: Final = position
         self._timers: Final = timers
         self._log: Final = log
         self._waiting: Final[list[tuple[int, float, int, Callable[[], None]]]] = []
@@ -119,7 +111,7 @@ class Auth:
         self._waiting.append((index, self._timers.time() + TOKEN_WAIT_SECONDS, request_bytes, work))
 
     def _run_due(self) -> None:
-        now, applied = self._timers.time(), self._member.applied_index
+        now, applied = self._timers.time(), self._position.applied_index
         ready = [each for each in self._waiting if each[0] <= applied or each[1] <= now]
         self._waiting[:] = [each for each in self._waiting if each[0] > applied and each[1] > now]
         if self._waiting:

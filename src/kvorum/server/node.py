@@ -54,6 +54,7 @@ from kvorum.server.leases.keeper import LeaseClock, Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.observe.durations import NodeTimes
 from kvorum.server.options import NodeOptions as NodeOptions
+from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, Proposals
 from kvorum.server.reads.linearizable import HealthCheck, LinearizableReads, Read
 from kvorum.server.ready import ReadyLoop
@@ -106,7 +107,7 @@ class Node:
         self.member_id: Final = member_id
         self.store: Final = store
         self.cluster: Final = cluster
-        self.term, self.leader, self.applied_index = raft.term, raft.lead, store.consistent_index
+        self.position = MemberPosition(member_id, raft, store.consistent_index, timers.time())
         self.leader_changes_total = self.late_heartbeats_total = self._begun_term = 0
         self._raft: Final = raft
         self._loop: Final = loop
@@ -115,24 +116,18 @@ class Node:
         self._log: Final = log
         self._options: Final = options
         self.lessor: Final = _open_lessor(store, options)
-        clock = self.lease_clock = LeaseClock(timers)
+        self.lease_clock: Final = LeaseClock(timers)
         self.header: Final = Header(cluster.id, member_id)
         self.watch_hub: Final = WatchHub(
             store,
             store.revision,
-            lambda revision: self.header.encode(revision, self.term),
+            lambda revision: self.header.encode(revision, self.position.term),
             random.random,
             max_response_bytes=options.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,
             progress_interval_seconds=options.watch_progress_seconds,
         )
         self._watch_driver: Final = WatchDriver(self.watch_hub, timers, run := loop.run_or_stop_member)
         self.key_observers: Final = KeyObservers(log)
-        self.v2: Final = V2Server(self, store, cluster, wall_clock, lambda: store.consistent_index)
-        self.auth: Final = Auth(self, store, self.lessor, timers, log, options)
-        self._applier: Final = Applier(
-            store, cluster, self.lessor, self.auth.applier, self.watch_hub.notify, self.key_observers,
-            clock.time, log, self.v2.applier,
-        )  # fmt: skip
         timeout = options.request_timeout_seconds
         self.proposals: Final = Proposals(
             ids,
@@ -159,16 +154,39 @@ class Node:
         has_time = scheduler_of(timers).consensus.has_time
         self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, has_time, timeout)
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
-        self.leases: Final = Leases(self.lessor, self, snapshots.is_alone, timers, ids.next, timeout)
         self.background_jobs: Final = BackgroundJobs(store, self.watch_hub, timers, run, log, options)
-        self._apply_queue: Final = ApplyQueue(self, raft, self._applier, snapshots, loop, self.times.apply)
+        self._create_state(ids, wall_clock)
         self._stopped = self._is_removed = self._warned_of_slow_disk = False
         self._removed: Final = removed
         self.term_began: Callable[[], None] = _nothing
         """Called when this member leads and the first entry of its term is applied."""
         self._active_since: Final = transport.active_since
-        self.leader_since = self._ticked_at = timers.time()
+        self._ticked_at = timers.time()
         loop.attach(self.proposals, self.reads, self)
+
+    def _create_state(self, ids: RequestIdGenerator, wall_clock: Callable[[], int]) -> None:
+        """Create the parts that apply entries, and those that keep the v2 store, the users and the leases."""
+        position, store, cluster, timers = self.position, self.store, self.cluster, self.timers
+        options, clock = self._options, self.lease_clock
+        self.v2 = V2Server(
+            position, self.reads, self.background_jobs.reads, self.propose, self.linearizable_read, store,
+            cluster, wall_clock, lambda: store.consistent_index,
+        )  # fmt: skip
+        self.auth = Auth(position, cluster, store, self.lessor, timers, self._log, options)
+        self.leases = Leases(
+            self.lessor, position, clock, options.election_seconds, self.propose, self.propose_as_leader,
+            self.linearizable_read, self.may_change_lease, self.lease_logged_at, self._snapshots.is_alone,
+            timers, ids.next, options.request_timeout_seconds,
+        )  # fmt: skip
+        self._applier = Applier(
+            store, cluster, self.lessor, self.auth.applier, self.watch_hub.notify, self.key_observers,
+            clock.time, self._log, self.v2.applier,
+        )  # fmt: skip
+        self._apply_queue = ApplyQueue(
+            position, store, self.proposals, self.reads, self.reconfigure, self.watch_hub,
+            self.background_jobs, clock, timers, self.begin_term, self._raft, self._applier, self._snapshots,
+            self._loop, self.times.apply,
+        )  # fmt: skip
 
     # --- what the API sees -----------------------------------------------------------------------------
 
@@ -213,19 +231,29 @@ class Node:
         return self.store.backend.size_in_use
 
     @property
+    def term(self) -> int:
+        """The term in the headers of responses."""
+        return self.position.term
+
+    @property
+    def leader(self) -> int:
+        """The leader's ID, or 0 if there is no leader."""
+        return self.position.leader
+
+    @property
+    def applied_index(self) -> int:
+        """The index of the last applied entry."""
+        return self.position.applied_index
+
+    @property
     def committed_index(self) -> int:
         """The highest log index known to be committed."""
         return self._raft.commit
 
     @property
-    def log_end(self) -> tuple[int, int]:
-        """The current term, and the index of the last entry in the log."""
-        return self._raft.term, self._raft.last_index
-
-    @property
     def is_leader(self) -> bool:
         """Whether this member is the leader."""
-        return self.leader == self.member_id
+        return self.position.is_leader
 
     @property
     def is_learner(self) -> bool:
@@ -279,7 +307,9 @@ class Node:
             raise ERR_STOPPED
         if self._is_full():
             raise ERR_REQUEST_TOO_MANY_REQUESTS
-        self.proposals.propose(number, body, done, self._raft.commit - self.applied_index, parsed, identity)
+        self.proposals.propose(
+            number, body, done, self._raft.commit - self.position.applied_index, parsed, identity
+        )
 
     def _is_full(self) -> bool:
         """Return whether so many entries wait to be applied that this member must take no more."""
@@ -308,11 +338,11 @@ class Node:
     def may_change_lease(self, lease_id: int) -> bool:
         """Return whether committed entries that are not applied may grant or revoke a lease."""
         backlog = self._apply_queue.lease_backlog
-        return backlog.may_change(lease_id, self.applied_index, exists=lease_id in self.lessor)
+        return backlog.may_change(lease_id, self.position.applied_index, exists=lease_id in self.lessor)
 
     def lease_logged_at(self, number: int, lease_id: int) -> int:
         """Return the index of the last unapplied request about a lease, or 0 (``LeaseBacklog.logged_at``)."""
-        return self._apply_queue.lease_backlog.logged_at(number, lease_id, self.applied_index)
+        return self._apply_queue.lease_backlog.logged_at(number, lease_id, self.position.applied_index)
 
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
         """Run a part of the member's own work, and stop the member if it raises."""
@@ -384,14 +414,14 @@ class Node:
 
     def leader_changed(self, leader: int) -> None:
         """Handle the loss of the leader, or a new one."""
-        if leader == self.leader:
+        if leader == self.position.leader:
             return
-        self.leader = leader
-        self.leader_since = self.timers.time()
+        self.position.leader = leader
+        self.position.leader_since = self.timers.time()
         self.leader_changes_total += 1
         self.reads.leader_changed()
         self.proposals.leader_changed()
-        if not self.is_leader:
+        if not self.position.is_leader:
             self.lessor.demote()
         if leader:
             self._forwarded.retry(self.timers.time())
@@ -414,7 +444,7 @@ class Node:
         """
         metadata = snapshot.metadata
         fields = {
-            "current-snapshot-index": self.applied_index,
+            "current-snapshot-index": self.position.applied_index,
             "incoming-leader-snapshot-index": metadata.index,
         }
         self._log.info("applying snapshot", fields)
@@ -424,7 +454,7 @@ class Node:
         assert store.consistent_index <= metadata.index, "the database is newer than its snapshot"
         store.consistent_index, store.term = metadata.index, metadata.term
         store.conf_state = encode_conf_state(metadata.conf_state)
-        self.applied_index, self.term = metadata.index, self._raft.term
+        self.position.applied_index, self.position.term = metadata.index, self._raft.term
         self.cluster.recover(store)
         self.cluster.report_recovered()
         self.v2.reload(store, loaded.v2_tree)
@@ -441,8 +471,8 @@ class Node:
 
     def begin_term(self) -> None:
         """Start the leases' expiry if the entry just applied is the first of this member's term as leader."""
-        if self.is_leader and self._begun_term < self.store.term == self.term:
-            self._begun_term = self.term
+        if self.position.is_leader and self._begun_term < self.store.term == self.position.term:
+            self._begun_term = self.position.term
             self.lessor.promote(self._options.election_seconds, self.lease_clock.time())
             self.term_began()
 
@@ -479,7 +509,7 @@ class Node:
         if self.cluster.downgrade_target is not None:
             # Each member restarts before the downgrade ends. After that, members of the older release can
             # join, and would panic at the entry with the newer version.
-            self.drop_log(self.applied_index)
+            self.drop_log(self.position.applied_index)
         self.timers.call_later(self._options.heartbeat_seconds, self._tick)
         self.reconfigure.start()
         self._loop.schedule_round()
@@ -505,7 +535,7 @@ class Node:
         now = self.timers.time()
         self._check_heartbeat(now)
         self._raft.tick()
-        if not self.leader and self._snapshots.is_alone():
+        if not self.position.leader and self._snapshots.is_alone():
             self._raft.campaign()  # no other member can lead, so there is no election timeout to wait for
         self.leases.propose_due(self.lease_clock.time())
         self._watch_driver.tick(now)
@@ -522,7 +552,7 @@ class Node:
         """Count and log heartbeats that the leader sends too late, because other work blocked the loop."""
         expected = 2 * self._options.heartbeat_seconds
         late, self._ticked_at = now - self._ticked_at - expected, now
-        if late <= 0 or not self.is_leader or self._snapshots.is_alone():
+        if late <= 0 or not self.position.is_leader or self._snapshots.is_alone():
             return
         for member_id in self.cluster.members:
             if member_id != self.member_id:
@@ -569,10 +599,10 @@ class Node:
 
         Source: etcd ``parseProposeCtxErr``.
         """
-        lost = self.leader_since - 2 * self._options.election_seconds
-        if lost < started < self.leader_since:
+        lost = self.position.leader_since - 2 * self._options.election_seconds
+        if lost < started < self.position.leader_since:
             return ERR_TIMEOUT_DUE_TO_LEADER_FAIL()
-        if self.leader and not self._was_connected(started):
+        if self.position.leader and not self._was_connected(started):
             return ERR_TIMEOUT_DUE_TO_CONNECTION_LOST()
         return ERR_TIMEOUT()
 
@@ -583,8 +613,8 @@ class Node:
             active_since = self._active_since(member_id)
             return active_since is not None and active_since < since
 
-        if not self.is_leader:
-            return reaches(self.leader)
+        if not self.position.is_leader:
+            return reaches(self.position.leader)
         others = [member_id for member_id in self.cluster.members if member_id != self.member_id]
         return 1 + sum(map(reaches, others)) > (len(others) + 1) // 2
 

@@ -15,7 +15,7 @@ from bisect import bisect
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice, takewhile
-from typing import Final, final
+from typing import Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base import limits
@@ -30,6 +30,8 @@ MAX_PROPOSALS_PER_ROUND: Final = 10_000
 """Proposals passed to Raft at once. A follower forwards them in one message (etcd: one)."""
 
 Done = Callable[[Result], None]
+ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
+"""The type of ``Node.propose_as_leader``."""
 
 _BATCH_BYTES: Final = 4 * limits.RAFT_MAX_SIZE_PER_MESSAGE
 """Proposals passed to Raft at once. Larger messages would delay the heartbeats behind them."""
@@ -40,6 +42,15 @@ beyond its own bound, and several members may forward at the same time."""
 _Waiting = tuple[int, Done, object, bytes, Arrivals]
 """A waiting call: its sequence number, its callback, the parsed request, the entry's data, and the requests
 that arrived with it."""
+
+
+class Propose(Protocol):
+    """The type of ``Node.propose``."""
+
+    def __call__(
+        self, number: int, body: bytes, done: Done, parsed: object = None, identity: bytes = b""
+    ) -> None:
+        """Propose a request. Raises EtcdError."""
 
 
 @final

@@ -5,30 +5,20 @@ Source: etcd ``server/etcdserver/server.go`` (publishV3).
 
 import asyncio
 from functools import partial
-from typing import Final, Protocol, final
+from typing import Final, final
 
+from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.callbacks import settle
 from kvorum.server import requests
-from kvorum.server.propose import Done
+from kvorum.server.propose import Propose
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id
 
 _RETRY_SECONDS: Final = 0.5
-
-
-class PublishHost(Protocol):
-    """The parts of the node that ``Publisher`` uses."""
-
-    @property
-    def member_id(self) -> int:
-        """This member's ID."""
-
-    def propose(self, number: int, body: bytes, done: Done) -> None:
-        """Propose a request. Raises EtcdError."""
 
 
 @final
@@ -41,23 +31,23 @@ class Publisher:
     def __init__(
         self,
         config: Config,
-        node: PublishHost,
-        cluster_id: int,
+        propose: Propose,
+        cluster: Cluster,
         failed: asyncio.Future[BaseException],
         log: Logger,
     ) -> None:
-        self._node: Final = node
+        self._propose: Final = propose
         self._failed: Final = failed
         self._log: Final = log
         urls = [str(url) for url in config.advertise_client_urls]
         request = ClusterMemberAttrSetRequest(
-            member_ID=node.member_id, member_attributes=Attributes(name=config.name, client_urls=urls)
+            member_ID=cluster.local_id, member_attributes=Attributes(name=config.name, client_urls=urls)
         )
         self._body: Final = request.SerializeToString()
         self._fields: Final = {
-            "local-member-id": hex_id(node.member_id),
+            "local-member-id": hex_id(cluster.local_id),
             "local-member-attributes": f"{{Name:{config.name} ClientURLs:[{' '.join(urls)}]}}",
-            "cluster-id": hex_id(cluster_id),
+            "cluster-id": hex_id(cluster.id),
             "publish-timeout": str(config.request_timeout),
         }
 
@@ -66,7 +56,7 @@ class Publisher:
         if failpoint.enabled:
             failpoint.hit("beforePublishing")
         while True:
-            error = (await self._propose()).error
+            error = (await self._attempt()).error
             if error is None:
                 self._log.info("published local member to cluster through raft", self._fields)
                 return
@@ -74,10 +64,10 @@ class Publisher:
                 "failed to publish local member to cluster through raft", self._fields, error=error.message
             )
 
-    async def _propose(self) -> Result:
+    async def _attempt(self) -> Result:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         try:
-            self._node.propose(requests.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
+            self._propose(requests.CLUSTER_MEMBER_ATTR_SET, self._body, partial(settle, applied))
         except ERR_REQUEST_TOO_MANY_REQUESTS:  # the member has to apply thousands of entries first
             refused = Result(0, b"", ERR_REQUEST_TOO_MANY_REQUESTS())
             applied.get_loop().call_later(_RETRY_SECONDS, settle, applied, refused)

@@ -31,6 +31,7 @@ from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode, Ready
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Message, Snapshot
 from kvorum.runtime import failpoint
+from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.storage.wal.record import WalSnapshot
@@ -66,7 +67,7 @@ class MessageSender(Protocol):
 class StateMachine(Protocol):
     """The state machine that committed entries are applied to (``server/node.py``)."""
 
-    applied_index: int
+    position: MemberPosition
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Apply entries in order, each exactly once."""
@@ -233,7 +234,7 @@ class ReadyLoop:
             self.run_or_stop_member(self._run_rounds)
 
     def _run_rounds(self) -> None:
-        self._reads.run(self._machine.applied_index)  # those for which the last round had no time
+        self._reads.run(self._machine.position.applied_index)  # those for which the last round had no time
         self._pass_input_to_raft()
         while not self._writer.busy and self._persisting is None and not self._stopped:
             if self._markers:
@@ -285,7 +286,7 @@ class ReadyLoop:
             self._reads.confirmed(read_state.context, read_state.index)
         if ready.committed_entries:
             self._machine.apply(ready.committed_entries)
-        self._reads.run(self._machine.applied_index)
+        self._reads.run(self._machine.position.applied_index)
         # 5
         if self._persisting is None:
             self._finish(ready)

@@ -8,10 +8,11 @@ first catches up, as for a linearizable read.
 """
 
 from collections import deque
-from collections.abc import Callable
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum import errors
+from kvorum.server.position import MemberPosition
+from kvorum.server.reads.linearizable import LinearizableReads
 
 _TIMEOUTS: Final = frozenset(
     error.message
@@ -28,33 +29,13 @@ def is_timeout(error: errors.EtcdError | None) -> bool:
     return error is not None and error.message in _TIMEOUTS
 
 
-class ReadQueue(Protocol):
-    """Reads that wait until the store is current (``server/reads/linearizable.py``)."""
-
-    def wait(self, read: Callable[[errors.EtcdError | None], None], request_bytes: int) -> None:
-        """Call ``read`` once: without an error when the store is current. Meanwhile it keeps a request."""
-
-
-class LogPositions(Protocol):
-    """How far a member has got in the log (``node.Node``)."""
-
-    applied_index: int
-
-    @property
-    def log_end(self) -> tuple[int, int]:
-        """The current term, and the index of the last entry in the log."""
-
-    @property
-    def reads(self) -> ReadQueue:
-        """Linearizable reads."""
-
-
 @final
 class TimedOutProposals:
     """The sum of an amount, such as a size, over proposals that may still wait to be applied."""
 
-    def __init__(self, member: LogPositions) -> None:
-        self._member: Final = member
+    def __init__(self, position: MemberPosition, reads: LinearizableReads) -> None:
+        self._position: Final = position
+        self._reads: Final = reads
         self._waiting: Final[deque[tuple[int, int]]] = deque()
         """The last index after each catch-up, and the amount. The caller's limit bounds their number."""
         self._unseen = 0
@@ -78,18 +59,18 @@ class TimedOutProposals:
             self._is_catching_up = False
             if error is None:
                 self._unseen -= amount
-                self._waiting.append((self._member.log_end[1], amount))
+                self._waiting.append((self._position.log_end[1], amount))
             if error is None or is_timeout(error) or error == errors.ERR_LEADER_CHANGED():
                 self._catch_up()
 
         self._is_catching_up = True
-        self._member.reads.wait(caught_up, 0)
+        self._reads.wait(caught_up, 0)
 
     @property
     def total(self) -> int:
         """The sum of the amounts. A new leader may have shortened the log."""
         self._catch_up()
-        member, waiting = self._member, self._waiting
-        while waiting and min(waiting[0][0], member.log_end[1]) <= member.applied_index:
+        position, waiting = self._position, self._waiting
+        while waiting and min(waiting[0][0], position.log_end[1]) <= position.applied_index:
             self._total -= waiting.popleft()[1]
         return self._total

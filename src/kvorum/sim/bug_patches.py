@@ -177,10 +177,10 @@ def keep_leader_of_a_stall(original: Function) -> Function:
     """Report the leader only if it differs from that of the previous Ready."""
 
     def carry_out(loop: Any, ready: Any) -> None:
-        reported = loop._machine._node.leader
+        reported = loop._machine.position.leader
         original(loop, ready)
         if ready.soft_state is None:
-            loop._machine._node.leader = reported
+            loop._machine.position.leader = reported
 
     return carry_out
 
@@ -409,7 +409,7 @@ def skip_leadership_check(_original: Function) -> Function:
     """Answer without asking the other members."""
 
     async def confirm_leadership(leases: Any, **_: bool) -> bool:
-        leads: bool = leases._member.is_leader
+        leads: bool = leases._position.is_leader
         return leads
 
     return confirm_leadership

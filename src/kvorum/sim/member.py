@@ -187,7 +187,7 @@ class SimulatedMember:
     async def _publish(self, running: Running) -> None:
         """Publish the member's name. A real member exits if this fails."""
         publisher = Publisher(
-            self.config, running.node, running.parts.cluster.id, running.failed, silent_log()
+            self.config, running.node.propose, running.parts.cluster, running.failed, silent_log()
         )
         try:
             await publisher.publish()

@@ -116,20 +116,12 @@ class ObservedNode:
     ) -> None:
         self._configured: Final = configured
         self._node: Final = node
+        self.position = node.position
         self._applied: Final = applied
         self._installed: Final = installed
         self.leader_changed: Final = node.leader_changed
         self.not_sent: Final = node.not_sent
         self.save_snapshot: Final = node.save_snapshot
-
-    @property
-    def applied_index(self) -> int:
-        """The index of the last entry that the node applied."""
-        return self._node.applied_index
-
-    @applied_index.setter
-    def applied_index(self, index: int) -> None:
-        self._node.applied_index = index
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Show the entries to the checkers, then apply them: the node answers clients while it applies."""
@@ -137,7 +129,7 @@ class ObservedNode:
             self._applied(entry)
         self._node.apply(entries)
         if any(entry.type != ENTRY_NORMAL for entry in entries):
-            self._configured(self._node.applied_index)
+            self._configured(self.position.applied_index)
 
     def install_snapshot(self, snapshot: Snapshot) -> None:
         """Install the snapshot, then notify the checkers."""

@@ -181,7 +181,7 @@ class MessagePeers:
             self._parts.raft,
             self._parts.cluster,
             self,
-            node,
+            node.position,
             self._process,
             self._log,
             schedule_round=schedule_round,

@@ -156,7 +156,7 @@ class Services:
         self._streams: Final = install_services(
             cast("GrpcServer", self),
             node,
-            Gate(node, log),
+            Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, log),
             cast("PasswordHasher", PlainPasswords()),
             log,
             max_txn_ops=limits.MAX_TXN_OPS,

@@ -29,7 +29,20 @@ def client(inside: Inside) -> Iterator[Client]:
 
 
 def queues_of(inside: Inside) -> Queues:
-    return Queues(LocalClient(inside.node, Gate(inside.node, silent_log()), limits.MAX_TXN_OPS))
+    return Queues(
+        LocalClient(
+            inside.node,
+            Gate(
+                inside.node.auth,
+                inside.node.position,
+                inside.node.cluster,
+                inside.node.lessor,
+                inside.node.timers,
+                silent_log(),
+            ),
+            limits.MAX_TXN_OPS,
+        )
+    )
 
 
 def create(client: Client, *keys: bytes) -> list[CreatedKey]:

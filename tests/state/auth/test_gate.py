@@ -97,7 +97,12 @@ def test_a_method_without_a_rule_cannot_be_added(inside: Inside) -> None:
     from kvorum.net.grpc.server import GrpcServer
 
     node = inside.node
-    admission = CheckedMethods(GrpcServer(), node, node.cluster, Gate(node, inside.member.log))
+    admission = CheckedMethods(
+        GrpcServer(),
+        node.position,
+        node.cluster,
+        Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, inside.member.log),
+    )
     with pytest.raises(KeyError):
         admission.unary("/etcdserverpb.KV/Forgotten", lambda _call, _body: None)
     with pytest.raises(KeyError):

@@ -49,7 +49,7 @@ class V2Api:
     ) -> None:
         """``is_explicit``: ``--enable-v2`` is given, so the users of v3 do not guard this API."""
         v2 = node.v2
-        responses = V2Responses(node, node.cluster.id)
+        responses = V2Responses(node.position, node.cluster.id)
         credentials = Credentials(v2, node.catch_up, V2Passwords(passwords), log)
         v3 = V3Users(gate, passwords, node.catch_up)
         access = V2Access(credentials, None if is_explicit else v3, log)
@@ -62,7 +62,7 @@ class V2Api:
             responses, self.membership, node.cluster, node.reconfigure, lambda: node.leader
         )
         self._stats: Final = StatsHandlers(
-            node, v2, node.cluster, peers, name, time.time_ns, node.timers.time
+            node.position, v2, node.cluster, peers, name, time.time_ns, node.timers.time
         )
 
     def install(self, http: HttpServer, max_request_bytes: int) -> None:
@@ -78,7 +78,7 @@ class V2Api:
 
 def discovery_service(node: Node, log: Logger, ttl_ns: int, fallback_host: str) -> DiscoveryService:
     """Return the discovery service of a member. The caller installs it."""
-    responses = V2Responses(node, node.cluster.id)
+    responses = V2Responses(node.position, node.cluster.id)
     return DiscoveryService(
         node.v2,
         responses,

@@ -7,12 +7,13 @@ routes pass a list of headers. Headers are sorted by name, as Go sends them. Sou
 
 from collections import deque
 from collections.abc import AsyncIterator
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.base.golang import json_string
 from kvorum.errors import EtcdError
 from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.runtime.tasks import checkpoint, lanes
+from kvorum.server.position import MemberPosition
 from kvorum.server.v2.store import Outcome
 from kvorum.storage.v2.errors import RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import LONG_VALUE, V2Event
@@ -24,23 +25,11 @@ KEYS: Final = "/1"
 _JSON_LINE: Final = b"Content-Type: application/json\r\n"
 
 
-class LogPosition(Protocol):
-    """Raft's index and term (the node)."""
-
-    @property
-    def committed_index(self) -> int:
-        """The commit index."""
-
-    @property
-    def term(self) -> int:
-        """Raft's term."""
-
-
 @final
 class V2Responses:
     """Builds the responses of one member."""
 
-    def __init__(self, position: LogPosition, cluster_id: int) -> None:
+    def __init__(self, position: MemberPosition, cluster_id: int) -> None:
         self._position: Final = position
         self._cluster_line: Final = f"X-Etcd-Cluster-Id: {hex_id(cluster_id)}\r\n".encode()
         self.cluster: Final = ("X-Etcd-Cluster-Id", hex_id(cluster_id))

@@ -12,31 +12,12 @@ from kvorum.base.duration import Duration
 from kvorum.base.golang import json_string
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.server.position import MemberPosition
 from kvorum.server.v2.store import V2Server
 from kvorum.storage.v2.times import format_time
 from kvorum.telemetry.logging import hex_id
 
 PREFIX: Final = "/v2/stats"
-
-
-class NodeState(Protocol):
-    """The node's state that these routes show."""
-
-    @property
-    def member_id(self) -> int:
-        """This member's ID."""
-
-    @property
-    def leader(self) -> int:
-        """The leader's ID, or 0 if there is no known leader."""
-
-    @property
-    def leader_since(self) -> float:
-        """When the leader last changed, by the event loop's clock."""
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this member leads."""
 
 
 class PeerStats(Protocol):
@@ -58,7 +39,7 @@ class StatsHandlers:
 
     def __init__(
         self,
-        node: NodeState,
+        position: MemberPosition,
         v2: V2Server,
         cluster: MemberList,
         peers: PeerStats,
@@ -66,7 +47,7 @@ class StatsHandlers:
         clock: Callable[[], int],
         loop_time: Callable[[], float],
     ) -> None:
-        self._node: Final = node
+        self._position: Final = position
         self._v2: Final = v2
         self._cluster: Final = cluster
         self._peers: Final = peers
@@ -87,13 +68,13 @@ class StatsHandlers:
 
     def self_stats(self, request: HttpRequest) -> HttpResponse:
         """Return this member's name, state and leader."""
-        node = self._node
-        state = "StateLeader" if node.is_leader else "StateFollower"
-        leader = hex_id(node.leader) if node.leader else ""
-        uptime = Duration.from_seconds(self._loop_time() - node.leader_since)
+        position = self._position
+        state = "StateLeader" if position.is_leader else "StateFollower"
+        leader = hex_id(position.leader) if position.leader else ""
+        uptime = Duration.from_seconds(self._loop_time() - position.leader_since)
         since = format_time(self._clock() - uptime)
         text = (
-            f'{{"name":{json_string(self._name)},"id":"{hex_id(node.member_id)}","state":"{state}",'
+            f'{{"name":{json_string(self._name)},"id":"{hex_id(position.member_id)}","state":"{state}",'
             f'"startTime":"{format_time(self._started)}","leaderInfo":{{"leader":"{leader}",'
             f'"uptime":"{uptime}","startTime":"{since}"}},'
             f"{self._peers.appends_json()}}}"
@@ -102,13 +83,13 @@ class StatsHandlers:
 
     def leader(self, request: HttpRequest) -> HttpResponse:
         """Return the followers. Only the leader answers."""
-        node = self._node
-        if not node.is_leader:
+        position = self._position
+        if not position.is_leader:
             return MessageError(403, "not current leader").response()
         followers = ",".join(
             f'"{hex_id(member.id)}":{self._peers.follower_json(hex_id(member.id))}'
             for member in self._cluster.listed()
-            if member.id != node.member_id
+            if member.id != position.member_id
         )
-        text = f'{{"leader":"{hex_id(node.member_id)}","followers":{{{followers}}}}}'
+        text = f'{{"leader":"{hex_id(position.member_id)}","followers":{{{followers}}}}}'
         return HttpResponse(200, text.encode(), (APPLICATION_JSON,))

@@ -29,8 +29,8 @@ from kvorum.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from kvorum.server.node import Node
-from kvorum.server.observe.durations import Durations, log_slow_apply
+from kvorum.runtime.timers import Timers
+from kvorum.server.observe.durations import ApplyTimes, Durations, log_slow_apply
 from kvorum.server.observe.request_text import text_of
 from kvorum.telemetry.logging import Logger
 
@@ -72,7 +72,8 @@ class CallReports:
     def __init__(
         self,
         counters: RpcCounters,
-        node: Node,
+        times: ApplyTimes,
+        timers: Timers,
         log: Logger,
         slow_seconds: float,
         *,
@@ -80,12 +81,13 @@ class CallReports:
         traces: Traces | None = None,
     ) -> None:
         self._counters: Final = counters
-        self._node: Final = node
+        self._times: Final = times
+        self._timers: Final = timers
         self._log: Final = log
         self._slow_seconds: Final = slow_seconds
         self._stopped = False
         self.durations: Final = Durations("grpc_server_handling_seconds") if extensive else None
-        self._shortest: Final = min(slow_seconds, node.times.apply.slow_seconds)
+        self._shortest: Final = min(slow_seconds, self._times.slow_seconds)
         self._traces: Final = traces
         self._period_seconds: Final = 0.0 if extensive or traces is not None else self._shortest / 4
         """Time between two moves of ``reported_before``; 0 if all calls are reported."""
@@ -96,7 +98,7 @@ class CallReports:
     def start(self) -> None:
         """Begin to receive calls."""
         self._counters.report = self._report
-        self._node.times.apply.was_slow = self.move
+        self._times.was_slow = self.move
         if self.durations is not None:
             for method in self._counters.methods.values():
                 self.durations.observe((method.method, method.service, method.kind), 0.0, 0)
@@ -112,16 +114,16 @@ class CallReports:
     def _tick(self) -> None:
         if not self._stopped:
             self.move()
-            self._node.timers.call_later(self._period_seconds, self._tick)
+            self._timers.call_later(self._period_seconds, self._tick)
 
     def move(self) -> None:
         """Let all calls be reported that will have taken too long before the next move."""
         if self._counters.reported_before < math.inf:
             margin = self._shortest - self._period_seconds
-            self._counters.reported_before = self._node.timers.time() - margin
+            self._counters.reported_before = self._timers.time() - margin
 
     def _report(self, call: UnaryCall | StreamCall, code: int, pieces: Sequence[bytes]) -> None:
-        now = self._node.timers.time()
+        now = self._timers.time()
         seconds = now - call.started
         if self.durations is not None:
             method = call.request.plan.counters
@@ -130,7 +132,7 @@ class CallReports:
             self._traces.record(call, code, seconds)
         if seconds <= self._shortest or not isinstance(call, UnaryCall):
             return
-        is_read = seconds > self._node.times.apply.slow_seconds and call.request.path in _READS
+        is_read = seconds > self._times.slow_seconds and call.request.path in _READS
         if (is_read or seconds > self._slow_seconds) and self._may_describe(int(now)):
             with suppress(DecodeError):  # a malformed request is not described
                 self._describe(call, seconds, code, pieces, is_read=is_read)
@@ -178,11 +180,11 @@ class CallReports:
             prefix, response = "read-only txn ", f"size:{size}"
         else:
             return
-        self._node.times.apply.slow_total += 1
+        self._times.slow_total += 1
         log_slow_apply(
             self._log,
             seconds,
-            self._node.times.apply.slow_seconds,
+            self._times.slow_seconds,
             prefix=prefix,
             request=text_of(request),
             response=response if code == OK else "",

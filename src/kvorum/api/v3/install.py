@@ -38,7 +38,7 @@ def install_services(
     check_member_change: CheckChange | None = None,
 ) -> LongLivedStreams:
     """Register the services. Returns the open streams, which must be stopped with the member."""
-    methods = CheckedMethods(server, node, node.cluster, gate)
+    methods = CheckedMethods(server, node.position, node.cluster, gate)
     streams = LongLivedStreams(node)
     KvService(node, gate, max_txn_ops=max_txn_ops, max_request_bytes=max_request_bytes).register(methods)
     WatchService(node, gate, streams).register(methods)

@@ -28,6 +28,7 @@ from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint
 from kvorum.server import requests
 from kvorum.server.node import Node
+from kvorum.server.timed_out import TimedOutProposals
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply import txn
 from kvorum.state.apply.alarms import cost_of_put
@@ -62,7 +63,10 @@ class KvService(V3Service):
         node.reads.run_batch = self._times.run
         self._max_txn_ops: Final = max_txn_ops
         self._chunk_bytes: Final = max_request_bytes
-        self._kept_values: Final = ValueKeepingPuts(node, max_request_bytes)
+        timed_out = TimedOutProposals(node.position, node.reads)
+        self._kept_values: Final = ValueKeepingPuts(
+            timed_out, node.propose, node.quota_bytes, max_request_bytes
+        )
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -160,7 +164,7 @@ class KvService(V3Service):
         elif not opened.is_read_only:
             body = known_fields(request)
             # Thousands may wait for a leader. They are parsed again when they are applied.
-            parsed = opened if self.node.leader else body
+            parsed = opened if self.node.position.leader else body
             txn.refuse_lost_keys(opened)  # in any cluster: a member of etcd may join and get the log
             if self.node.cluster.version in LENIENT_VERSIONS:
                 body = txn.for_lenient_members(body, opened)
@@ -241,7 +245,7 @@ class KvService(V3Service):
         if request.range_end and (request.count_only or not ranges.is_by_key(request)):
             # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
             revision, pieces = await self._read(call, request, ranges.execute_in_steps)
-            pieces = [self.header.encode(revision, self.node.term), *pieces]
+            pieces = [self.header.encode(revision, self.node.position.term), *pieces]
             head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
             call.queue_pieces([head, *pieces])
             return
@@ -290,7 +294,7 @@ class KvService(V3Service):
             done = not more or sent + len(kvs) == total_limit
             out = ranges.encode(kvs, sent + count if done else 0, more and done)
             if done:
-                out = self.header.encode(head_revision, self.node.term) + out
+                out = self.header.encode(head_revision, self.node.position.term) + out
             call.queue_pieces([_RANGE_RESPONSE_TAG + varint(len(out)), out])
             if done:
                 return

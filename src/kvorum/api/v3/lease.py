@@ -109,7 +109,7 @@ class LeaseService(V3Service):
         leases = self._leases
         # Made before the renewals: a lease that is answered as alive must have existed at the header's
         # revision.
-        header = self.header.encode(self.node.revision, self.node.term)
+        header = self.header.encode(self.node.revision, self.node.position.term)
         refused = self.gate.check_renewal(call, lease_ids) if self.users.enabled else None
         ttls = await leases.renew_if_leader(lease_ids, call.connection)
         if None in ttls:
@@ -184,7 +184,7 @@ class LeaseService(V3Service):
         """Return the answer with what the leader told. If the keys are wanted, send it in steps."""
         described = told.result()
         if not request.keys:
-            return self.header.encode(self.node.revision, self.node.term) + described
+            return self.header.encode(self.node.revision, self.node.position.term) + described
         begin = partial(self._key_steps, call, request.ID, users_revision, described)
         SteppedAnswer(call, begin, self.reply_in_pieces, self.node.background_jobs.reads).start()
         return None

@@ -24,15 +24,12 @@ LEADER_METADATA: Final = "hasleader"
 LEADER_REQUIRED: Final = "true"
 
 
-class HasLeader(Protocol):
-    """A member that may know a leader (``server/node.py``)."""
+class StreamingMember(Protocol):
+    """A member that may lose its leader (``server/node.py``)."""
 
-    leader: int
-    """The leader's ID, or 0 if there is no leader."""
-
-
-class StreamingMember(HasLeader, Protocol):
-    """A member that also has a clock."""
+    @property
+    def leader(self) -> int:
+        """The leader's ID, or 0 if there is no leader."""
 
     @property
     def timers(self) -> Timers:

@@ -81,7 +81,7 @@ class MaintenanceService(V3Service):
         snapshots: SnapshotSource | None = None,
     ) -> None:
         super().__init__(node, gate)
-        self._downgrade: Final = Downgrade(node.cluster, node)
+        self._downgrade: Final = Downgrade(node.cluster, node.propose, node.linearizable_read)
         self._leader_transfer: Final = leader_transfer
         self._blocking_calls: Final = blocking_calls
         self._snapshots: Final = snapshots

@@ -14,7 +14,7 @@ from typing import Final, final
 
 from kvorum.api.gate import INNER_KEYS, INSPECT, RPC_RULES, STREAM_KEYS, Gate, TokenNotAppliedError
 from kvorum.api.v3.blocking_calls import without_code
-from kvorum.api.v3.long_lived_streams import HasLeader, requires_leader
+from kvorum.api.v3.long_lived_streams import requires_leader
 from kvorum.api.v3.service import parse
 from kvorum.cluster.membership import Cluster
 from kvorum.errors import (
@@ -26,6 +26,7 @@ from kvorum.net.grpc.call_counters import BIDI_STREAM
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
 from kvorum.net.grpc.server import GrpcServer, StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import RangeRequest
+from kvorum.server.position import MemberPosition
 
 RANGE: Final = "/etcdserverpb.KV/Range"
 STATUS: Final = "/etcdserverpb.Maintenance/Status"
@@ -36,7 +37,7 @@ SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
 class CheckedMethods:
     """Registers methods with a server, each behind the checks and its permission rule (``RPC_RULES``)."""
 
-    def __init__(self, server: GrpcServer, member: HasLeader, cluster: Cluster, gate: Gate) -> None:
+    def __init__(self, server: GrpcServer, member: MemberPosition, cluster: Cluster, gate: Gate) -> None:
         self._server: Final = server
         self._member: Final = member
         self._cluster: Final = cluster

@@ -45,11 +45,11 @@ class V3Service:
 
     def reply(self, call: UnaryCall, revision: int, body: bytes) -> None:
         """Answer with a header at ``revision`` and the response's other fields."""
-        call.reply(self.header.encode(revision, self.node.term) + body)
+        call.reply(self.header.encode(revision, self.node.position.term) + body)
 
     def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: list[bytes]) -> None:
         """Answer like ``reply``, with a large response in several pieces."""
-        call.reply_in_pieces([self.header.encode(revision, self.node.term), *pieces])
+        call.reply_in_pieces([self.header.encode(revision, self.node.position.term), *pieces])
 
     def propose(
         self, call: UnaryCall, number: int, request: Message, done: Done | None = None, parsed: object = None
@@ -107,7 +107,8 @@ class V3Service:
             self.reply_in_pieces(call, result.revision, [result.body, *result.rest])
         else:
             call.reply(
-                self.header.encode(result.revision or self.node.revision, self.node.term) + result.body
+                self.header.encode(result.revision or self.node.revision, self.node.position.term)
+                + result.body
             )
 
 

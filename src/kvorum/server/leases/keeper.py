@@ -14,10 +14,10 @@ an election timeout. Source: etcd ``server/etcdserver/v3_server.go`` (LeaseRenew
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar, final
+from typing import Any, Final, TypeVar, final
 
 from kvorum import errors
 from kvorum.base import limits
@@ -38,7 +38,8 @@ from kvorum.runtime.timers import Timers, pause
 from kvorum.server import requests
 from kvorum.server.fair_lock import FairLock
 from kvorum.server.leases.renewal_budget import RenewalBudget
-from kvorum.server.propose import Done
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import Done, Propose, ProposeAsLeader
 from kvorum.state.apply.applier import Result
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.lease.types import LeaseExpiringError, choose_id
@@ -112,50 +113,11 @@ class LeaseClock:
             self._entry_began = None
 
 
-class LeaseHost(Protocol):
-    """The parts of the member that ``Leases`` uses (``node.Node``)."""
-
-    leader: int
-    applied_index: int
-
-    @property
-    def log_end(self) -> tuple[int, int]:
-        """The current term, and the index of the last entry in the log."""
-
-    @property
-    def lease_clock(self) -> LeaseClock:
-        """The clock by which leases expire."""
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this member believes that it is the leader."""
-
-    @property
-    def election_seconds(self) -> float:
-        """The election timeout."""
-
-    def propose(self, number: int, body: bytes, done: Done) -> None:
-        """Propose a request. Raises EtcdError."""
-
-    def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Done]]) -> None:
-        """Append requests to the log if this member leads; never forward them to another leader."""
-
-    def may_change_lease(self, lease_id: int) -> bool:
-        """Return whether committed entries that are not applied may grant or revoke a lease."""
-
-    def lease_logged_at(self, number: int, lease_id: int) -> int:
-        """Return the index of the last unapplied request about a lease, or 0 (``LeaseBacklog.logged_at``)."""
-
-    async def linearizable_read(self, *, is_health_check: bool = False) -> None:
-        """Return once a majority has confirmed the leader after this call. Raises EtcdError.
-
-        Unless it is a health check, it also waits until all committed entries are applied.
-        """
-
-
 @final
 class Leases:
     """Renews and revokes leases on behalf of the lessor.
+
+    The arguments from ``propose`` to ``lease_logged_at`` are methods of ``Node``.
 
     Args:
         is_alone: returns whether the cluster has no other member.
@@ -166,14 +128,28 @@ class Leases:
     def __init__(
         self,
         lessor: Lessor,
-        member: LeaseHost,
+        position: MemberPosition,
+        lease_clock: LeaseClock,
+        election_seconds: float,
+        propose: Propose,
+        propose_as_leader: ProposeAsLeader,
+        linearizable_read: Callable[..., Awaitable[None]],
+        may_change_lease: Callable[[int], bool],
+        lease_logged_at: Callable[[int, int], int],
         is_alone: Callable[[], bool],
         timers: Timers,
         next_id: Callable[[], int],
         timeout_seconds: float,
     ) -> None:
         self.lessor: Final = lessor
-        self._member: Final = member
+        self._position: Final = position
+        self._lease_clock: Final = lease_clock
+        self._election_seconds: Final = election_seconds
+        self._propose: Final = propose
+        self._propose_as_leader: Final = propose_as_leader
+        self._linearizable_read: Final = linearizable_read
+        self._may_change_lease: Final = may_change_lease
+        self._lease_logged_at: Final = lease_logged_at
         self.is_alone: Final = is_alone
         self._timers: Final = timers
         self._next_id: Final = next_id
@@ -236,7 +212,7 @@ class Leases:
         if due:
             batch.append((requests.LEASE_CHECKPOINT, _checkpoints(due), _ignore))
         if batch:
-            self._member.propose_as_leader(batch)
+            self._propose_as_leader(batch)
 
     def _must_wait(self, lease_id: int) -> bool:
         """Return whether an expiry must wait, because it might end a new lease with the same ID.
@@ -244,27 +220,27 @@ class Leases:
         The lessor returns the lease again after some seconds, unless it is gone. Each lease waits only
         once, because a client without permissions can add refused revocations and grants all the time.
         """
-        index = self._postponed.get(lease_id) or self._member.lease_logged_at(requests.LEASE_GRANT, lease_id)
+        index = self._postponed.get(lease_id) or self._lease_logged_at(requests.LEASE_GRANT, lease_id)
         if index:
             self._postponed[lease_id] = index
-        return index > self._member.applied_index
+        return index > self._position.applied_index
 
     def _may_get_new_deadline(self, lease_id: int) -> bool:
         numbers = requests.LEASE_GRANT, requests.LEASE_CHECKPOINT
-        return any(self._member.lease_logged_at(number, lease_id) for number in numbers)
+        return any(self._lease_logged_at(number, lease_id) for number in numbers)
 
     def _revoked(self, lease_id: int, result: Result) -> None:
         if result.error is None:
             self._revoking.discard(lease_id)
             self.expired_total += 1
         else:
-            self._failed.append((*self._member.log_end, lease_id))
+            self._failed.append((*self._position.log_end, lease_id))
 
     def _allow_retries(self) -> None:
         """Forget the failed revocations that are no longer pending. A timeout leaves the entry in the log."""
         while self._failed:
             term, index, lease_id = self._failed[0]
-            if term == self._member.log_end[0] and index > self._member.applied_index:
+            if term == self._position.log_end[0] and index > self._position.applied_index:
                 return
             self._failed.popleft()
             self._revoking.discard(lease_id)
@@ -290,7 +266,7 @@ class Leases:
         """
         await self._require_confirmed_leader(applies=False)
         await self._reach_failpoint()
-        may_change = self._member.may_change_lease
+        may_change = self._may_change_lease
         return [None if may_change(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
 
     async def _reach_failpoint(self) -> None:
@@ -318,13 +294,13 @@ class Leases:
         its answer.
         """
         if self.is_alone():
-            return (not applies or await self._catch_up()) and self._member.is_leader
+            return (not applies or await self._catch_up()) and self._position.is_leader
         for is_health_check in (False, True) if applies else (True,):
             started = self._timers.time()
             if not await self._catch_up(is_health_check=is_health_check):
                 break
-            if self._timers.time() - started <= self._member.election_seconds:
-                return self._member.is_leader
+            if self._timers.time() - started <= self._election_seconds:
+                return self._position.is_leader
         await self._checkpoint()  # not after a success, because the wait would make it too old
         return False
 
@@ -338,7 +314,7 @@ class Leases:
         if lessor.needs_reset(lease_id):
             return None
         try:
-            return lessor.renew(lease_id, self._member.lease_clock.time())
+            return lessor.renew(lease_id, self._lease_clock.time())
         except LeaseExpiringError:
             return None
 
@@ -426,7 +402,7 @@ class Leases:
         while True:
             await self._require_confirmed_leader(applies=False)
             await self._reach_failpoint()
-            if self._member.may_change_lease(lease_id):
+            if self._may_change_lease(lease_id):
                 with self._kept_alive([lease_id]):
                     await self._require_confirmed_leader()
             ttl = self._renew(lease_id)
@@ -442,7 +418,7 @@ class Leases:
 
     async def wait_for_changes(self, lease_ids: Sequence[int]) -> bool:
         """As leader, wait for entries that grant or revoke these leases. Returns whether there were any."""
-        if not self.lessor.primary or not any(map(self._member.may_change_lease, lease_ids)):
+        if not self.lessor.primary or not any(map(self._may_change_lease, lease_ids)):
             return False
         with self._kept_alive(lease_ids):
             await self._catch_up()
@@ -459,9 +435,7 @@ class Leases:
 
     async def _reset_checkpoint(self, lease_id: int) -> None:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._member.propose(
-            requests.LEASE_CHECKPOINT, _checkpoints([(lease_id, 0)]), partial(settle, applied)
-        )
+        self._propose(requests.LEASE_CHECKPOINT, _checkpoints([(lease_id, 0)]), partial(settle, applied))
         error = (await applied).error
         if error is not None:
             raise error
@@ -488,7 +462,7 @@ class Leases:
         assert lessor.primary, "only the primary lessor can tell what is left of a lease"
         if lease_id not in lessor:
             return LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
-        left = lessor.time_to_live(lease_id, self._member.lease_clock.time() + _CLOCK_STEP_SECONDS)
+        left = lessor.time_to_live(lease_id, self._lease_clock.time() + _CLOCK_STEP_SECONDS)
         attached = lessor.keys(lease_id) if keys else ()
         return LeaseTimeToLiveResponse(
             ID=lease_id, TTL=left.remaining, grantedTTL=left.granted, keys=attached
@@ -554,7 +528,7 @@ class Leases:
     async def _catch_up(self, *, is_health_check: bool = False) -> bool:
         """Wait until this member has applied what the leader had committed. Returns whether it has."""
         try:
-            await self._member.linearizable_read(is_health_check=is_health_check)
+            await self._linearizable_read(is_health_check=is_health_check)
         except EtcdError:
             return False
         return True
@@ -569,7 +543,7 @@ class Leases:
         Raises:
             EtcdError: ERR_NO_LEADER, ERR_TIMEOUT: the deadline has passed.
         """
-        leader = self._member.leader
+        leader = self._position.leader
         left = deadline - self._timers.time()
         if left <= 0:
             raise errors.ERR_TIMEOUT if leader else errors.ERR_NO_LEADER

@@ -10,7 +10,7 @@ Source: etcd ``server/etcdserver/api/v3compactor``.
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, Protocol, final
 
@@ -19,6 +19,8 @@ from kvorum.base.duration import HOUR, Duration
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.runtime.timers import Timers
 from kvorum.server import requests
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import ProposeAsLeader
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
 
@@ -86,21 +88,6 @@ class ByRevision:
         """Do nothing: the next compaction depends on the revision only."""
 
 
-class CompactingNode(Protocol):
-    """The part of ``Node`` that automatic compaction uses."""
-
-    @property
-    def revision(self) -> int:
-        """The store's revision."""
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this member is the leader."""
-
-    def propose_as_leader(self, batch: Sequence[tuple[int, bytes, Callable[[Result], None]]]) -> None:
-        """Propose requests. They fail if this member does not lead."""
-
-
 @final
 class AutoCompaction:
     """Compacts the store by a rule while this member leads.
@@ -108,8 +95,18 @@ class AutoCompaction:
     The other members apply the rule as well, so that a new leader can continue at once.
     """
 
-    def __init__(self, member: CompactingNode, rule: CompactionRule, timers: Timers, log: Logger) -> None:
-        self._member: Final = member
+    def __init__(
+        self,
+        position: MemberPosition,
+        revision: Callable[[], int],
+        propose_as_leader: ProposeAsLeader,
+        rule: CompactionRule,
+        timers: Timers,
+        log: Logger,
+    ) -> None:
+        self._position: Final = position
+        self._revision: Final = revision
+        self._propose_as_leader: Final = propose_as_leader
         self._rule: Final = rule
         self._timers: Final = timers
         self._log: Final = log
@@ -130,15 +127,15 @@ class AutoCompaction:
             return
         self.start()
         now = self._timers.time()
-        revision = self._rule.choose(self._member.revision, now)
-        if not revision or revision == self._last or self._is_compacting or not self._member.is_leader:
+        revision = self._rule.choose(self._revision(), now)
+        if not revision or revision == self._last or self._is_compacting or not self._position.is_leader:
             return
         fields = {"revision": revision, **self._rule.fields}
         self._log.info(f"starting auto {self._rule.name} compaction", fields)
         self._is_compacting = True
         body = CompactionRequest(revision=revision).SerializeToString()
         done = partial(self._finish, revision, now, fields)
-        self._member.propose_as_leader([(requests.COMPACTION, body, done)])
+        self._propose_as_leader([(requests.COMPACTION, body, done)])
 
     def _finish(self, revision: int, began: float, fields: Mapping[str, object], result: Result) -> None:
         self._is_compacting = False

@@ -19,11 +19,12 @@ from typing import Final, final
 
 from kvorum.base.duration import Duration
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
-from kvorum.runtime.timers import pause
+from kvorum.runtime.timers import Timers, pause
 from kvorum.server import requests
+from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.maintenance.peer_hashes import (
     COMPACTED,
     FUTURE_REVISION,
@@ -33,9 +34,11 @@ from kvorum.server.maintenance.peer_hashes import (
     PeerHashes,
     PeerRequests,
 )
-from kvorum.server.node import Node
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import Propose
 from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
 from kvorum.storage.mvcc.hash import HashKvResult
+from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger, hex_id
 
 _NO_HASH: Final = {
@@ -101,13 +104,32 @@ async def without_wrong_hashes(
 class CorruptionChecks:
     """The checks of one member."""
 
-    def __init__(self, node: Node, client: PeerRequests, log: Logger, *, timeout_seconds: float) -> None:
-        self._node: Final = node
+    def __init__(
+        self,
+        position: MemberPosition,
+        cluster: Cluster,
+        store: Store,
+        background_jobs: BackgroundJobs,
+        propose: Propose,
+        linearizable_read: Callable[..., Awaitable[None]],
+        timers: Timers,
+        client: PeerRequests,
+        log: Logger,
+        *,
+        timeout_seconds: float,
+    ) -> None:
+        self._position: Final = position
+        self._cluster: Final = cluster
+        self._store: Final = store
+        self._background_jobs: Final = background_jobs
+        self._propose: Final = propose
+        self._linearizable_read: Final = linearizable_read
+        self._timers: Final = timers
         self._client: Final = client
         self._log: Final = log
         self._timeout: Final = Duration.from_seconds(timeout_seconds)
-        self._peers: Final = PeerHashes(client, node.cluster.id, log, timeout_seconds=timeout_seconds)
-        self._local: Final = {"local-member-id": hex_id(node.member_id)}
+        self._peers: Final = PeerHashes(client, self._cluster.id, log, timeout_seconds=timeout_seconds)
+        self._local: Final = {"local-member-id": hex_id(self._position.member_id)}
         self._checked_revision = 0
         """The last compaction whose hash was equal on all members."""
 
@@ -122,22 +144,22 @@ class CorruptionChecks:
 
     async def _run(self, interval: Duration, check: Callable[[], Awaitable[None]]) -> None:
         while True:
-            await pause(self._node.timers, interval.seconds)
-            if self._node.is_leader:
+            await pause(self._timers, interval.seconds)
+            if self._position.is_leader:
                 try:
                     await check()
                 except EtcdError as error:
                     self._log.warn("failed to check hash KV", error=error)
 
     async def _hash(self) -> HashKvResult:
-        return await self._node.background_jobs.hashes.hash_kv(0)
+        return await self._background_jobs.hashes.hash_kv(0)
 
     def _raise_alarm(self, member_id: int) -> None:
         """Raise the alarm for a member, without waiting for its entry to be applied. Raises EtcdError."""
         alarm = AlarmRequest(
             action=AlarmRequest.AlarmAction.ACTIVATE, memberID=member_id, alarm=AlarmType.CORRUPT
         )
-        self._node.propose(requests.ALARM, alarm.SerializeToString(), lambda _result: None)
+        self._propose(requests.ALARM, alarm.SerializeToString(), lambda _result: None)
 
     # --- before the start -----------------------------------------------------------------------------------
 
@@ -152,7 +174,7 @@ class CorruptionChecks:
         log.info("starting initial corruption check", local, timeout=self._timeout)
         own = await self._hash()
         differs = False
-        for peer in await self._peers.ask(self._node.cluster.others(), own.hash_revision):
+        for peer in await self._peers.ask(self._cluster.others(), own.hash_revision):
             fields = {
                 **local,
                 "local-member-revision": own.hash_revision,
@@ -176,7 +198,7 @@ class CorruptionChecks:
             elif peer.compact_revision != own.compact_revision:
                 log.warn("found different compact revision values from remote peer", fields)
         if differs:
-            raise CorruptionError(f"{hex_id(self._node.member_id)} found data inconsistency with peers")
+            raise CorruptionError(f"{hex_id(self._position.member_id)} found data inconsistency with peers")
         log.info("initial corruption checking passed; no corruption", local)
 
     # --- periodically -------------------------------------------------------------------------------------
@@ -189,21 +211,21 @@ class CorruptionChecks:
         Raises:
             EtcdError: there is no leader, or the member stops.
         """
-        node, log = self._node, self._log
+        log = self._log
         own = await self._hash()
-        others = node.cluster.others()
+        others = self._cluster.others()
         answers = [
             peer for peer in await self._peers.ask(others, own.hash_revision) if isinstance(peer, PeerHash)
         ]
-        await node.linearizable_read()
+        await self._linearizable_read()
         # This member has now applied everything that the others had applied when they answered.
         corrupt = [peer.member.id for peer in answers if self._is_ahead(peer)]
-        if (node.revision, node.store.compact_revision) == (own.hash_revision, own.compact_revision):
+        if (self._store.revision, self._store.compact_revision) == (own.hash_revision, own.compact_revision):
             again = await self._hash()
             if again[1:] == own[1:] and again.hash != own.hash:
                 fields = {"revision": own.hash_revision, "hash-1": own.hash, "hash-2": again.hash}
                 log.warn("found hash mismatch", fields)
-                corrupt.append(node.member_id)
+                corrupt.append(self._position.member_id)
         different = [peer for peer in answers if _differ(own, peer)]
         for peer in different:
             log.warn(
@@ -218,7 +240,7 @@ class CorruptionChecks:
             )
         if different:
             comparable = [peer for peer in answers if peer.compact_revision == own.compact_revision]
-            hashes = {node.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
+            hashes = {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
             found = find_corrupt(hashes, len(others) + 1)
             corrupt += [different[0].member.id] if found == [WHOLE_CLUSTER] else found
         for member_id in dict.fromkeys(corrupt):
@@ -227,7 +249,7 @@ class CorruptionChecks:
 
     def _is_ahead(self, peer: PeerHash) -> bool:
         """Return whether a follower had revisions or compactions that this leader does not have even now."""
-        revision, compact_revision = self._node.revision, self._node.store.compact_revision
+        revision, compact_revision = self._store.revision, self._store.compact_revision
         follower = {"follower-peer-id": hex_id(peer.member.id)}
         if peer.revision > revision:
             self._log.warn(
@@ -260,12 +282,12 @@ class CorruptionChecks:
         """
         log = self._log
         log.info("starting compact hash check", self._local, timeout=self._timeout)
-        hashes = self._node.store.compaction_hashes
+        hashes = self._store.compaction_hashes
         unchecked = sorted((at for at in hashes if at > self._checked_revision), reverse=True)
         compared = 0
         for revision in unchecked:
             own = hashes.get(revision)
-            members = self._node.cluster.others()
+            members = self._cluster.others()
             if own is None or not own.is_comparable or not members:
                 continue
             compared += 1
@@ -277,9 +299,9 @@ class CorruptionChecks:
         self, own: HashKvResult, revision: int, members: Sequence[MemberInfo]
     ) -> bool:
         """Compare the hash of one compaction. Returns whether older ones need no comparison."""
-        node, log = self._node, self._log
+        log = self._log
         leader = {
-            "leader-id": hex_id(node.member_id),
+            "leader-id": hex_id(self._position.member_id),
             "leader-revision": revision,
             "leader-compact-revision": own.compact_revision,
             "leader-hash": own.hash,
@@ -298,7 +320,7 @@ class CorruptionChecks:
             fields = {"leader-id": leader["leader-id"], "peer-id": hex_id(peer.member.id), "reason": reason}
             log.warn("Skipped peer's hash", {"number-of-peers": len(members), **fields})
         comparable = await without_wrong_hashes(own.hash, comparable, self._client, log)
-        hashes = {node.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
+        hashes = {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
         corrupt = find_corrupt(hashes, len(members) + 1)
         for member_id in corrupt:
             self._raise_alarm(member_id)

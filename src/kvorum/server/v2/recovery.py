@@ -22,7 +22,7 @@ sends a snapshot, which contains its tree.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
@@ -34,6 +34,7 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.runtime.timers import Timers, pause
 from kvorum.server import requests
 from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER, PeerRequests
+from kvorum.server.propose import Propose
 from kvorum.server.v2.store import V2Server
 from kvorum.state.apply.applier import LocalWork, Result
 from kvorum.storage.v2.dump import unpack_records
@@ -57,19 +58,6 @@ _COMPLETE: Final = 1 << 64
 _UNKNOWN: Final = _COMPLETE + 1
 """The same for a member that does not answer, or cannot: its tree may be the newest."""
 _NO_TREE: Final = -1
-
-
-class LocalNode(Protocol):
-    """The node of this member (``server/node.py``)."""
-
-    @property
-    def timers(self) -> Timers:
-        """The clock and timers."""
-
-    def propose(
-        self, number: int, body: bytes, done: Callable[[Result], None], parsed: object = None
-    ) -> None:
-        """Propose a request."""
 
 
 @final
@@ -129,7 +117,8 @@ class TreeRecovery:
 
     def __init__(
         self,
-        node: LocalNode,
+        propose: Propose,
+        timers: Timers,
         v2: V2Server,
         cluster: Cluster,
         client: PeerRequests,
@@ -138,7 +127,8 @@ class TreeRecovery:
         applies_v2: Callable[[int], bool | None],
         wall_clock: Callable[[], int],
     ) -> None:
-        self._node: Final = node
+        self._propose: Final = propose
+        self._timers: Final = timers
         self._v2: Final = v2
         self._cluster: Final = cluster
         self._client: Final = client
@@ -167,7 +157,7 @@ class TreeRecovery:
                     "requests for v2 keys are refused: this member has missed v2 writes, and no other member"
                     " has sent a complete v2 tree yet"
                 )
-            await pause(self._node.timers, V2_TREE_RETRY_SECONDS)
+            await pause(self._timers, V2_TREE_RETRY_SECONDS)
 
     async def _try(self) -> bool:
         """Ask the other members once. Returns whether the tree is complete now."""
@@ -289,7 +279,7 @@ class TreeRecovery:
                 applied.set_result(None)
 
         try:
-            self._node.propose(requests.RANGE, b"", done, LocalWork(begin))
+            self._propose(requests.RANGE, b"", done, LocalWork(begin))
         except EtcdError:
             return False
         await applied

@@ -13,8 +13,8 @@ installs it refuses all requests for v2 keys until it has got the tree from anot
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias, final
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.steps import Steps
@@ -24,8 +24,11 @@ from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.runtime import garbage
 from kvorum.server import requests
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import Propose
+from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.reads.long_reads import LongReads
-from kvorum.server.timed_out import LogPositions, TimedOutProposals, is_timeout
+from kvorum.server.timed_out import TimedOutProposals, is_timeout
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.v2 import V2Applier, is_taken_for_attributes
 from kvorum.storage.v2.errors import INVALID_FIELD, RAFT_INTERNAL, V2Error
@@ -61,34 +64,6 @@ _UNIQUE_NAME: Final = "/" + "0" * 20
 """As long as what a POST appends to its path."""
 
 
-class BackgroundWork(Protocol):
-    """Work that runs in steps (``server/maintenance/background_jobs.py``)."""
-
-    @property
-    def reads(self) -> LongReads:
-        """Runs reads in steps."""
-
-
-class HostNode(LogPositions, Protocol):
-    """The node that the v2 store belongs to."""
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this member leads."""
-
-    @property
-    def background_jobs(self) -> BackgroundWork:
-        """Work that runs in steps."""
-
-    async def linearizable_read(self) -> None:
-        """Wait until this member has applied everything that is committed now."""
-
-    def propose(
-        self, number: int, body: bytes, done: Callable[[Result], None], parsed: object = None
-    ) -> None:
-        """Propose a request."""
-
-
 @final
 class V2Server:
     """The v2 store of one member, with its proposals, reads and expiry.
@@ -98,7 +73,11 @@ class V2Server:
 
     def __init__(
         self,
-        member: HostNode,
+        position: MemberPosition,
+        reads: LinearizableReads,
+        long_reads: LongReads,
+        propose: Propose,
+        linearizable_read: Callable[..., Awaitable[None]],
         tables: BackendTables,
         cluster: Cluster,
         wall_clock: Callable[[], int],
@@ -114,14 +93,18 @@ class V2Server:
         self.lost_writes: Callable[[], None] = lambda: None
         """Called when a snapshot has left this member with a tree that lacks writes."""
         self._cluster: Final = cluster
-        self._member: Final = member
+        self._position: Final = position
+        self._reads: Final = reads
+        self._long_reads: Final = long_reads
+        self._propose: Final = propose
+        self._linearizable_read: Final = linearizable_read
         self._wall_clock: Final = wall_clock
         self._next_sync_at = 0.0
         self._frozen_at = 0
         self._freeze_if_grown()
         self._proposed_bytes = 0
         """How much the writes that this member waits for may add to the tree's JSON."""
-        self._timed_out: Final = TimedOutProposals(member)
+        self._timed_out: Final = TimedOutProposals(position, reads)
         self._syncing = False
         self._expire_until = 0
         """The time of the last search for expired keys."""
@@ -185,7 +168,7 @@ class V2Server:
             return
         self._proposed_bytes += growth
         try:
-            self._member.propose(requests.V2, request.encode(), applied, request)
+            self._propose(requests.V2, request.encode(), applied, request)
         except EtcdError as error:
             self._proposed_bytes -= growth
             done(error)
@@ -254,13 +237,13 @@ class V2Server:
             EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED.
         """
         if request.quorum:
-            await self._member.linearizable_read()
+            await self._linearizable_read()
 
         def begin() -> Steps[tuple[deque[bytes], int]]:
             self.check_complete()
             return list_in_steps(self.store, request.path, request.recursive, request.sorted, trim)
 
-        return await self._member.background_jobs.reads.finish(client, begin)
+        return await self._long_reads.finish(client, begin)
 
     def peek(self, path: str) -> str | None:
         """Return a key's current value on this member, or None. Doesn't count as a read."""
@@ -282,7 +265,7 @@ class V2Server:
                 outcome = refusal
             done(outcome)
 
-        self._member.reads.wait(read, len(path))
+        self._reads.wait(read, len(path))
 
     def watch(self, path: str, recursive: bool = False, stream: bool = False, since: int = 0) -> V2Watcher:
         """Watch events from index ``since`` on (0: from now on). Set the watcher's ``wake`` to be notified.
@@ -340,7 +323,7 @@ class V2Server:
 
         An entry with the present time could remove very many keys, and other writes would wait for that.
         """
-        if self._ticked_at < self._held_until or not self._member.is_leader:
+        if self._ticked_at < self._held_until or not self._position.is_leader:
             return
         cutoff = self.store.expiry_cutoff(self._expire_until)
         if not cutoff or not self.is_complete or self.peer_without_v2() is not None:
@@ -349,7 +332,7 @@ class V2Server:
         request.time = cutoff
         self._syncing = True
         try:
-            self._member.propose(requests.V2, request.encode(), self._synced, request)
+            self._propose(requests.V2, request.encode(), self._synced, request)
         except EtcdError:
             self._syncing = False
 

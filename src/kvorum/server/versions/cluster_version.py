@@ -13,7 +13,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum import ETCD_VERSION
 from kvorum.base import limits
@@ -25,7 +25,8 @@ from kvorum.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoS
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.timers import Timers
 from kvorum.server import requests
-from kvorum.server.propose import Done
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import Propose
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger, hex_id
 
@@ -223,16 +224,6 @@ async def _ask_version(member: MemberInfo, client: PeerHttpClient, log: Logger) 
     return None
 
 
-class VersionHost(Protocol):
-    """The parts of the member that ``VersionMonitor`` uses (``node.Node``)."""
-
-    leader: int
-    """The leader's ID; 0 if there is none."""
-
-    def propose(self, number: int, body: bytes, done: Done) -> None:
-        """Propose a request. Raises EtcdError."""
-
-
 @final
 class VersionMonitor:
     """Updates the cluster version while this member is the leader.
@@ -243,13 +234,15 @@ class VersionMonitor:
     def __init__(
         self,
         cluster: Cluster,
-        member: VersionHost,
+        position: MemberPosition,
+        propose: Propose,
         client: PeerHttpClient | None,
         timers: Timers,
         log: Logger,
     ) -> None:
         self._cluster: Final = cluster
-        self._member: Final = member
+        self._position: Final = position
+        self._propose: Final = propose
         self._client: Final = client
         self._timers: Final = timers
         self._log: Final = log
@@ -273,7 +266,7 @@ class VersionMonitor:
             await self._decide()
 
     async def _decide(self) -> None:
-        if self._member.leader != self._cluster.local_id:
+        if self._position.leader != self._cluster.local_id:
             return
         versions: dict[int, MemberVersions | None] = {
             self._cluster.local_id: MemberVersions(ETCD_VERSION, self._cluster.version or NOT_DECIDED)
@@ -290,7 +283,9 @@ class VersionMonitor:
             await self._update(version)
         elif target is not None and smallest is not None and have_release(versions, parse_version(target)):
             self._log.info("the cluster has been downgraded", cluster_version=target)
-            await self._propose(requests.DOWNGRADE_INFO_SET, DowngradeInfoSetRequest().SerializeToString())
+            await self._propose_and_wait(
+                requests.DOWNGRADE_INFO_SET, DowngradeInfoSetRequest().SerializeToString()
+            )
 
     async def _update(self, version: Version) -> None:
         short = f"{version.major}.{version.minor}"
@@ -299,7 +294,7 @@ class VersionMonitor:
         else:
             agreed = self._cluster.version.rpartition(".")[0]
             self._log.info("updating cluster version", {"from": agreed, "to": short})
-        error = await self._propose(
+        error = await self._propose_and_wait(
             requests.CLUSTER_VERSION_SET, ClusterVersionSetRequest(ver=str(version)).SerializeToString()
         )
         if error is None:
@@ -307,10 +302,10 @@ class VersionMonitor:
         else:
             self._log.warn("failed to update cluster version", error=error.message)
 
-    async def _propose(self, number: int, body: bytes) -> EtcdError | None:
+    async def _propose_and_wait(self, number: int, body: bytes) -> EtcdError | None:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         try:
-            self._member.propose(number, body, partial(settle, applied))
+            self._propose(number, body, partial(settle, applied))
         except EtcdError as error:
             return error
         return (await applied).error

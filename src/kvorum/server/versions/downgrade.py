@@ -7,36 +7,30 @@ recorded in the log. It ends when all members run the older release, or when it 
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.cluster.membership import Cluster
 from kvorum.proto.membership_pb2 import DowngradeInfoSetRequest
 from kvorum.runtime.callbacks import settle
 from kvorum.server import requests
-from kvorum.server.propose import Done
+from kvorum.server.propose import Propose
 from kvorum.server.versions.cluster_version import OLDEST_TARGET, Version, parse_version
 from kvorum.state.apply.applier import Result
-
-
-class DowngradeHost(Protocol):
-    """The parts of the member that ``Downgrade`` uses (``node.Node``)."""
-
-    def propose(self, number: int, body: bytes, done: Done) -> None:
-        """Propose a request. Raises EtcdError."""
-
-    async def linearizable_read(self) -> None:
-        """Return once the member is known to be up to date. Raises EtcdError."""
 
 
 @final
 class Downgrade:
     """Validates, enables and cancels a downgrade. Each call returns the cluster version (``major.minor``)."""
 
-    def __init__(self, cluster: Cluster, member: DowngradeHost) -> None:
+    def __init__(
+        self, cluster: Cluster, propose: Propose, linearizable_read: Callable[..., Awaitable[None]]
+    ) -> None:
         self._cluster: Final = cluster
-        self._member: Final = member
+        self._propose: Final = propose
+        self._linearizable_read: Final = linearizable_read
 
     async def validate(self, target: str) -> str:
         """Check that the cluster can be downgraded to the release ``target``.
@@ -49,7 +43,7 @@ class Downgrade:
                 linearizable read.
         """
         wanted = cluster_version(target)
-        await self._member.linearizable_read()
+        await self._linearizable_read()
         version = self._cluster.version
         if version is None:
             raise errors.ERR_CLUSTER_VERSION_UNAVAILABLE
@@ -66,16 +60,14 @@ class Downgrade:
 
     async def cancel(self) -> str:
         """Cancel the downgrade, if there is one. Raises EtcdError as ``enable``."""
-        await self._member.linearizable_read()
+        await self._linearizable_read()
         if self._cluster.downgrade_target is None:
             return _short(self._cluster.version or "")
         return await self._set(DowngradeInfoSetRequest())
 
     async def _set(self, request: DowngradeInfoSetRequest) -> str:
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._member.propose(
-            requests.DOWNGRADE_INFO_SET, request.SerializeToString(), partial(settle, applied)
-        )
+        self._propose(requests.DOWNGRADE_INFO_SET, request.SerializeToString(), partial(settle, applied))
         error = (await applied).error
         if error is not None:
             raise error

@@ -47,7 +47,7 @@ class SearchTree:
         self._root: _Node | None = None
         for begin, end in ranges:
             self._insert(begin, end)
-        nodes = [*filter(None, [self._root])]
+        nodes: list[_Node] = [*filter(None, [self._root])]
         for node in nodes:
             nodes += filter(None, node.children)
         for node in reversed(nodes):  # each node before its parent

@@ -1,0 +1,35 @@
+"""The position of a member in the cluster and in the log, which most parts of the server read."""
+
+from typing import Final, final
+
+from kvorum.raft.rawnode import RawNode
+
+
+@final
+class MemberPosition:
+    """The leader, the term and the log indexes. Only the node and its apply queue change them."""
+
+    def __init__(self, member_id: int, raft: RawNode, applied_index: int, now: float) -> None:
+        self.member_id: Final = member_id
+        self._raft: Final = raft
+        self.term = raft.term
+        """Raft's term when entries were last applied."""
+        self.leader = raft.lead
+        """The leader's ID, or 0 if there is no leader."""
+        self.leader_since = now
+        self.applied_index = applied_index
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this member believes that it is the leader."""
+        return self.leader == self.member_id
+
+    @property
+    def committed_index(self) -> int:
+        """The highest log index known to be committed."""
+        return self._raft.commit
+
+    @property
+    def log_end(self) -> tuple[int, int]:
+        """The current term, and the index of the last entry in the log."""
+        return self._raft.term, self._raft.last_index
