@@ -19,7 +19,6 @@ from kvorum.base import limits
 from kvorum.cluster.reconfigure import Confirm
 from kvorum.errors import EtcdError
 from kvorum.net.http1.types import HttpRequest
-from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.passwords import PasswordHasher
 from kvorum.server.v2.store import V2Server
 from kvorum.storage.v2.errors import KEY_NOT_FOUND, NODE_EXIST, TEST_FAILED, V2Error
@@ -434,9 +433,6 @@ class V2Access:
         write = request.method not in _READ
         user = await self._user(request)
         is_guest = user is None and not request.header("authorization")
-        for name in self._roles_of(user) if user is not None else ():
-            await checkpoint(lanes().requests, request.peer)
-            self._role_or_none(name)  # parse it now, because ``is_allowed`` cannot pause
 
         def is_allowed() -> bool:
             for name in self._roles_of(user) if user is not None else (GUEST,) * is_guest:
