@@ -412,7 +412,7 @@ def test_answers_that_are_none(run: Run, answer: bytes, told: str) -> None:
 
 
 def test_a_long_read_is_handled_in_several_turns(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A stream of empty messages blocked a member for 13 s."""
+    """A stream of empty messages must not block the event loop."""
     one_step_a_turn(monkeypatch, "input", "consensus")
     body = random.Random(1).randbytes(2_000_000)
 
