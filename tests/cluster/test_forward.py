@@ -13,9 +13,9 @@ from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.cluster.forward import LeaderClient, UnknownOutcomeError
 from kvorum.cluster.leader_transfer import ERR_TIMEOUT_LEADER_TRANSFER, LeaderTransfer
 from kvorum.cluster.membership import Cluster
-from kvorum.cluster.peer.connection import NotSentError, PeerConnectionError
 from kvorum.cluster.remote_lease_renewal import BATCH_PATH, LEASES_PATH, RENEW_SINGLY, LeaderLeases
 from kvorum.errors import EtcdError
+from kvorum.net.http1.client_connection import NotSentError, RequestError
 from kvorum.proto.rpc_pb2 import (
     LeaseCheckpoint,
     LeaseCheckpointRequest,
@@ -526,7 +526,7 @@ class Promoting:
             self.machine.clock.forward(0.01)
 
 
-@pytest.mark.parametrize("lost", [PeerConnectionError("EOF"), Answer(500)], ids=["no answer", "error"])
+@pytest.mark.parametrize("lost", [RequestError("EOF"), Answer(500)], ids=["no answer", "error"])
 @pytest.mark.parametrize("is_applied", [True, False])
 def test_a_promotion_is_sent_once(lost: Exception | Answer, is_applied: bool) -> None:
     """The leader receives the request, but its response does not say whether the learner was promoted."""

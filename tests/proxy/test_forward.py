@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from kvorum.base.urls import Url, parse_url
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.proxy.director import Director
@@ -23,10 +23,10 @@ NOWHERE = "http://127.0.0.1:1"
 
 
 @asynccontextmanager
-async def proxy(*members: str) -> AsyncIterator[tuple[Url, PeerClient]]:
+async def proxy(*members: str) -> AsyncIterator[tuple[Url, HttpClient]]:
     """Return a proxy that tries the members in this order, and a client."""
     log = Logger([])
-    client, http = PeerClient(), HttpServer(log)
+    client, http = HttpClient(), HttpServer(log)
     director = Director(5.0, lambda _: None)
     assert not director.refresh(members)
     clock = asyncio.get_running_loop().time

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.cluster.peer.headers import MemberIdentity
+from kvorum.net.http1.client import HttpClient
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_SNAP, ConfState, Message, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
@@ -56,7 +56,7 @@ def test_a_snapshot_without_its_database_changes_nothing(tmp_path: Path) -> None
         body = encode_message(snapshot(inside, 1000, term=99))
 
         async def post() -> int:
-            peer = PeerClient(keep_alive=False)
+            peer = HttpClient(keep_alive=False)
             answer = await peer.post(url, "/raft", body, headers=identity.headers)
             peer.close()
             return answer.status
@@ -76,7 +76,7 @@ def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> No
         body = encode_message(Message(MSG_APP, to=STRANGER, from_=STRANGER)) + 174_000 * entry
 
         async def post() -> int:
-            peer = PeerClient(keep_alive=False)
+            peer = HttpClient(keep_alive=False)
             answer = await peer.post(url, "/raft", body, headers=identity.headers)
             peer.close()
             return answer.status

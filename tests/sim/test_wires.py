@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.peer.client import PeerClient
+from kvorum.net.http1.client import HttpClient
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.peers import connect_to_member
 from tests.support.simulated import simulate
@@ -20,7 +20,7 @@ def test_a_request_waits_while_its_link_is_cut(tmp_path: Path) -> None:
         url = other.config.advertise_peer_urls[0]
 
         async def ask() -> int:
-            client = PeerClient(connect=connect_to_member)
+            client = HttpClient(connect=connect_to_member)
             await client.get(url, "/version")
             cluster.network.cuts |= links
             cluster.loop.call_later(1.5, cluster.network.cuts.clear)
@@ -44,7 +44,7 @@ def test_a_connection_to_a_dead_member(tmp_path: Path, power: bool) -> None:
         url = other.config.advertise_peer_urls[0]
 
         async def ask() -> float:
-            client = PeerClient(connect=connect_to_member)
+            client = HttpClient(connect=connect_to_member)
             await client.get(url, "/version")
             cluster.loop.call_soon(lambda: cluster.crashed(other, power=power))
             await asyncio.sleep(0.1)
@@ -68,7 +68,7 @@ def test_a_caller_that_gives_up_while_the_other_process_is_paused(tmp_path: Path
         process = other.require().process
 
         async def ask() -> None:
-            client = PeerClient(keep_alive=False, connect=connect_to_member)
+            client = HttpClient(keep_alive=False, connect=connect_to_member)
             with pytest.raises(OSError, match=r"deadline|timeout"):
                 await client.get(other.config.advertise_peer_urls[0], "/version", timeout_seconds=0.2)
             client.close()

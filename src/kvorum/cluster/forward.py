@@ -17,9 +17,9 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.membership import Cluster
-from kvorum.cluster.peer.connection import NotSentError
 from kvorum.cluster.peer.headers import PROTOBUF_CONTENT as PROTOBUF_CONTENT
 from kvorum.errors import EtcdError
+from kvorum.net.http1.client_connection import NotSentError
 from kvorum.runtime.timers import Timers, pause
 
 PROMOTE_PATH: Final = "/members/promote/"
@@ -40,7 +40,7 @@ class UnknownOutcomeError(Exception):
 
 
 class PeerResponse(Protocol):
-    """A complete HTTP response (``peer.client.ClientResponse``)."""
+    """A complete HTTP response (``http1.client.ClientResponse``)."""
 
     @property
     def status(self) -> int:
@@ -55,7 +55,7 @@ class PeerResponse(Protocol):
 
 
 class PeerHttpClient(Protocol):
-    """Sends requests to other members' peer URLs (``peer.client.PeerClient``).
+    """Sends requests to other members' peer URLs (``http1.client.HttpClient``).
 
     Each method raises OSError, or ValueError for an invalid URL.
     """

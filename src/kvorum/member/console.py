@@ -16,10 +16,10 @@ from typing import Final, final
 from kvorum.api.http.access_control import is_loopback
 from kvorum.base.limits import HTTP1_REQUEST_SECONDS
 from kvorum.base.urls import Url, join_host_port
-from kvorum.cluster.peer.client import PeerClient, Response
 from kvorum.config.settings import Config
 from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
 from kvorum.member.ports import Ports
+from kvorum.net.http1.client import HttpClient, Response
 from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.sockets import ListeningSocket
@@ -57,7 +57,7 @@ class MemberConsole:
             and (self._is_everywhere or (config.enable_grpc_gateway and is_loopback(url.host)))
         ]
         self._process: Final = _ConsoleProcess(_arguments(config, tls), ports, log)
-        self._client: Final = PeerClient(keep_alive=False)
+        self._client: Final = HttpClient(keep_alive=False)
         self._open_requests = 0
         self._idle_timer: asyncio.TimerHandle | None = None
 

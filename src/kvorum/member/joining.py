@@ -16,10 +16,10 @@ from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo, read_answer
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.config.settings import Config, ConfigError
 from kvorum.member import advertised_urls
 from kvorum.member.bootstrap import BootstrapError, JoinedCluster
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.tls.dial import ClientTls
 from kvorum.server.versions import cluster_version as versions
 from kvorum.telemetry.logging import Logger, hex_id
@@ -190,7 +190,7 @@ async def find_cluster(
 ) -> tuple[Config, JoinedCluster | None]:
     """Find the cluster of a member without data.
 
-    ``local_host`` is as in `PeerClient`.
+    ``local_host`` is as in `HttpClient`.
 
     Returns:
         The configuration with all members, and the running cluster to join, or None for a new cluster.
@@ -209,7 +209,7 @@ async def find_cluster(
     else:
         config = await advertised_urls.match_initial_cluster(config, log)
         config.verify_bootstrap()
-    client = PeerClient(tls=tls, keep_alive=False, local_host=local_host)
+    client = HttpClient(tls=tls, keep_alive=False, local_host=local_host)
     try:
         members = initial_members(config.initial_members(), config.initial_cluster_token)
         if existing:

@@ -14,8 +14,8 @@ from typing import Any, Final, final
 from kvorum.base import limits
 from kvorum.base.urls import parse_cluster
 from kvorum.cluster.discovery import resolve_cluster
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.config.settings import Config, ConfigError
+from kvorum.net.http1.client import HttpClient
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import read_file
 from kvorum.telemetry.logging import Logger
@@ -84,7 +84,7 @@ async def find_peers(config: Config, file: ClusterFile, log: Logger) -> list[str
     return urls
 
 
-async def fetch_members(client: PeerClient, peer_urls: Sequence[str]) -> tuple[list[str], list[str]] | None:
+async def fetch_members(client: HttpClient, peer_urls: Sequence[str]) -> tuple[list[str], list[str]] | None:
     """Return the sorted client and peer URLs of all members, from the first member that answers, or None."""
     for url in peer_urls:
         try:

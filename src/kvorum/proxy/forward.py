@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import Final, final
 from urllib.parse import urlencode
 
-from kvorum.cluster.peer.client import SAFE_METHODS, PeerClient, Response
-from kvorum.cluster.peer.connection import NotSentError
+from kvorum.net.http1.client import SAFE_METHODS, HttpClient, Response
+from kvorum.net.http1.client_connection import NotSentError
 from kvorum.net.http1.router import path_of_absolute
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.proxy.director import Director, Endpoint
@@ -58,7 +58,7 @@ class Forwarder:
 
     def __init__(
         self,
-        client: PeerClient,
+        client: HttpClient,
         director: Director,
         metrics: HttpProxyMetrics,
         seconds: tuple[float | None, float],

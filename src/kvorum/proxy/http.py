@@ -13,10 +13,10 @@ from typing import Final, final
 
 from kvorum.api.http.access_control import AccessController, BrowserGuard
 from kvorum.base import limits
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError
 from kvorum.net.grpc.server import GrpcServer
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, json_response
 from kvorum.net.listener import Listener
@@ -78,8 +78,8 @@ class HttpProxy:
         self._peers: list[str] = []
         self._clients: list[str] = []
         self._found = False
-        self._client: PeerClient
-        self._peer_client: PeerClient
+        self._client: HttpClient
+        self._peer_client: HttpClient
         self._listener: Listener
         self._refreshing: asyncio.Task[None] | None = None
 
@@ -92,8 +92,8 @@ class HttpProxy:
         config, log = self._config, self._log
         dial = config.proxy_dial_timeout / _MS or limits.PEER_CONNECT_SECONDS
         to_clients, to_peers = member_tls(config, log)
-        self._client = PeerClient(tls=to_clients, connect_seconds=dial)
-        self._peer_client = PeerClient(tls=to_peers, connect_seconds=dial)
+        self._client = HttpClient(tls=to_clients, connect_seconds=dial)
+        self._peer_client = HttpClient(tls=to_peers, connect_seconds=dial)
         self._file.prepare()
         self._peers = await find_peers(config, self._file, log)
         await self._refresh()

@@ -18,10 +18,10 @@ from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.queues import Queues
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.member import bootstrap
 from kvorum.member.migrate import force_new_cluster
+from kvorum.net.http1.client import HttpClient
 from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
@@ -510,7 +510,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "post-again": Bug(
         "a follower sends a proposal to the leader again when the connection breaks before the answer",
-        ((PeerClient, "post", bug_patches.retry_every_post),),
+        ((HttpClient, "post", bug_patches.retry_every_post),),
         ("linearizability",), 20, _BREAKS,
     ),
     "keep-ignored-snapshots": Bug(
@@ -624,7 +624,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "hasty-handshake": Bug(
         "a member gives up each TLS handshake that takes longer than a TCP connection may",
-        ((PeerClient, "_dial", bug_patches.keep_the_dial_timeout),),
+        ((HttpClient, "_dial", bug_patches.keep_the_dial_timeout),),
         ("catch-up",), 10, {**_CATCH_UP, "streams": True, "tls": True},
     ),
     "compact-during-transfer": Bug(

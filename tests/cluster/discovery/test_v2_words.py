@@ -19,7 +19,7 @@ from kvorum.cluster.discovery.errors import (
     SizeNotFoundError,
     UnavailableError,
 )
-from kvorum.cluster.discovery.http import HttpClient, parse_proxy
+from kvorum.cluster.discovery.http import DiscoveryClient, parse_proxy
 from kvorum.cluster.discovery.v2 import V2Discovery
 from kvorum.telemetry.logging import Logger
 from tests.cluster.discovery.web import Reply, Web, proxying, serving
@@ -52,7 +52,7 @@ def refused(code: int, status: int = 400) -> Reply:
 
 
 def run(
-    *replies: Reply, join: bool = True, path: str = "/t", client: HttpClient | None = None
+    *replies: Reply, join: bool = True, path: str = "/t", client: DiscoveryClient | None = None
 ) -> tuple[str | Exception, Web, list[float]]:
     """Return the result of joining, the requests, and the pauses between them."""
     slept: list[float] = []
@@ -62,7 +62,7 @@ def run(
 
     async def go() -> tuple[str | Exception, Web, list[float]]:
         async with serving(replies) as web:
-            discovery = V2Discovery(web.url + path, SELF, client or HttpClient(), Logger([]), sleep)
+            discovery = V2Discovery(web.url + path, SELF, client or DiscoveryClient(), Logger([]), sleep)
             try:
                 found: str | Exception = await (discovery.join(MINE) if join else discovery.look_up())
             except DiscoveryError as error:
@@ -201,7 +201,9 @@ def test_redirects_are_followed() -> None:
             far = Reply(status=307, headers=(("Location", there.url + "/x"),))
             near = Reply(status=307, headers=(("Location", "/y"),))
             async with serving([near, far]) as here:
-                answer = await HttpClient().request("PUT", here.url + "/a", form="b=c", timeout_seconds=5)
+                answer = await DiscoveryClient().request(
+                    "PUT", here.url + "/a", form="b=c", timeout_seconds=5
+                )
             assert (answer.status, here.lines, there.lines) == (404, ["PUT /a", "PUT /y"], ["PUT /x"])
             assert there.asked[0].body == "b=c"
         for reply in (
@@ -212,10 +214,10 @@ def test_redirects_are_followed() -> None:
         ):
             async with serving([reply]) as here:
                 with pytest.raises(UnavailableError):
-                    await HttpClient().request("GET", here.url, timeout_seconds=5)
+                    await DiscoveryClient().request("GET", here.url, timeout_seconds=5)
         async with serving([Reply(status=307, headers=(("Location", "/"),))] * 11) as here:
             with pytest.raises(UnavailableError, match="too many redirects"):
-                await HttpClient().request("GET", here.url, timeout_seconds=5)
+                await DiscoveryClient().request("GET", here.url, timeout_seconds=5)
 
     asyncio.run(go())
 
@@ -228,7 +230,7 @@ def test_a_trailer_that_is_too_long() -> None:
     async def go() -> None:
         async with peer_that(answer) as (url, _):
             with pytest.raises(UnavailableError, match="too long"):
-                await HttpClient().request("GET", url, timeout_seconds=5)
+                await DiscoveryClient().request("GET", url, timeout_seconds=5)
 
     asyncio.run(go())
 
@@ -241,7 +243,7 @@ def test_through_a_proxy(tmp_path: Path) -> None:
 
     async def go() -> None:
         async with proxying() as proxy:
-            client = HttpClient(parse_proxy(proxy.url), authority.context)
+            client = DiscoveryClient(parse_proxy(proxy.url), authority.context)
             async with serving([size("1")]) as web:
                 answer = await client.request("GET", web.url + "/t?x=y", timeout_seconds=5)
                 assert answer.status == 200
@@ -259,7 +261,7 @@ def test_through_a_proxy(tmp_path: Path) -> None:
 def test_a_proxy_that_refuses() -> None:
     async def go() -> None:
         async with serving([Reply("no", 404)]) as proxy:
-            client = HttpClient(parse_proxy(proxy.url))
+            client = DiscoveryClient(parse_proxy(proxy.url))
             with pytest.raises(UnavailableError, match="404 Not Found"):
                 await client.request("GET", "https://discovery.example/t", timeout_seconds=5)
 

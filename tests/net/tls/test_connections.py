@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.base.urls import Url, parse_url
-from kvorum.cluster.peer.client import PeerClient
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
@@ -650,7 +650,7 @@ def test_a_response_is_complete_although_its_server_closes_at_once(
         writer.close()
 
     async def ask() -> None:
-        client = PeerClient(tls=authority.context())
+        client = HttpClient(tls=authority.context())
         async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=server_context) as server:
             got = await client.get(f"https://localhost:{server.sockets[0].getsockname()[1]}", "/")
             client.close()

@@ -61,14 +61,14 @@ def parse_proxy(text: str) -> SplitResult | None:
 
 
 class HttpRequester(Protocol):
-    """Sends HTTP requests. `HttpClient` implements it; tests use simulated ones."""
+    """Sends HTTP requests. `DiscoveryClient` implements it; tests use simulated ones."""
 
     async def request(self, method: str, url: str, *, form: str = "", timeout_seconds: float) -> HttpAnswer:
         """Send a request and return the complete response. Raises UnavailableError or TimeoutError."""
 
 
 @final
-class HttpClient:
+class DiscoveryClient:
     """An HTTP client that follows redirects and supports a proxy."""
 
     def __init__(

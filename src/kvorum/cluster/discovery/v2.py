@@ -37,7 +37,7 @@ from kvorum.cluster.discovery.errors import (
     UnavailableError,
     retry_pause,
 )
-from kvorum.cluster.discovery.http import HttpAnswer, HttpClient, HttpRequester, parse_proxy
+from kvorum.cluster.discovery.http import DiscoveryClient, HttpAnswer, HttpRequester, parse_proxy
 from kvorum.telemetry.logging import Logger, hex_id
 
 DISCOVERY_REQUEST_SECONDS: Final = 5.0
@@ -342,7 +342,7 @@ def _cluster(values: list[str] | tuple[str, ...], size: int) -> str:
     return text
 
 
-def http_client(proxy: str, log: Logger) -> HttpClient:
+def http_client(proxy: str, log: Logger) -> DiscoveryClient:
     """Return the client for ``--discovery-proxy``. Logs the proxy, if there is one.
 
     Raises:
@@ -354,4 +354,4 @@ def http_client(proxy: str, log: Logger) -> HttpClient:
         raise DiscoveryError(str(error)) from None
     if parsed is not None:
         log.info("running proxy with discovery", {"proxy-url": parsed.geturl()})
-    return HttpClient(parsed)
+    return DiscoveryClient(parsed)

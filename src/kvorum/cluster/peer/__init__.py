@@ -10,8 +10,6 @@
     handlers.py        answers the requests of other members
     codec.py           the stream formats (sans-IO)
     headers.py         the HTTP headers that identify members
-    client.py, connection.py
-                       a small HTTP/1.1 client, which other packages use as well
 
 May import ``raft`` for its types, ``rpc`` for the HTTP server, ``metrics`` and ``tls``. Deliberately not
 here: the meaning of messages, the contents of snapshots, and the list of members.

@@ -7,7 +7,7 @@ from typing import Final, final
 
 from kvorum import ETCD_VERSION, __version__
 from kvorum.base.urls import Url, parse_urls
-from kvorum.cluster.peer.connection import Headers
+from kvorum.net.http1.client_connection import Headers
 from kvorum.net.http1.types import HttpRequest
 from kvorum.telemetry.logging import Logger, hex_id
 

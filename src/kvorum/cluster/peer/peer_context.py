@@ -5,11 +5,11 @@ from collections.abc import Coroutine
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar, final
 
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.cluster.peer.headers import MemberIdentity
 from kvorum.cluster.peer.interfaces import LocalMember
 from kvorum.cluster.peer.metrics import PeerMetrics
 from kvorum.cluster.peer.status import PeerStatus, UrlPicker
+from kvorum.net.http1.client import HttpClient
 from kvorum.telemetry.logging import Logger, hex_id
 
 _T = TypeVar("_T")
@@ -64,9 +64,9 @@ class Link:
     tasks: Tasks
     picker: UrlPicker
     status: PeerStatus
-    streams: PeerClient
+    streams: HttpClient
     """For streams, whose connections are used once."""
-    posts: PeerClient
+    posts: HttpClient
     """For all other requests."""
 
     @property

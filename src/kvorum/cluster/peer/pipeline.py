@@ -9,10 +9,10 @@ from collections import deque
 from time import perf_counter
 from typing import Final, final
 
-from kvorum.cluster.peer.client import ClientResponse
-from kvorum.cluster.peer.connection import NotSentError, PeerConnectionError
 from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, PROTOBUF_CONTENT
 from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
+from kvorum.net.http1.client import ClientResponse
+from kvorum.net.http1.client_connection import NotSentError, RequestError
 from kvorum.raft.codec import encode_message
 from kvorum.raft.types import MSG_APP, MSG_PROP, MSG_READ_INDEX, Message
 from kvorum.telemetry.logging import hex_id
@@ -105,7 +105,7 @@ class Pipeline:
 
 
 def check_post(link: Link, response: ClientResponse, url: str) -> None:
-    """Raise PeerConnectionError or MemberRemovedError if a POST was refused (etcd: checkPostResponse)."""
+    """Raise RequestError or MemberRemovedError if a POST was refused (etcd: checkPostResponse)."""
     status = response.status
     if status == 204:
         return
@@ -113,7 +113,7 @@ def check_post(link: Link, response: ClientResponse, url: str) -> None:
     if status == 403 and link.identity.is_cluster(response.header("x-etcd-cluster-id")):
         raise MemberRemovedError
     if status != 412:
-        raise PeerConnectionError(f'unexpected http status {status} while posting to "{url}"')
+        raise RequestError(f'unexpected http status {status} while posting to "{url}"')
     if text == INCOMPATIBLE_VERSION:
         link.log.error("request sent was ignored by peer", {"remote-peer-id": link.name})
     elif text == CLUSTER_ID_MISMATCH:
@@ -127,4 +127,4 @@ def check_post(link: Link, response: ClientResponse, url: str) -> None:
         )
     else:
         text = f'unhandled error "{text}" when precondition failed'
-    raise PeerConnectionError(text)
+    raise RequestError(text)

@@ -13,8 +13,8 @@ from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.duration import Duration
-from kvorum.cluster.peer.connection import PeerConnectionError
 from kvorum.cluster.peer.peer_context import Link
+from kvorum.net.http1.client_connection import RequestError
 
 PEER_PROBE_REPORT_SECONDS: Final = 30.0
 """How often the round-trip time of a healthy peer is recorded (etcd: ``statusMonitoringInterval``)."""
@@ -98,7 +98,7 @@ def _their_clock(body: bytes) -> float:
     """Return the time in a probe's answer, in seconds since 1970. Raises ValueError if it is invalid."""
     answer = json.loads(body)
     if not isinstance(answer, dict) or answer.get("OK") is not True or not isinstance(answer.get("Now"), str):
-        raise PeerConnectionError("unexpected probing answer")
+        raise RequestError("unexpected probing answer")
     text: str = answer["Now"]
     # Go prints nanoseconds, Python reads microseconds.
     head, dot, rest = text.partition(".")

@@ -10,11 +10,11 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.urls import Url
-from kvorum.cluster.peer.client import Response
 from kvorum.cluster.peer.codec import Decoder
-from kvorum.cluster.peer.connection import PeerConnectionError, Sink
 from kvorum.cluster.peer.headers import CLUSTER_ID_MISMATCH, INCOMPATIBLE_VERSION, supports_streams
 from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
+from kvorum.net.http1.client import Response
+from kvorum.net.http1.client_connection import RequestError, Sink
 from kvorum.raft.types import Message
 from kvorum.telemetry.logging import hex_id
 
@@ -128,13 +128,11 @@ class StreamReader:
         if status == 410 and self._link.identity.is_cluster(response.header("x-etcd-cluster-id")):
             raise MemberRemovedError
         if status == 404:
-            raise PeerConnectionError(
-                f"peer {self._link.name} failed to find local node {self._link.local_name}"
-            )
+            raise RequestError(f"peer {self._link.name} failed to find local node {self._link.local_name}")
         if status == 200:
-            raise PeerConnectionError("unsupported stream type")
+            raise RequestError("unsupported stream type")
         if status != 412:
-            raise PeerConnectionError(f"unhandled http status {status}")
+            raise RequestError(f"unhandled http status {status}")
         body = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
         text = body.decode("utf-8", "replace").removesuffix("\n")
         fields = {**self._link.fields, "error": text}
@@ -148,7 +146,7 @@ class StreamReader:
             self._log.warn("request sent was ignored by remote peer due to cluster ID mismatch", fields)
         else:
             text = f'unhandled error "{text}" when precondition failed'
-        raise PeerConnectionError(text)
+        raise RequestError(text)
 
 
 async def _lost(response: Response) -> BaseException:
@@ -158,10 +156,10 @@ async def _lost(response: Response) -> BaseException:
     while not response.ended.done():
         remaining = connection.received_at + limits.PEER_READ_SECONDS - loop.time()
         if remaining <= 0:
-            connection.fail(PeerConnectionError(_TIMEOUT))
+            connection.fail(RequestError(_TIMEOUT))
         else:
             await asyncio.wait((response.ended,), timeout=remaining)
-    return response.ended.result() or PeerConnectionError(_END)
+    return response.ended.result() or RequestError(_END)
 
 
 def _is_end(error: BaseException) -> bool:

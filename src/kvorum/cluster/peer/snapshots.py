@@ -12,11 +12,11 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes as human_bytes
 from kvorum.base.urls import Url
-from kvorum.cluster.peer.client import ClientResponse
 from kvorum.cluster.peer.codec import frame_parts
 from kvorum.cluster.peer.interfaces import SnapshotToSend
 from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.cluster.peer.pipeline import check_post
+from kvorum.net.http1.client import ClientResponse
 from kvorum.raft.types import Message, Snapshot
 
 PEER_SNAPSHOT_ANSWER_SECONDS: Final = 300.0

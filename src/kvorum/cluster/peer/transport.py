@@ -14,7 +14,6 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.urls import Url, parse_url
 from kvorum.cluster.peer import headers
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.cluster.peer.codec import EntryFrames
 from kvorum.cluster.peer.handlers import RaftHandlers
 from kvorum.cluster.peer.headers import MemberIdentity
@@ -24,6 +23,7 @@ from kvorum.cluster.peer.peer import Peer, Remote
 from kvorum.cluster.peer.peer_context import Link, Tasks
 from kvorum.cluster.peer.status import PeerStatus, UrlPicker
 from kvorum.net.host_names import Connect, connect
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.tls.dial import ClientTls
@@ -68,11 +68,11 @@ class PeerTransport:
     ) -> None:
         self.identity: Final = identity
         self.metrics: Final = PeerMetrics(hex_id(identity.member_id))
-        self.client: Final = PeerClient(
+        self.client: Final = HttpClient(
             tls=tls, connect_seconds=connect_seconds, local_host=local_host, connect=connect
         )
         """For requests to peers other than Raft's. Connections are kept alive."""
-        self._streams: Final = PeerClient(
+        self._streams: Final = HttpClient(
             tls=tls, connect_seconds=connect_seconds, keep_alive=False, local_host=local_host, connect=connect
         )
         self._member: Final = member

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from typing import Final, final
 
 from kvorum.client.channel import MemberPool
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_PERMISSION_DENIED, EtcdError
 from kvorum.net.grpc.call_counters import RpcCounters
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.proto import rpc_pb2
@@ -42,7 +42,7 @@ class HttpEndpoints:
         self,
         upstream: Upstream,
         itself: MemberPool | None,
-        client: PeerClient,
+        client: HttpClient,
         proxy_metrics: GrpcProxyMetrics,
         observer: RpcCounters,
     ) -> None:

@@ -13,10 +13,10 @@ from typing import Final, final
 from kvorum.base.duration import Duration
 from kvorum.base.urls import Url, parse_url
 from kvorum.client.channel import MemberPool
-from kvorum.cluster.peer.client import PeerClient
 from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer, StreamCall, UnaryCall
+from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.net.sockets import ListenError
@@ -89,7 +89,7 @@ class GrpcProxy:
         self._itself: MemberPool | None = None
         self._upstream: Upstream
         self._watch: WatchProxy
-        self._client: PeerClient
+        self._client: HttpClient
 
     async def start(self) -> None:
         """Start serving. Raises EndpointError, ListenError, TlsError, OSError or ValueError if that fails."""
@@ -113,7 +113,7 @@ class GrpcProxy:
         leasing_prefix = str(values["experimental-leasing-prefix"]).encode()
         leases = LeasedKeys(self._upstream, namespace, leasing_prefix, log) if leasing_prefix else None
         install(grpc, passthrough, kv, self._watch, keep_alive, members, namespace, leases)
-        self._client = PeerClient(tls=member_tls.for_http())
+        self._client = HttpClient(tls=member_tls.for_http())
         self._itself = pool_to_self(address, tls)
         endpoints = HttpEndpoints(
             self._upstream, self._itself, self._client, self._metrics, grpc.call_counters

@@ -24,7 +24,7 @@ _REASONS: Final = (COMPACTED, FUTURE_REVISION, OTHER_CLUSTER)
 
 
 class PeerRequests(PeerHttpClient, Protocol):
-    """Sends requests with a body to other members' peer URLs (``peer.client.PeerClient``)."""
+    """Sends requests with a body to other members' peer URLs (``http1.client.HttpClient``)."""
 
     async def request(
         self,

@@ -1,4 +1,4 @@
-"""`PeerClient` sends HTTP/1.1 requests to other members.
+"""`HttpClient` sends HTTP/1.1 requests to other members.
 
 ``request`` waits for the complete answer, with a limit on time and size. ``open`` returns as soon as the
 headers of the answer are there. Its body is then read piece by piece (`Response.read`), or passed to a
@@ -22,15 +22,15 @@ from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.urls import Url, join_host_port, parse_url
-from kvorum.cluster.peer.connection import (
+from kvorum.net.host_names import Connect, connect
+from kvorum.net.http1.client_connection import (
     ClientConnection,
     Headers,
     NotSentError,
-    PeerConnectionError,
+    RequestError,
     ResponseHead,
     Sink,
 )
-from kvorum.net.host_names import Connect, connect
 from kvorum.net.sockets import keep_alive
 from kvorum.net.tls.dial import ClientHandshake, ClientTls, HandshakeError
 from kvorum.runtime import failpoint
@@ -70,7 +70,7 @@ class ClientResponse:
 class Response:
     """An answer whose body is still arriving. It must be closed; ``async with`` does so."""
 
-    def __init__(self, client: "PeerClient", key: Url, connection: ClientConnection) -> None:
+    def __init__(self, client: "HttpClient", key: Url, connection: ClientConnection) -> None:
         self._client: Final = client
         self._key: Final = key
         self.connection: Final = connection
@@ -106,7 +106,7 @@ class Response:
             if self.ended.done():
                 error = self.ended.result()
                 if error is not None:
-                    raise PeerConnectionError(str(error)) from error
+                    raise RequestError(str(error)) from error
                 return b""
             self._arrived = asyncio.get_running_loop().create_future()
             await self._arrived
@@ -123,7 +123,7 @@ class Response:
         while piece := await self.read():
             size += len(piece)
             if size > max_bytes:
-                raise PeerConnectionError(f"response body is longer than {max_bytes} bytes")
+                raise RequestError(f"response body is longer than {max_bytes} bytes")
             pieces.append(piece)
         return b"".join(pieces)
 
@@ -148,7 +148,7 @@ class Response:
     def take(self, piece: bytes) -> None:
         """Add a piece of the body. The connection calls this."""
         if failpoint.enabled and failpoint.listed("peerUnreachable", self._key.address):
-            self.connection.fail(PeerConnectionError("no route to host"))
+            self.connection.fail(RequestError("no route to host"))
             return
         if self._sink is not None:
             self._sink(piece)
@@ -177,7 +177,7 @@ class Response:
 
 
 @final
-class PeerClient:
+class HttpClient:
     """An HTTP/1.1 client with a pool of connections to other members.
 
     Args:
@@ -274,7 +274,7 @@ class PeerClient:
                     whole = await response.read_all(max_bytes)
                     return ClientResponse(response.head, whole)
         except TimeoutError as error:
-            raise PeerConnectionError(f"{method} {url}{path}: context deadline exceeded") from error
+            raise RequestError(f"{method} {url}{path}: context deadline exceeded") from error
 
     async def open(
         self,
@@ -420,7 +420,7 @@ class PeerClient:
         if connection in self._open:
             del self._open[connection]
             self._closing[connection] = None
-        connection.fail(PeerConnectionError("connection closed"))
+        connection.fail(RequestError("connection closed"))
 
     def _lost(self, connection: ClientConnection) -> None:
         self._open.pop(connection, None)
@@ -466,4 +466,4 @@ async def _send(connection: ClientConnection, body: Body, size: int | None, stal
     if size is None:
         connection.write(b"0\r\n\r\n")
     elif sent != size:
-        raise PeerConnectionError(f"http: ContentLength={size} with Body length {sent}")
+        raise RequestError(f"http: ContentLength={size} with Body length {sent}")

@@ -31,11 +31,11 @@ _NO_PARSER: Final = httptools.HttpResponseParser(object())
 """Stands in before the first exchange and after the last one. A connection and its own parser are a cycle."""
 
 
-class PeerConnectionError(ConnectionError):
+class RequestError(ConnectionError):
     """A request got no complete answer. The text is one line with the reason."""
 
 
-class NotSentError(PeerConnectionError):
+class NotSentError(RequestError):
     """There was no connection for the request, so the peer has not received it."""
 
 
@@ -117,7 +117,7 @@ class ClientConnection(asyncio.Protocol):
         """End the response if its body has no length; otherwise fail the exchange."""
         if self._until_eof and self._ended is not None:
             self._finish(None)
-        self.fail(PeerConnectionError("EOF"))
+        self.fail(RequestError("EOF"))
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -125,7 +125,7 @@ class ClientConnection(asyncio.Protocol):
         self._lost(self)
         if self._reading is not None:
             self._reading.release()
-        self.fail(exc or PeerConnectionError("EOF"))
+        self.fail(exc or RequestError("EOF"))
         self._parser = _NO_PARSER
 
     def pause_writing(self) -> None:
@@ -197,7 +197,7 @@ class ClientConnection(asyncio.Protocol):
         """Wait while the write buffer is full, but not after the peer has begun to answer.
 
         Raises:
-            PeerConnectionError: the peer read nothing for ``stall_seconds``, or the connection is lost.
+            RequestError: the peer read nothing for ``stall_seconds``, or the connection is lost.
         """
         while self._write_paused and self.failure is None and not self.answered:
             before = self.unsent
@@ -206,9 +206,9 @@ class ClientConnection(asyncio.Protocol):
                 await asyncio.wait_for(self._writable, stall_seconds)
             except TimeoutError:
                 if self.unsent >= before:
-                    raise PeerConnectionError("write: i/o timeout") from None
+                    raise RequestError("write: i/o timeout") from None
         if self.failure is not None and not self.answered:
-            raise PeerConnectionError(str(self.failure))
+            raise RequestError(str(self.failure))
 
     @property
     def unsent(self) -> int:
@@ -251,20 +251,20 @@ class ClientConnection(asyncio.Protocol):
         piece, rest = self._unparsed[:_PIECE_BYTES], self._unparsed[_PIECE_BYTES:]
         self._unparsed = rest or memoryview(b"")
         if self._ended is None:
-            self.fail(PeerConnectionError("unsolicited response from peer"))
+            self.fail(RequestError("unsolicited response from peer"))
             return False
         self._bytes_without_body += len(piece)
         try:
             self._parser.feed_data(piece)
             if self._bytes_without_body > limits.PEER_RESPONSE_HEADER_BYTES:
-                raise PeerConnectionError("response headers are too large")
+                raise RequestError("response headers are too large")
             self._deliver()
         except httptools.HttpParserCallbackError as error:
             self.fail(error.__context__ or error)
         except httptools.HttpParserError as error:
-            self.fail(PeerConnectionError(f"malformed HTTP response: {error}"))
+            self.fail(RequestError(f"malformed HTTP response: {error}"))
         except httptools.HttpParserUpgrade:
-            self.fail(PeerConnectionError("malformed HTTP response: it switches to another protocol"))
+            self.fail(RequestError("malformed HTTP response: it switches to another protocol"))
         except Exception as error:
             self.fail(error)
         return bool(rest)
@@ -279,7 +279,7 @@ class ClientConnection(asyncio.Protocol):
         ended, self._ended, self._sink = self._ended, None, None
         head = self._head
         if head is not None and not head.done():
-            head.set_exception(error or PeerConnectionError("no response"))
+            head.set_exception(error or RequestError("no response"))
             head.exception()  # mark it as retrieved, as no task may be waiting
         if ended is not None:
             ended(error)

@@ -15,10 +15,10 @@ import pytest
 
 from kvorum.base import limits
 from kvorum.base.urls import Url, parse_url
-from kvorum.cluster.peer.client import PEER_IDLE_CONNECTIONS, PeerClient
-from kvorum.cluster.peer.connection import NotSentError, PeerConnectionError
 from kvorum.net import host_names
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
+from kvorum.net.http1.client import PEER_IDLE_CONNECTIONS, HttpClient
+from kvorum.net.http1.client_connection import NotSentError, RequestError
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.listener import Listener
@@ -70,8 +70,8 @@ async def serving(url: str = "http://127.0.0.1:0") -> AsyncIterator[tuple[Url, H
 
 
 @asynccontextmanager
-async def asking(**options: bool | float | str) -> AsyncIterator[PeerClient]:
-    client = PeerClient(**options)  # type: ignore[arg-type]
+async def asking(**options: bool | float | str) -> AsyncIterator[HttpClient]:
+    client = HttpClient(**options)  # type: ignore[arg-type]
     try:
         yield client
     finally:
@@ -306,7 +306,7 @@ def test_only_safe_requests_are_repeated(run: Run, method: str, repeatable: bool
         peer = Silent(resets=True)
         async with peer_that(peer) as (url, _), asking() as client:
             assert (await client.get(url, "/first")).status == 204
-            with pytest.raises(PeerConnectionError) as failed:
+            with pytest.raises(RequestError) as failed:
                 await client.request(method, url, "/second", repeatable=repeatable)
             assert not isinstance(failed.value, NotSentError)
             assert peer.read == copies
@@ -405,7 +405,7 @@ def test_a_refusal_before_the_end_of_an_upload(run: Run) -> None:
 def test_answers_that_are_none(run: Run, answer: bytes, told: str) -> None:
     async def talk() -> None:
         async with peer_that(saying(answer)) as (url, _), asking() as client:
-            with pytest.raises(PeerConnectionError, match=told):
+            with pytest.raises(RequestError, match=told):
                 await client.get(url, "/")
 
     run(talk())
