@@ -162,4 +162,4 @@ def test_http_requests_use_and_check_certificates(server: Member, tmp_path: Path
         with Console(*own_flags, f"--cacert={authority.path}") as own:
             own.call("v2_put", key="/k", value="v", modified=0)
         with Console(*own_flags) as own:
-            assert "certificate verify failed" in own.call("v2_node", key="/k")["message"]
+            assert "signed by unknown authority" in own.call("v2_node", key="/k")["message"]

@@ -4,41 +4,29 @@ Each request has its own connection. It is never repeated, and redirects are not
 """
 
 import asyncio
-import sys
-from collections.abc import Sequence
-from typing import Final, final
+from contextlib import closing
+from typing import NamedTuple, final
 
-import httptools
-
+from kvorum.base.urls import Url
 from kvorum.client import Tls
 from kvorum.client.address import Address
-from kvorum.client.security import context_of, server_name_of
+from kvorum.client.security import context_for, server_name_of
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
+from kvorum.net.http1.client import HttpClient
+from kvorum.net.http1.client_connection import Headers, ResponseHead
+from kvorum.net.http1.forms import FORM_TYPE
+from kvorum.net.tls.dial import ClientTls
 
 
 @final
-class MemberResponse:
-    """A response, as ``httptools`` parses it. The names of headers are in lower case."""
+class MemberResponse(NamedTuple):
+    """A response. If it is longer than HTTP_BYTES, ``body`` is its beginning."""
 
-    def __init__(self) -> None:
-        self.status = 0
-        self.headers: Final[dict[bytes, bytes]] = {}
-        self.body: Final = bytearray()
-        self.is_complete = False
-        """False if the response is longer than HTTP_BYTES. ``body`` is then its beginning."""
-
-    def on_header(self, name: bytes, value: bytes) -> None:
-        """Keep a header."""
-        self.headers[name.lower()] = value
-
-    def on_body(self, piece: bytes) -> None:
-        """Keep a piece of the body."""
-        self.body.extend(piece)
-
-    def on_message_complete(self) -> None:
-        """Note the end."""
-        self.is_complete = True
+    status: int
+    head: ResponseHead
+    body: bytearray
+    is_complete: bool
 
 
 async def request(
@@ -48,7 +36,7 @@ async def request(
     target: str,
     timeout_seconds: float,
     *,
-    headers: Sequence[str] = (),
+    headers: Headers = (),
     form: str = "",
 ) -> MemberResponse:
     """Return a member's response. The caller must have escaped ``target``, ``headers`` and ``form``.
@@ -56,43 +44,32 @@ async def request(
     Raises:
         ConsoleError: There is no response. The kind is "uncertain" if a write was sent.
     """
-    lines = [f"{method} {target} HTTP/1.1", f"Host: {address.authority}", *headers]
     if form:
-        lines += ["Content-Type: application/x-www-form-urlencoded", f"Content-Length: {len(form)}"]
-    writer = None
+        headers = (*headers, ("Content-Type", FORM_TYPE))
+    client = None
     try:
         async with asyncio.timeout(timeout_seconds):
-            reader, writer = await _connect(address, tls)
-            writer.write("\r\n".join((*lines, "", form)).encode())
-            return await _read(reader)
-    except (OSError, ValueError, httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-        kind = "unavailable" if writer is None or method == "GET" else "uncertain"
+            security = await _security(address, tls)
+            scheme = ("unix" if address.path else "http") + ("s" if security else "")
+            url = Url(scheme, address.path or address.authority)
+            with closing(HttpClient(tls=security, connect_seconds=None)) as client:
+                response = await client.open(method, url, target, headers=headers, body=form.encode())
+                body = bytearray()
+                while len(body) <= limits.HTTP_BYTES and (piece := await response.read()):
+                    body += piece
+    except (OSError, ValueError) as error:
+        kind = "uncertain" if client and client.has_connected and method != "GET" else "unavailable"
         raise ConsoleError(kind, f"no answer over HTTP ({str(error) or 'timeout'})") from None
-    finally:
-        if writer is not None:
-            writer.transport.abort()
+    is_complete = len(body) <= limits.HTTP_BYTES
+    del body[limits.HTTP_BYTES :]
+    return MemberResponse(response.status, response.head, body, is_complete)
 
 
-async def _connect(address: Address, tls: Tls | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    context = name = None
-    if address.secured is not False and (context := await asyncio.to_thread(context_of, tls, [address])):
-        context.set_alpn_protocols(["http/1.1"])
-        name = (tls or Tls()).server_name or server_name_of(address, context)
-    if not address.path:
-        return await asyncio.open_connection(address.host, address.port, ssl=context, server_hostname=name)
-    if sys.platform != "win32":
-        return await asyncio.open_unix_connection(address.path, ssl=context, server_hostname=name)
-    raise OSError("asyncio has no Unix sockets on Windows")
-
-
-async def _read(reader: asyncio.StreamReader) -> MemberResponse:
-    response = MemberResponse()
-    parser = httptools.HttpResponseParser(response)
-    left = limits.HTTP_BYTES
-    while left and not response.is_complete:
-        if not (piece := await reader.read(left)):
-            raise ConnectionError("the member has closed the connection")
-        left -= len(piece)
-        parser.feed_data(piece)
-    response.status = parser.get_status_code()
-    return response
+async def _security(address: Address, tls: Tls | None) -> ClientTls | None:
+    if address.secured is False or not (address.secured or tls):
+        return None
+    tls = tls or Tls()
+    context = await asyncio.to_thread(context_for, tls, "http/1.1")
+    security = ClientTls.of(context)
+    security.domain = tls.server_name or server_name_of(address, context)
+    return security

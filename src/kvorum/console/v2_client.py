@@ -16,7 +16,7 @@ from kvorum.console.member_http import MemberResponse
 
 _NOT_FOUND, _COMPARE_FAILED, _NOT_A_FILE, _NOT_A_DIRECTORY, _EXISTS = 100, 101, 102, 104, 105
 """Error codes of the API."""
-_NO_USER: Final = "Authorization: Basic Og=="
+_NO_USER: Final = ("Authorization", "Basic Og==")
 """An empty name. Kvorum ignores it while users are off. Otherwise it gives the request no role."""
 
 
@@ -43,9 +43,9 @@ class V2Key:
     async def read(self, *, quorum: bool = False) -> FoundNode:
         """Return the key, or the directory with its entries. In etcd, a quorum read is a log entry."""
         response = await self._request("GET", {"sorted": "true", "quorum": str(quorum).lower()})
-        answer, index = _parse(response), response.headers.get(b"x-etcd-index", b"")
+        answer, index = _parse(response), response.head.header("x-etcd-index")
         is_missing = answer.get("errorCode") in (_NOT_FOUND, _NOT_A_DIRECTORY)
-        if not index.isdigit() or not (is_missing or "node" in answer):
+        if not index.isdecimal() or not (is_missing or "node" in answer):
             raise _refusal(response, answer)
         return FoundNode(answer.get("node"), int(index), len(response.body), not response.is_complete)
 
@@ -94,14 +94,14 @@ def path_of(key: bytes) -> str:
     return "/v2/keys" + quote(key)
 
 
-def _authorization(call: PageCall) -> list[str]:
+def _authorization(call: PageCall) -> list[tuple[str, str]]:
     if "user" not in call:
         return [] if call.cluster.v2_guest else [_NO_USER]
     user, password = call.text("user"), call.text("password")
     # etcd panics at an empty name, and takes one with a slash as the path of an ordinary key.
     if not user or "/" in user or ":" in user or len(user + password) > limits.V2_KEY_BYTES:
         raise ConsoleError("denied", "the v2 API cannot have this user")
-    return [f"Authorization: Basic {b64encode(f'{user}:{password}'.encode()).decode()}"]
+    return [("Authorization", f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}")]
 
 
 async def _choose_member(cluster: ShownCluster) -> Address:

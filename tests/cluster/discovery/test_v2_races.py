@@ -9,8 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.cluster.discovery.errors import FullClusterError
-from kvorum.cluster.discovery.http import HttpAnswer
 from kvorum.cluster.discovery.v2 import V2Discovery
+from kvorum.net.http1.client import ClientResponse
+from kvorum.net.http1.client_connection import ResponseHead
 from kvorum.telemetry.logging import Logger
 from tests.support.examples import examples
 
@@ -25,7 +26,9 @@ class Registry:
     members: dict[str, tuple[str, int]] = field(default_factory=dict)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
-    async def request(self, method: str, url: str, *, form: str = "", timeout_seconds: float) -> HttpAnswer:
+    async def request(
+        self, method: str, url: str, *, form: str = "", timeout_seconds: float
+    ) -> ClientResponse:
         for _ in range(self.order.pop() if self.order else 0):
             await asyncio.sleep(0)
         parts = urlsplit(url)
@@ -50,8 +53,10 @@ class Registry:
         ]
         return self._answer({"node": {"nodes": nodes}})
 
-    def _answer(self, fields: dict[str, object]) -> HttpAnswer:
-        return HttpAnswer(200, {"x-etcd-index": str(self.index)}, json.dumps(fields).encode())
+    def _answer(self, fields: dict[str, object]) -> ClientResponse:
+        return ClientResponse(
+            ResponseHead(200, [("x-etcd-index", str(self.index))]), json.dumps(fields).encode()
+        )
 
 
 @settings(max_examples=examples(200))

@@ -229,29 +229,57 @@ def test_a_trailer_that_is_too_long() -> None:
 
     async def go() -> None:
         async with peer_that(answer) as (url, _):
-            with pytest.raises(UnavailableError, match="too long"):
+            with pytest.raises(UnavailableError, match="headers are too large"):
                 await DiscoveryClient().request("GET", url, timeout_seconds=5)
 
     asyncio.run(go())
 
 
-def test_through_a_proxy(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
+def server_context(authority: Authority) -> ssl.SSLContext:
     pair = authority.issue("server")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(pair.cert, pair.key)
+    return context
+
+
+def test_a_bad_certificate_is_named(tmp_path: Path) -> None:
+    async def go() -> None:
+        async with serving([], tls=server_context(Authority(tmp_path))) as web, proxying() as proxy:
+            for through in (None, parse_proxy(proxy.url)):
+                with pytest.raises(UnavailableError, match="x509: certificate signed by unknown authority"):
+                    await DiscoveryClient(through).request("GET", web.url, timeout_seconds=30)
+
+    asyncio.run(go())
+
+
+def test_a_tunnel_to_an_ipv6_address() -> None:
+    async def go() -> None:
+        async with serving([Reply("no", 404)]) as proxy:
+            with pytest.raises(UnavailableError):
+                await DiscoveryClient(parse_proxy(proxy.url)).request(
+                    "GET", "https://[::1]/t", timeout_seconds=30
+                )
+        assert (proxy.lines, proxy.asked[0].headers["host"]) == (["CONNECT [::1]:443"], "[::1]:443")
+
+    asyncio.run(go())
+
+
+@pytest.mark.parametrize("proxy_has_tls", [False, True])
+def test_through_a_proxy(tmp_path: Path, proxy_has_tls: bool) -> None:
+    authority = Authority(tmp_path)
+    context = server_context(authority)
 
     async def go() -> None:
-        async with proxying() as proxy:
+        async with proxying(context if proxy_has_tls else None) as proxy:
             client = DiscoveryClient(parse_proxy(proxy.url), authority.context)
             async with serving([size("1")]) as web:
                 answer = await client.request("GET", web.url + "/t?x=y", timeout_seconds=5)
                 assert answer.status == 200
                 assert proxy.lines == [f"GET {web.url}/t?x=y"]
                 assert proxy.asked[0].headers["host"] == web.url.removeprefix("http://")
-            async with serving([size("1")], tls=context) as web:
-                answer = await client.request("GET", web.url + "/t", timeout_seconds=5)
-                assert answer.status == 200
+            async with serving([Reply("x" * 500_000)], tls=context) as web:
+                answer = await client.request("GET", web.url + "/t", timeout_seconds=30)
+                assert (answer.status, len(answer.body)) == (200, 500_000)
                 assert proxy.lines[1:] == [f"CONNECT {web.url.removeprefix('https://')}"]
                 assert web.lines == ["GET /t"]
 

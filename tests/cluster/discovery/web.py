@@ -79,7 +79,7 @@ async def serving(replies: Sequence[Reply], tls: ssl.SSLContext | None = None) -
 
 
 @asynccontextmanager
-async def proxying() -> AsyncIterator[Web]:
+async def proxying(tls: ssl.SSLContext | None = None) -> AsyncIterator[Web]:
     """Run an HTTP proxy for full URLs and tunnels."""
     web = Web("")
     pumps: set[asyncio.Task[None]] = set()
@@ -103,8 +103,8 @@ async def proxying() -> AsyncIterator[Web]:
             to_there.write(f"{method} {path} HTTP/1.1\r\nHost: {asked.headers['host']}\r\n\r\n".encode())
         pumps.update(asyncio.create_task(part) for part in (pump(reader, to_there), pump(there, writer)))
 
-    server = await asyncio.start_server(answer, "127.0.0.1", 0)
-    web.url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    server = await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls)
+    web.url = f"{'http' if tls is None else 'https'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
     async with server:
         yield web
         await asyncio.gather(*pumps, return_exceptions=True)

@@ -84,6 +84,8 @@ def test_the_console_works(kvorum: Member) -> None:
     with Console("--endpoints", kvorum.endpoint, command=command) as console:
         with console.request("GET", "/console/app.js") as response:
             assert response.status == 200
+        console.call("v2_put", key="/k", value="v", modified=0)  # over HTTP/1.1
+        assert console.call("v2_node", key="/k")["node"]["value"] == "v"
         with console.stream("changes", prefix="") as messages:
             assert next(messages) == {"since": 1}
             console.call("put", key="colour", value="green", mod_revision=0)

@@ -191,6 +191,13 @@ def test_check_datascale(member: Member, kvorumctl: Run, monkeypatch: pytest.Mon
     assert re.search(rb"\nPASS: Approximate system memory used : -?[0-9.]+ MB.\n$", done.stdout)
 
 
+def test_check_datascale_can_skip_the_verification(tmp_path, kvorumctl, monkeypatch) -> None:
+    monkeypatch.setitem(check.LOADS, "s", check.Load(clients=1, writes_per_second=0, pairs=1))
+    with Member(process.kvorum(), tmp_path / "data", flags=["--auto-tls"], client_scheme="https") as member:
+        done = kvorumctl("--endpoints", member.url, "--insecure-skip-tls-verify", "check", "datascale")
+    assert b"PASS: Approximate system memory" in done.stdout
+
+
 def test_completion(kvorumctl: Run) -> None:
     """The scripts for other shells make the same call."""
     script = kvorumctl("completion", "bash").stdout.decode()

@@ -37,7 +37,8 @@ from kvorum.cluster.discovery.errors import (
     UnavailableError,
     retry_pause,
 )
-from kvorum.cluster.discovery.http import DiscoveryClient, HttpAnswer, HttpRequester, parse_proxy
+from kvorum.cluster.discovery.http import DiscoveryClient, HttpRequester, parse_proxy
+from kvorum.net.http1.client import ClientResponse
 from kvorum.telemetry.logging import Logger, hex_id
 
 DISCOVERY_REQUEST_SECONDS: Final = 5.0
@@ -258,7 +259,7 @@ class V2Discovery:
             raise UnavailableError("client: response body is empty")  # the server ended the wait
         try:
             fields = json.loads(answer.body)
-            index = int(answer.headers.get("x-etcd-index") or 0)
+            index = int(answer.header("x-etcd-index") or 0)
         except (ValueError, RecursionError):
             raise BadEndpointError from None
         if not isinstance(fields, dict):
@@ -267,7 +268,7 @@ class V2Discovery:
             raise _RefusedError(fields)
         return fields | {"index": index}
 
-    def _server_failed(self, answer: HttpAnswer) -> NoReturn:
+    def _server_failed(self, answer: ClientResponse) -> NoReturn:
         if answer.status in (HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.SERVICE_UNAVAILABLE):
             raise UnavailableError(f"client: etcd member {self._server} has no leader")
         try:

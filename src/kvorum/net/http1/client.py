@@ -1,4 +1,4 @@
-"""`HttpClient` sends HTTP/1.1 requests to other members.
+"""`HttpClient` sends HTTP/1.1 requests: to members, proxies and discovery services.
 
 ``request`` waits for the complete answer, with a limit on time and size. ``open`` returns as soon as the
 headers of the answer are there. Its body is then read piece by piece (`Response.read`), or passed to a
@@ -178,7 +178,7 @@ class Response:
 
 @final
 class HttpClient:
-    """An HTTP/1.1 client with a pool of connections to other members.
+    """An HTTP/1.1 client with a pool of connections.
 
     Args:
         tls: for ``https`` and ``unixs`` URLs.
@@ -193,7 +193,7 @@ class HttpClient:
         *,
         tls: ClientTls | ssl.SSLContext | None = None,
         keep_alive: bool = True,
-        connect_seconds: float = limits.PEER_CONNECT_SECONDS,
+        connect_seconds: float | None = limits.PEER_CONNECT_SECONDS,
         local_host: str = "",
         connect: Connect = connect,
     ) -> None:
@@ -208,6 +208,8 @@ class HttpClient:
         self._closing: Final[dict[ClientConnection, None]] = {}
         """Dropped connections whose transports are not closed yet."""
         self._closed: Final = asyncio.Event()
+        self.has_connected = False
+        """Whether any request may have been sent."""
 
     async def get(
         self, url: Url | str, path: str, *, headers: Headers = (), timeout_seconds: float = 5.0
@@ -255,7 +257,7 @@ class HttpClient:
             method: the method.
             url: the member's URL: scheme and address.
             path: the path and query, escaped.
-            headers: headers besides Host, Content-Length, Transfer-Encoding and Connection.
+            headers: headers besides Content-Length and Transfer-Encoding. Host defaults to the URL's.
             body: bytes, or pieces.
             size: the total size of the pieces; without it they are sent chunked.
             timeout_seconds: limit for the whole exchange.
@@ -377,11 +379,14 @@ class HttpClient:
             OverflowError,
         ) as error:  # an invalid host name, or a port out of range
             raise NotSentError(f"dial tcp {key.address}: {error}") from error
-        except HandshakeError as error:
+        except NotImplementedError:
+            raise NotSentError("asyncio has no Unix sockets on Windows") from None
+        except (HandshakeError, NotSentError) as error:
             raise NotSentError(str(error)) from error
         except OSError as error:
             error.__traceback__ = None  # a cycle: its frames refer to the error
             raise NotSentError(f"dial tcp {key.address}: {_reason(error)}") from error
+        self.has_connected = True
         if connection.failure is None:
             self._open[connection] = None
         return connection
@@ -432,11 +437,13 @@ def _request_head(method: str, url: Url, path: str, headers: Headers, body: Body
     host = "localhost" if url.is_unix else url.address
     if not host.isascii():  # an internationalized name, which has just been found
         host = join_host_port(url.host.encode("idna").decode(), url.port)
-    lines = [f"{method} {path} HTTP/1.1", f"Host: {host}"]
+    lines = [f"{method} {path} HTTP/1.1"]
+    if "Host" not in dict(headers):
+        lines.append(f"Host: {host}")
     lines += [f"{name}: {value}" for name, value in headers]
     if not isinstance(body, bytes) and size is None:
         lines.append("Transfer-Encoding: chunked")
-    elif not isinstance(body, bytes) or body or method != "GET":
+    elif not isinstance(body, bytes) or body or method not in ("GET", "CONNECT"):
         lines.append(f"Content-Length: {len(body) if isinstance(body, bytes) else size}")
     assert not any("\r" in line or "\n" in line for line in lines), "a header is one line"
     return ("\r\n".join(lines) + "\r\n\r\n").encode()

@@ -234,6 +234,15 @@ class ClientConnection(asyncio.Protocol):
         """Return what the transport knows, or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
+    def hand_over(self, protocol: asyncio.Protocol) -> asyncio.Transport:
+        """Give a tunnel to a protocol that sends first. Raises OSError if the connection has failed."""
+        if self.failure is not None or self._transport is None:
+            raise RequestError(str(self.failure))
+        transport, self._transport = self._transport, None
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
+        return transport
+
     def fail(self, error: BaseException) -> None:
         """Drop the connection. Only the first error is reported."""
         if self.failure is None:

@@ -20,7 +20,7 @@ Values: TypeAlias = dict[str, list[str]]
 Form: TypeAlias = dict[str, str]
 """The first value of each name. The v2 API ignores further values."""
 
-_FORM_TYPE: Final = "application/x-www-form-urlencoded"
+FORM_TYPE: Final = "application/x-www-form-urlencoded"
 _WITH_FORM: Final = frozenset(("POST", "PUT", "PATCH"))
 _BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})")
 _PIECE_BYTES: Final = 1 << 16
@@ -46,9 +46,9 @@ def read_form(request: "HttpRequest") -> Form:
     fault = ""
     if request.method in _WITH_FORM:
         kind = request.header("content-type") or ""
-        if kind != _FORM_TYPE:
+        if kind != FORM_TYPE:
             kind, fault = media_type(kind) if kind else ("", "")
-        if kind == _FORM_TYPE:
+        if kind == FORM_TYPE:
             fault = fault or _parse_pairs(request.body, pairs)
     if request.query_string:
         query_fault = _parse_pairs(request.query_string.encode("utf-8", "surrogateescape"), pairs)
