@@ -18,7 +18,6 @@ from kvorum.api.json import to_json
 from kvorum.api.json.from_json import JsonError, ObjectSplitter, first_value, parse
 from kvorum.api.json.json_errors import error_body
 from kvorum.api.json.loopback import LoopbackConnection, Metadata, Received
-from kvorum.net.grpc.messages import PREFIX_BYTES
 from kvorum.proto.descriptors import message_class
 from kvorum.runtime.tasks import checkpoint, lanes
 
@@ -121,7 +120,7 @@ class JsonStream:
                     pieces.append(b"}\n" if self._is_wrapped else b"\n")
                     yield to_json.take(pieces)
                     self._count_unsent(-len(message))
-                    self._connection.consumed(self._call, len(message) + PREFIX_BYTES)
+                    self._connection.consumed(self._call, len(message))
                     del message  # it may be long, and the next one may never come
                 if self._status is not None:
                     break

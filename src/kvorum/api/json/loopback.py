@@ -11,7 +11,6 @@ from functools import lru_cache
 from typing import Any, Final, TypeAlias, final
 
 from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
-from kvorum.net.grpc.messages import PREFIX_BYTES
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http2 import frames
 from kvorum.net.http2.client import ClientCall, ClientEngine, End
@@ -128,7 +127,7 @@ class LoopbackConnection(asyncio.Transport):
 
     def consumed(self, call: LoopbackCall, size: int) -> None:
         """Allow the server to send more answers, after one of ``size`` bytes has been passed on."""
-        self._engine.read(call, size - PREFIX_BYTES)
+        self._engine.read(call, size)
         self._flush()
 
     def cancel(self, call: LoopbackCall) -> None:
