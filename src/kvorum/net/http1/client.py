@@ -16,6 +16,7 @@ import asyncio
 import errno
 import os
 import ssl
+import sys
 from collections import deque
 from collections.abc import AsyncIterator
 from typing import Final, TypeAlias, final
@@ -379,8 +380,6 @@ class HttpClient:
             OverflowError,
         ) as error:  # an invalid host name, or a port out of range
             raise NotSentError(f"dial tcp {key.address}: {error}") from error
-        except NotImplementedError:
-            raise NotSentError("asyncio has no Unix sockets on Windows") from None
         except (HandshakeError, NotSentError) as error:
             raise NotSentError(str(error)) from error
         except OSError as error:
@@ -407,6 +406,8 @@ class HttpClient:
             handshake = await self._tls.new_handshake(host, key.address)
         first: asyncio.Protocol = handshake or connection
         if key.is_unix:
+            if sys.platform == "win32":
+                raise NotSentError("asyncio has no Unix sockets on Windows")
             await loop.create_unix_connection(lambda: first, key.address)
         else:
             transport = await self._connect_tcp(first, host, int(key.port or 80), self._local)
