@@ -19,7 +19,7 @@ import pytest
 
 from kvorum.client import Client
 from kvorum.console import limits
-from kvorum.net.http1.server import HTTP1_BUFFERED_BYTES
+from kvorum.runtime.memory import SHARES
 from tests.client.root import enable_root
 from tests.support import process
 from tests.support.certificates import Authority
@@ -231,7 +231,7 @@ def test_large_calls_do_not_displace_the_request_of_another_client(kvorum: Membe
         child.suspend()
         stack.callback(child.resume)
         other = begin("/v3/maintenance/status", 2)
-        for _ in range(HTTP1_BUFFERED_BYTES // limits.CALL_BYTES + 2):
+        for _ in range(SHARES["http_requests"].max_bytes // limits.CALL_BYTES + 2):
             call = begin("/console/api/get", limits.CALL_BYTES)
             call.sock.settimeout(0.2)
             with suppress(TimeoutError):

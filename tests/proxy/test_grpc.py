@@ -18,9 +18,9 @@ import grpc.aio
 import pytest
 
 from kvorum import errors
-from kvorum.base import limits
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import delimited
+from kvorum.runtime.memory import SHARES
 from tests.conftest import StartMember
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.proxy.support import PROGRAMS, ask, grpc_proxy
@@ -575,7 +575,7 @@ def test_long_requests_do_not_fill_the_proxy(start_member: StartMember, tmp_path
         member.pause()
         put = client.channel.unary_unary("/etcdserverpb.KV/Put")
         request = pb.PutRequest(key=b"k").SerializeToString() + unknown
-        waiting = [put.future(request) for _ in range(limits.MAX_QUEUED_REQUEST_BYTES // len(request) + 1)]
+        waiting = [put.future(request) for _ in range(SHARES["long_requests"].max_bytes // len(request) + 1)]
         wait_until(lambda: any(call.done() for call in waiting), "one is refused")
         assert {call.code() for call in waiting if call.done()} == {grpc.StatusCode.RESOURCE_EXHAUSTED}
         for call in waiting:

@@ -17,6 +17,7 @@ from kvorum.net.http2 import frames
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http1.serving import Serving, serving
 from tests.net.http2.engine_kit import REQUEST
+from tests.support.memory import budget_with
 
 pytestmark = pytest.mark.long
 
@@ -29,14 +30,14 @@ async def never_read(call: StreamCall) -> None:
 
 
 def echo_server() -> GrpcServer:
-    server = GrpcServer(unfinished_bytes=BOUND)
+    server = GrpcServer(memory=budget_with(grpc_requests=BOUND))
     server.unary("/test.Svc/Echo", lambda call, message: call.reply(message))
     server.stream("/test.Svc/NeverRead", never_read)
     return server
 
 
 def total(server: Serving) -> int:
-    return server.thread.call(lambda: server.grpc.unfinished.total)
+    return server.thread.call(lambda: server.grpc.memory.grpc_requests.used)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +69,7 @@ def test_unfinished_requests_are_bounded_together(path: str, body: bytes, header
 
 
 def test_unread_answers_are_bounded_together() -> None:
-    grpc = GrpcServer(unsent_bytes=10 * BOUND)
+    grpc = GrpcServer(memory=budget_with(responses=10 * BOUND))
     grpc.unary("/test.Svc/Large", lambda call, message: call.reply(bytes(int(message))))
     with serving(grpc=grpc) as server, ExitStack() as clients:
         honest = clients.enter_context(RawClient(server.port))
@@ -76,20 +77,20 @@ def test_unread_answers_are_bounded_together() -> None:
             silent = clients.enter_context(RawClient(server.port))
             silent.request("/test.Svc/Large", prefixed(b"%d" % BOUND))
         server.wait_until(lambda: len(server.grpc.connections) <= 11)
-        assert server.thread.call(lambda: server.grpc.unsent.total) <= 10 * BOUND
+        assert server.thread.call(lambda: server.grpc.memory.responses.used) <= 10 * BOUND
         assert (
             honest.finish(honest.request("/test.Svc/Large", prefixed(b"%d" % (BOUND // 2))))["grpc-status"]
             == "0"
         )
         clients.close()
         server.wait_until(lambda: not server.grpc.connections)
-        assert server.thread.call(lambda: server.grpc.unsent.total) == 0
+        assert server.thread.call(lambda: server.grpc.memory.responses.used) == 0
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
 def test_a_message_that_calls_share_counts_once(is_shared: bool) -> None:
     """An event with a long value goes to all its watchers at the same time."""
-    grpc = GrpcServer(unsent_bytes=10 * BOUND)
+    grpc = GrpcServer(memory=budget_with(responses=10 * BOUND))
     value = bytes(BOUND)
 
     async def send(call: StreamCall) -> None:
@@ -101,15 +102,17 @@ def test_a_message_that_calls_share_counts_once(is_shared: bool) -> None:
         calls = [client.request("/test.Svc/Send", b"") for client in clients]
         server.wait_until(lambda: grpc.call_counters.sent_bytes >= CLIENTS * BOUND)
         if is_shared:
-            server.wait_until(lambda: BOUND < grpc.unsent.total < 1.1 * BOUND)
+            server.wait_until(lambda: BOUND < grpc.memory.responses.used < 1.1 * BOUND)
             for client, call in zip(clients[1:], calls[1:], strict=True):
                 assert client.finish(call)["grpc-status"] == "0"
-            assert server.thread.call(lambda: grpc.unsent.total) > BOUND, "the first client has not read it"
+            assert server.thread.call(lambda: grpc.memory.responses.used) > BOUND, (
+                "the first client has not read it"
+            )
         else:
             server.wait_until(lambda: len(grpc.connections) <= 10)
         stack.close()
         server.wait_until(lambda: not grpc.connections)
-        assert server.thread.call(lambda: grpc.unsent.total) == 0
+        assert server.thread.call(lambda: grpc.memory.responses.used) == 0
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
@@ -132,7 +135,7 @@ def test_the_end_of_a_message_does_not_keep_all_of_it_in_memory(is_shared: bool)
             left = size * calls
             while left > 0:
                 left -= len(client.socket.recv(size))
-            server.wait_until(lambda: grpc.unsent.total == 5 * calls)
+            server.wait_until(lambda: grpc.memory.responses.used == 5 * calls)
             assert tracemalloc.get_traced_memory()[0] < size * calls // 4
         finally:
             tracemalloc.stop()

@@ -22,6 +22,7 @@ from kvorum.storage.v2.request import V2Request
 from tests.support.client import Client, op_put, refused_with
 from tests.support.inside import Inside, running_inside
 from tests.support.lanes import one_step_a_turn
+from tests.support.memory import limit_pool
 from tests.support.simulated import leader_of, propose, simulate
 from tests.support.waiting import wait_until
 
@@ -75,7 +76,7 @@ def test_a_member_that_is_far_behind_starts(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_large_entries_that_wait_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_UNAPPLIED_BYTES", 1_000_000)
+    limit_pool(monkeypatch, "unapplied", 1_000_000)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
         commit_without_applying(inside, 4, bytes(300_000))
         with refused_with(ERR_REQUEST_TOO_MANY_REQUESTS()):
@@ -121,7 +122,7 @@ def test_a_slow_member_takes_no_more_entries_than_may_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_leader: bool
 ) -> None:
     """A follower gets the others later from the leader. A leader makes forwarded requests wait."""
-    monkeypatch.setattr(limits, "MAX_UNAPPLIED_BYTES", 300_000)
+    limit_pool(monkeypatch, "unapplied", 300_000)
     one_step_a_turn(monkeypatch, "consensus")  # one entry in each turn
 
     async def scenario(cluster: SimulatedCluster) -> None:

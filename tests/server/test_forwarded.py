@@ -2,10 +2,11 @@
 
 import pytest
 
-from kvorum.base import limits
 from kvorum.raft.types import MSG_PROP, Entry, Message
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.forwarded import ForwardedRequests
 from tests.raft.cluster import Cluster
+from tests.support.memory import limit_pool
 
 
 def request(data: bytes) -> Message:
@@ -15,7 +16,7 @@ def request(data: bytes) -> Message:
 def test_requests_wait_for_the_next_leader_in_their_order() -> None:
     cluster = Cluster(3)
     cluster.campaign(1)
-    forwarded = ForwardedRequests(cluster[1].raft, 2.0)
+    forwarded = ForwardedRequests(cluster[1].raft, MemoryBudget().forwarded, 2.0)
     cluster[1].raft.transfer_leadership(3)
     forwarded.receive(request(b"first"), 0.0)
     cluster.settle()
@@ -32,7 +33,7 @@ def test_requests_wait_only_for_a_while() -> None:
     cluster = Cluster(3)
     cluster.campaign(1)
     cluster.crash(3)
-    forwarded = ForwardedRequests(cluster[1].raft, 2.0)
+    forwarded = ForwardedRequests(cluster[1].raft, MemoryBudget().forwarded, 2.0)
     cluster[1].raft.transfer_leadership(3)
     forwarded.receive(request(b"early"), 0.0)
     forwarded.receive(request(b"late"), 1.0)
@@ -44,10 +45,10 @@ def test_requests_wait_only_for_a_while() -> None:
 
 
 def test_the_limit_counts_the_memory_of_tiny_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "MAX_QUEUED_REQUEST_BYTES", 2000)
+    limit_pool(monkeypatch, "forwarded", 2000)
     cluster = Cluster(3)
     cluster.campaign(1)
-    forwarded = ForwardedRequests(cluster[1].raft, 2.0)
+    forwarded = ForwardedRequests(cluster[1].raft, MemoryBudget().forwarded, 2.0)
     cluster[1].raft.transfer_leadership(3)
     for _ in range(100):
         forwarded.receive(request(b"x"), 0.0)

@@ -22,6 +22,7 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as epb
 from kvorum.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from kvorum.runtime import scheduler
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.runtime.scheduler import SHARES
 from kvorum.server.reads.long_reads import (
     SHORT_READ_STEPS,
@@ -85,7 +86,7 @@ def test_other_work_gets_loop_turns_between_steps(
 
     async def read() -> None:
         nonlocal turn
-        reads = LongReads(asyncio.get_running_loop())
+        reads = LongReads(asyncio.get_running_loop(), MemoryBudget(), lambda: 0)
         reading = asyncio.ensure_future(reads.finish("client", steps))
         while not reading.done():
             turn += 1
@@ -103,7 +104,7 @@ def test_a_cancelled_read_leaves_its_queue_at_once() -> None:
             yield
 
     async def read() -> None:
-        reads = LongReads(asyncio.get_running_loop())
+        reads = LongReads(asyncio.get_running_loop(), MemoryBudget(), lambda: 0)
         begins = [partial(endless) for _ in range(500)]
         tasks = [asyncio.ensure_future(reads.finish("client", begin)) for begin in begins]
         kept = weakref.WeakSet(begins[10:])
@@ -150,7 +151,7 @@ def test_a_short_read_does_not_wait_for_the_end_of_long_ones() -> None:
             yield
 
     async def read() -> None:
-        reads = LongReads(asyncio.get_running_loop())
+        reads = LongReads(asyncio.get_running_loop(), MemoryBudget(), lambda: 0)
         others = [asyncio.ensure_future(reads.finish(client, partial(steps, 10_000))) for client in range(50)]
         await asyncio.sleep(0)
         await reads.finish("client", partial(steps, SHORT_READ_STEPS - 1))
@@ -171,7 +172,7 @@ def test_a_read_does_not_wait_for_all_reads_of_another_client() -> None:
         yield from ()
 
     async def read() -> None:
-        reads = LongReads(asyncio.get_running_loop())
+        reads = LongReads(asyncio.get_running_loop(), MemoryBudget(), lambda: 0)
         number = 10 * most_steps("requests")
         others = [asyncio.ensure_future(reads.finish("other", count)) for _ in range(number)]
         await asyncio.sleep(0)
@@ -442,17 +443,17 @@ def test_long_requests_of_waiting_reads_have_a_bound(inside: Inside) -> None:
         ("Range", everything),
         ("Txn", pb.TxnRequest(success=[pb.RequestOp(request_range=everything)])),
     ]
-    reads = inside.node.background_jobs.reads
+    pool = inside.node.memory.long_requests
     with Client(inside.endpoint) as client:
         for method, request in requests:
             stub = client.channel.unary_stream(f"/etcdserverpb.KV/{method}")
             with (
-                reads.keep(limits.MAX_QUEUED_REQUEST_BYTES - 500_000),
+                pool.reserve(pool.limit - 500_000),
                 refused_with(errors.ERR_REQUEST_TOO_MANY_REQUESTS()),
             ):
                 list(stub(request.SerializeToString()))
             assert list(stub(request.SerializeToString()))
-    with reads.keep(limits.MAX_QUEUED_REQUEST_BYTES):
+    with pool.reserve(pool.limit):
         pass  # no request is counted any more
 
 
@@ -460,7 +461,7 @@ def test_streams_that_are_not_read_count_only_against_their_connection(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They wait without a time limit, so they must not use up the room for the reads of others."""
-    monkeypatch.setattr(limits, "MAX_QUEUED_REQUEST_BYTES", 15_000)
+    monkeypatch.setattr(inside.node.memory.long_requests, "limit", 15_000)
     end = b"\xff" * 10_000
     request = pb.RangeRequest(key=b"k", range_end=end, serializable=True).SerializeToString()
     connections = inside.member._ports.grpc.connections
@@ -482,7 +483,7 @@ def test_one_connection_gets_only_a_share_of_the_room_for_long_requests(
     inside: Inside, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its reads wait behind each other, so they could keep that room for minutes."""
-    monkeypatch.setattr(limits, "MAX_QUEUED_REQUEST_BYTES", 100_000)
+    monkeypatch.setattr(inside.node.memory.long_requests, "limit", 100_000)
     slow = pb.RangeRequest(key=b"k", range_end=b"\xff" * 10_000, serializable=True, limit=1)
     slow.sort_target, slow.sort_order = TARGET.VALUE, ORDER.ASCEND
     with RawClient(int(inside.endpoint.rpartition(":")[2])) as raw:

@@ -7,6 +7,7 @@ import pytest
 from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.request_ids import RequestIdGenerator
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.server import requests
 from kvorum.server.propose import MAX_PROPOSALS_PER_ROUND, Proposals
 from kvorum.state.apply.applier import Result
@@ -22,6 +23,7 @@ class Conversation:
         self.proposals = Proposals(
             RequestIdGenerator(1),
             self._schedule_round,
+            pool=MemoryBudget().proposals,
             timeout_seconds=7.0,
             max_request_bytes=max_request_bytes,
             clock=lambda: 0.0,

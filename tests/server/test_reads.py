@@ -6,11 +6,11 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum import errors
-from kvorum.base.limits import MAX_QUEUED_REQUEST_BYTES
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import EtcdError
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderRequest
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.runtime.scheduler import SHARES
 from kvorum.server.reads.linearizable import (
     READ_INDEX_RETRY_SECONDS,
@@ -38,6 +38,7 @@ class Conversation:
             Logger([]),
             lambda: self.now < self.end,
             timeout_seconds=7.0,
+            pool=MemoryBudget().reads,
         )
 
     def _schedule_round(self) -> None:
@@ -84,7 +85,7 @@ def test_answered_health_checks_take_no_room_from_other_reads() -> None:
     c.reads.confirmed(c.request(0.0), 5)
     c.reads.run_health_checks(5)
     assert c.answers == [("healthy", None)]
-    assert c.reads.bytes == 0
+    assert c.reads.pool.used == 0
 
 
 def test_waiting_reads_are_searched_for_health_checks_once() -> None:
@@ -168,7 +169,7 @@ def test_very_many_reads_are_answered_in_several_rounds(error: EtcdError | None)
         assert c.scheduled_rounds == min(rounds + 1, 3)
         c.reads.run(1)
     assert c.answers == [(name, error) for name in names]
-    assert c.reads.bytes == 0
+    assert c.reads.pool.used == 0
 
 
 def test_reads_of_large_values_are_answered_in_several_rounds() -> None:
@@ -186,7 +187,7 @@ def test_reads_of_large_values_are_answered_in_several_rounds() -> None:
         c.reads.run(1)
         assert c.now - began < 0.025
     assert c.answers == [("large", None)] * 100
-    assert c.reads.bytes == 0
+    assert c.reads.pool.used == 0
 
 
 def test_answers_to_other_requests_are_ignored() -> None:
@@ -227,7 +228,7 @@ def test_a_member_that_stops_answers_all_reads() -> None:
 
 def test_waiting_reads_have_a_bound() -> None:
     c = Conversation()
-    size = MAX_QUEUED_REQUEST_BYTES // 4
+    size = c.reads.pool.limit // 4
     for _ in range(2):
         c.reads.wait(lambda error: c.answers.append(("large", error)), size)
     context = c.request(0.0)
@@ -237,13 +238,13 @@ def test_waiting_reads_have_a_bound() -> None:
     c.ask("small")
     c.reads.confirmed(context, 1)
     c.reads.run(1)
-    assert 0 < c.reads.bytes < 2 * size
+    assert 0 < c.reads.pool.used < 2 * size
     c.request(1.0)
     c.reads.expire(9.0)
-    assert c.reads.bytes == 0
+    assert c.reads.pool.used == 0
     c.ask("last")
     c.reads.fail_all(errors.ERR_STOPPED())
-    assert c.reads.bytes == 0
+    assert c.reads.pool.used == 0
     assert [name for name, _ in c.answers] == ["too many", "large", "large", "late", "small", "last"]
 
 
@@ -261,7 +262,7 @@ def test_the_bound_counts_long_requests_of_all_services(tmp_path: Path) -> None:
         wait_until(lambda: not inside.node.leader, "no leader")
         for method, request in requests:
             call = client.channel.unary_stream(f"/{method}")(request.SerializeToString())
-            wait_until(lambda: inside.node.reads.bytes > len(long), method)
+            wait_until(lambda: inside.node.reads.pool.used > len(long), method)
             inside.skip(10)
-            wait_until(lambda: not inside.node.reads.bytes, "the read has failed")
+            wait_until(lambda: not inside.node.reads.pool.used, "the read has failed")
             call.cancel()

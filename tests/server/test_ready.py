@@ -20,6 +20,7 @@ from kvorum.raft.types import (
     SnapshotMetadata,
 )
 from kvorum.runtime import failpoint
+from kvorum.runtime.memory import Pool
 from kvorum.server import requests
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
@@ -62,12 +63,14 @@ class Follower:
         )
         ids = RequestIdGenerator(1)
         self.proposals: Final = Proposals(
-            ids, self.loop.schedule_round, timeout_seconds=7, clock=lambda: 0.0, log=silent_log()
+            ids, self.loop.schedule_round, pool=Pool(), timeout_seconds=7, clock=lambda: 0.0, log=silent_log()
         )
         self.position = self
         self.loop.attach(
             self.proposals,
-            LinearizableReads(ids, self.loop.schedule_round, Logger([]), lambda: True, timeout_seconds=7),
+            LinearizableReads(
+                ids, self.loop.schedule_round, Logger([]), lambda: True, pool=Pool(), timeout_seconds=7
+            ),
             self,
         )
 

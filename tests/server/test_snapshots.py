@@ -20,6 +20,7 @@ from kvorum.raft.types import (
     Snapshot,
     SnapshotMetadata,
 )
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.server import requests
 from kvorum.server.snapshots.local import LoadedState, SnapshotOptions, Snapshots
 from kvorum.sim.cluster import SimulatedCluster
@@ -28,6 +29,7 @@ from kvorum.storage.wal.record import WalSnapshot
 from kvorum.telemetry.logging import Logger
 from tests.support.client import Client
 from tests.support.inside import running_inside
+from tests.support.memory import limit_pool
 from tests.support.simulated import leader_of, propose, simulate
 from tests.support.waiting import wait_until
 
@@ -75,7 +77,7 @@ def snapshots_of(
         last_index=0,
         in_background=at_once,
         write_marker=lambda marker, done: waiting.append(done),
-        options=SnapshotOptions(count=10, catchup_entries=2),
+        options=SnapshotOptions(count=10, catchup_entries=2, log_bytes=MemoryBudget().raft_log.limit),
         log=Logger(()),
         in_flight=lambda: in_flight,
     )
@@ -128,7 +130,7 @@ def test_large_entries_cause_a_snapshot_and_leave_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They delete nothing, so the quota does not limit them."""
-    monkeypatch.setattr("kvorum.server.snapshots.local._LOG_BYTES", 1_000_000)
+    limit_pool(monkeypatch, "raft_log", 2 * 1_000_000)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
         client.member_add("http://127.0.0.1:1", learner=True)  # a lone member keeps no entries anyway
         raft = inside.node._raft
@@ -147,7 +149,7 @@ def test_large_entries_cause_a_snapshot_and_leave_memory(
 def test_the_log_is_kept_during_a_transfer_unless_it_is_too_large(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entries: int, first_kept: int
 ) -> None:
-    monkeypatch.setattr("kvorum.server.snapshots.local._LOG_BYTES", 300_000)
+    limit_pool(monkeypatch, "raft_log", 2 * 300_000)
     log = [Entry(1, index, ENTRY_NORMAL, bytes(100_000)) for index in range(1, entries + 1)]
     state = HardState(1, 2, entries)
     raft = RawNode(
@@ -168,7 +170,7 @@ def test_the_log_is_kept_during_a_transfer_unless_it_is_too_large(
 def test_large_entries_from_before_a_restart_cause_a_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.server.snapshots.local._LOG_BYTES", 1_000_000)
+    limit_pool(monkeypatch, "raft_log", 2 * 1_000_000)
     for _ in range(2):
         with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
             assert not list((tmp_path / "member" / "snap").glob("*.snap"))
@@ -180,7 +182,7 @@ def test_a_slow_follower_gets_large_entries_and_no_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a snapshot it would be as far behind as before, and so need the next one."""
-    monkeypatch.setattr("kvorum.server.snapshots.local._LOG_BYTES", 300_000)
+    limit_pool(monkeypatch, "raft_log", 2 * 300_000)
 
     async def scenario(cluster: SimulatedCluster) -> None:
         leader = await leader_of(cluster)

@@ -15,6 +15,7 @@ from kvorum.config.sources import load
 from kvorum.member.member import Member
 from kvorum.server.node import Node
 from kvorum.telemetry.logging import ERROR, Logger
+from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port
 from tests.support.replaying import check_replay
 
@@ -95,6 +96,7 @@ def running_inside(data_dir: Path, flags: Sequence[str] = ()) -> Iterator[Inside
         f"--listen-peer-urls={peer_urls}",
         f"--initial-advertise-peer-urls={peer_urls}",
         f"--initial-cluster=default={peer_urls}",
+        FIXED_BUDGET,
         *flags,
     ]
     config = load(arguments, {}, log, default_host=lambda: "")

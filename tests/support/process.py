@@ -22,6 +22,7 @@ import pytest
 
 from kvorum.member.processes import clean_environment as clean_environment
 from tests.support import peers, starter
+from tests.support.memory import FIXED_BUDGET
 from tests.support.ports import free_port
 from tests.support.replaying import check_replay
 
@@ -208,6 +209,7 @@ class Member:
         return [
             *self.program.command,
             *(f"--{flag}={value}" for flag, value in standard.items()),
+            *([FIXED_BUDGET] if self.program.command[-1:] == kvorum().command else []),
             *self.flags,
         ]
 

@@ -11,7 +11,7 @@ MAX_REQUEST_BYTES: Final = 1536 * 1024
 """``--max-request-bytes``: the largest proposal. A larger log entry would hold up replication."""
 MAX_CONFIGURABLE_REQUEST_BYTES: Final = 255 * 1024 * 1024
 """The largest value that ``--max-request-bytes`` accepts. An entry of that size, behind a queue of
-MAX_QUEUED_REQUEST_BYTES, still fits into one message to another member (etcd: no bound)."""
+waiting proposals, still fits into one message to another member (etcd: no bound)."""
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 """Added to MAX_REQUEST_BYTES for the largest gRPC message accepted (etcd: ``grpcOverheadBytes``)."""
 MAX_TXN_OPS: Final = 128
@@ -36,12 +36,8 @@ LOG_SAMPLE_FIRST: Final = 100
 """Equal log lines written in one second before sampling starts (etcd ``logutil``: ``Sampling.Initial``)."""
 
 # --- server -------------------------------------------------------------------------------------------------
-MAX_UNAPPLIED_BYTES: Final = 512 * 1024 * 1024
-"""Committed entries that wait behind slow ones. The quota does not count them yet (etcd: no bound)."""
-MAX_QUEUED_REQUEST_BYTES: Final = 256 * 1024 * 1024
-"""Proposals and reads that may wait for a leader, or a turn. More fail with "too many requests"."""
 SHORT_REQUEST_BYTES: Final = 4096
-"""Requests and keys up to this size do not count there: the number of calls and watches bounds them."""
+"""Requests and keys up to this size count in no pool: the number of calls and watches bounds them."""
 HASH_POLL_SECONDS: Final = 0.01
 """How often a hash request that waits for a compaction checks whether the compaction has finished."""
 MAX_LONG_READS: Final = 8
@@ -92,8 +88,6 @@ CALL_BYTES: Final = 1536
 """The memory of an open call, without its messages."""
 STREAM_HANDLER_BYTES: Final = 3072
 """The further memory of a streaming call, for its task."""
-TOTAL_CALL_BYTES: Final = 65_536 * (CALL_BYTES + STREAM_HANDLER_BYTES)
-"""The open calls of all connections. Beyond it, the connections with most are closed (etcd: no bound)."""
 MAX_HEADER_LIST_BYTES: Final = 64 * 1024
 """SETTINGS_MAX_HEADER_LIST_SIZE: name + value + 32 over all fields. Beyond it the stream is reset."""
 MAX_HEADER_FIELDS: Final = 128
@@ -110,9 +104,6 @@ MAX_UNFINISHED_BYTES: Final = 64 * 1024 * 1024
 """Bytes of requests, for each connection, that are incomplete or not yet read by their handlers. Large
 messages get their windows one after another within this bound. If small messages alone exceed it, further
 ones fail with RESOURCE_EXHAUSTED."""
-TOTAL_UNFINISHED_BYTES: Final = 256 * 1024 * 1024
-"""The same over all HTTP/2 connections. Beyond it the connections that hold most are closed (etcd: no
-bound)."""
 SEND_BUFFER_BYTES: Final = 256 * 1024
 """Response bytes of a connection written before the transport's buffer is checked again, and the transport's
 high-water mark. While a client leaves more than this unread, its further requests wait."""
@@ -130,10 +121,6 @@ with RESOURCE_EXHAUSTED. One response alone may be larger."""
 RESET_CREDIT: Final = 4096
 """Streams that a client may reset (CVE-2023-44487), or cause the server to reset (CVE-2025-8671), before
 their responses, all at once."""
-TOTAL_UNSENT_BYTES: Final = 2 * 1024 * 1024 * 1024
-"""Response bytes that wait for flow-control windows, over all HTTP/2 connections, and for clients of the JSON
-gateway. Beyond it the connections that hold most are closed. The largest possible response fits (etcd: no
-bound)."""
 MAX_SEND_BYTES: Final = (1 << 31) - 1
 """The largest message sent (etcd ``v3rpc/grpc.go``: ``maxSendBytes``, which is also the clients' bound)."""
 UNFINISHED_REQUEST_SECONDS: Final = 60.0
@@ -205,15 +192,10 @@ SETTINGS_FILE_BYTES: Final = 16 << 20
 """Size of a configuration file, a certificate or a revocation list (etcd: no bound)."""
 
 # --- watch --------------------------------------------------------------------------------------------------
-WATCH_TOTAL_QUEUE_BYTES: Final = 256 * 1024 * 1024
-"""The same over all streams. Above it each stream may queue only WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE
-(etcd: no bound)."""
 WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE: Final = 64 * 1024
 """Queue of a stream while all streams together hold too much: enough to keep a client busy that reads."""
 MAX_WATCHERS_PER_STREAM: Final = 1_000_000
 """Watchers of one stream, about half a KiB each (etcd: no bound)."""
-WATCH_LONG_KEY_BYTES: Final = 64 * 1024 * 1024
-"""Keys and range ends of all watches, if a watch has more than 4 KiB of them (etcd: no bound)."""
 WATCH_CATCH_UP_BYTES: Final = 1024 * 1024
 """Bytes of KeyValues after which such a slice ends, once its current revision is complete (etcd: no
 bound)."""

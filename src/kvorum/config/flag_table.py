@@ -59,6 +59,13 @@ def _member() -> list[Flag]:
         Flag("backend-batch-limit", INT, "10000", "Most operations between database commits.", group),
         Flag("max-txn-ops", UINT, "128", "Most operations in one transaction.", group),
         Flag("max-request-bytes", UINT, "1572864", "Largest request accepted from a client.", group),
+        Flag(
+            "memory-budget-bytes",
+            UINT,
+            "0",
+            "Memory for buffers and queues (0: half of the cgroup's or machine's memory; Kvorum only).",
+            group,
+        ),
         Flag("max-concurrent-streams", UINT32, "4294967295", "Most calls at once on a connection.", group),
         Flag("grpc-keepalive-min-time", DURATION, "5s", "Shortest time between a client's pings.", group),
         Flag("grpc-keepalive-interval", DURATION, "2h", "Time between the server's pings (0: none).", group),

@@ -29,6 +29,7 @@ from kvorum.telemetry.log_outputs import RotationConfig, check_outputs, open_out
 from kvorum.telemetry.logging import Logger, parse_format, parse_level
 
 DEFAULT_NAME: Final = "default"
+MIN_MEMORY_BUDGET_BYTES: Final = 32 * 1024 * 1024
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024 * 1024 * 1024
 MAX_ELECTION_MS: Final = 50_000
 MILLION: Final = 1_000_000
@@ -162,6 +163,7 @@ class Config:
     console_read_only: bool
     max_txn_ops: int
     max_request_bytes: int
+    memory_budget_bytes: int
     max_concurrent_streams: int
     grpc_keepalive_min_time: Duration
     grpc_keepalive_interval: Duration
@@ -387,6 +389,8 @@ class Config:
             raise ConfigError(str(error)) from None
         self._validate_cluster()
         self._validate_timing()
+        if 0 < self.memory_budget_bytes < MIN_MEMORY_BUDGET_BYTES:
+            raise ConfigError(f"--memory-budget-bytes must be 0, or at least {MIN_MEMORY_BUDGET_BYTES}")
         if self.listen_client_urls and not self.advertise_client_urls:
             raise ConfigError(UNSET_ADVERTISE_CLIENT_URLS)
         if self.auto_compaction_mode not in ("", "periodic", "revision"):

@@ -53,6 +53,8 @@ from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
+from kvorum.runtime.memory import MemoryBudget
+from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.server.node import Node, NodeOptions
 from kvorum.server.observe.raft_trace import RaftTracer
@@ -90,7 +92,9 @@ class Member:
         self._parts: MemberParts | None = None
         self._writer: WalWriter | None = None
         self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
-        self._ports: Final = Ports(config, log)
+        budget_bytes = config.memory_budget_bytes or memory_limit() // 2
+        self._memory: Final = MemoryBudget(budget_bytes, config.max_request_bytes)
+        self._ports: Final = Ports(config, log, self._memory)
         self._health: Final = HealthService()
         self._streams: LongLivedStreams | None = None
         self._auto_compaction: AutoCompaction | None = None
@@ -207,6 +211,7 @@ class Member:
                 "initial-cluster-token": config.initial_cluster_token,
                 "quota-size-bytes": config.quota_bytes,
                 "max-request-bytes": config.max_request_bytes,
+                "memory-budget-bytes": self._memory.total,
                 "pre-vote": config.pre_vote,
                 "feature-gates": str(config.features),
                 "corrupt-check-time-interval": str(config.corrupt_check_time),
@@ -254,7 +259,9 @@ class Member:
             last_index=parts.snapshot_index,
             in_background=self._in_background,
             write_marker=ready.write_marker,
-            options=SnapshotOptions(config.snapshot_count, config.snapshot_catchup_entries),
+            options=SnapshotOptions(
+                config.snapshot_count, config.snapshot_catchup_entries, self._memory.raft_log.limit
+            ),
             log=log,
             in_flight=transport.callbacks.source.in_flight,
         )
@@ -270,7 +277,7 @@ class Member:
             log=log,
             transport=transport.connections,
             removed=self._removed,
-            options=_node_options(config, tokens),
+            options=_node_options(config, tokens, self._memory),
         )
         self._cluster_services = ClusterServices(
             config, transport, parts.raft, self.node, log, schedule_round=ready.schedule_round
@@ -536,12 +543,13 @@ def _files_of(config: Config, parts: MemberParts, sink: SnapshotSink) -> MemberF
     return MemberFiles(config, parts.wal, parts.snapshotter, sink, parts.disk_metrics.observe_save)
 
 
-def _node_options(config: Config, tokens: Tokens) -> NodeOptions:
+def _node_options(config: Config, tokens: Tokens, memory: MemoryBudget) -> NodeOptions:
     """Return the settings of the node."""
     return NodeOptions(
         heartbeat_seconds=config.heartbeat_interval_ms / 1000,
         election_seconds=config.election_timeout_ms / 1000,
         max_request_bytes=config.max_request_bytes,
+        memory=memory,
         slow_apply_seconds=config.warning_apply_duration.seconds,
         quota_bytes=config.quota_bytes,
         compaction_batch=config.compaction_batch_limit if config.is_given("compaction-batch-limit") else 0,

@@ -106,7 +106,24 @@ def bind_metrics(
     bind("etcd_server_id", lambda: {(hex_id(node.member_id),): 1})
     bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
     bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
+    _bind_memory(metrics, node, parts)
     return metrics
+
+
+def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
+    def by_pool(field: str) -> dict[tuple[str, ...], int]:
+        return {(name,): getattr(pool, field) for name, pool in node.memory.pools.items()}
+
+    def used() -> dict[tuple[str, ...], int]:
+        """Measure the log only now, so that requests do not pay for it."""
+        log = parts.raft.committed_after(0)
+        node.memory.raft_log.used = sum(len(entry.data) for entry in log if entry.index <= node.applied_index)
+        return by_pool("used")
+
+    metrics.bind("kvorum_memory_budget_bytes", lambda: node.memory.total)
+    metrics.bind("kvorum_memory_pool_closed_connections_total", lambda: by_pool("closed_total"))
+    metrics.bind("kvorum_memory_pool_limit_bytes", lambda: by_pool("limit"))
+    metrics.bind("kvorum_memory_pool_used_bytes", used)
 
 
 def _bind_raft(metrics: Metrics, node: Node) -> None:

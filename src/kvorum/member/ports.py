@@ -17,6 +17,7 @@ from kvorum.net.grpc.server import GrpcOptions, GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
 from kvorum.net.tls.handshake_queue import ServerTls
+from kvorum.runtime.memory import MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
 
 METRICS_BUFFERED_BYTES: Final = 16 * 1024 * 1024
@@ -37,15 +38,17 @@ def browser_guard(config: Config) -> BrowserGuard:
 class Ports:
     """The listeners and their servers. After ``bind``, connections wait until ``serve_...`` is called."""
 
-    def __init__(self, config: Config, log: Logger) -> None:
+    def __init__(self, config: Config, log: Logger, memory: MemoryBudget) -> None:
         self._config: Final = config
         self._log: Final = log
         browsers = browser_guard(config)
         gate = AccessController(config.cors, config.host_whitelist, browsers)
-        self.metrics_http: Final = HttpServer(log, gate=gate, buffered_bytes=METRICS_BUFFERED_BYTES)
+        self.metrics_http: Final = HttpServer(
+            log, gate=gate, buffered=Pool(METRICS_BUFFERED_BYTES), unsent=memory.responses
+        )
         """No client services on the metrics port: scrapers must not be able to read keys."""
         self.peer_http: Final = HttpServer(log, gate=refuse_browsers)
-        """For other members."""
+        """For other members. Its buffers are outside the budget, so that clients cannot take their room."""
         options = GrpcOptions(
             max_message_bytes=config.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,
             max_concurrent_streams=config.max_concurrent_streams,
@@ -53,10 +56,12 @@ class Ports:
             keepalive_interval=config.grpc_keepalive_interval.seconds,
             keepalive_timeout=config.grpc_keepalive_timeout.seconds,
         )
-        self.grpc: Final = GrpcServer(options, allows_origin=browsers.allows)
+        self.grpc: Final = GrpcServer(options, memory=memory, allows_origin=browsers.allows)
         """For clients."""
         self.access: Final = AccessController(config.cors, config.host_whitelist, browsers)
-        self.http: Final = HttpServer(log, gate=self.access, unsent=self.grpc.unsent)
+        self.http: Final = HttpServer(
+            log, gate=self.access, buffered=memory.http_requests, unsent=memory.responses
+        )
         """For clients."""
         # Like etcd, answer gRPC on the peer port, too. Its clients must not use up the other members' share.
         self._peer_grpc: Final = GrpcServer(options, alike=self.grpc, allows_origin=browsers.allows)
@@ -80,15 +85,19 @@ class Ports:
         Raises:
             ListenError: an address can't be bound.
         """
-        config, log = self._config, self._log
+        config, log, memory = self._config, self._log, self.grpc.memory
         self._security = security
         self._peers = self._listener(self.peer_http, self._peer_grpc, security.peers, for_peers=True)
         if config.listen_client_http_urls:  # then the other client ports only serve gRPC
-            self._clients = self._listener(HttpServer(log), self.grpc, security.clients, only_grpc=True)
-            self._http_clients = self._listener(self.http, GrpcServer(self.grpc.options), security.clients)
+            self._clients = self._listener(
+                HttpServer(log, buffered=memory.http_requests), self.grpc, security.clients, only_grpc=True
+            )
+            self._http_clients = self._listener(
+                self.http, GrpcServer(self.grpc.options, memory=memory), security.clients
+            )
         else:
             self._clients = self._listener(self.http, self.grpc, security.clients)
-        self._scrapers = self._listener(self.metrics_http, GrpcServer(GrpcOptions()), security.scrapers)
+        self._scrapers = self._listener(self.metrics_http, GrpcServer(memory=memory), security.scrapers)
         peers = [str(url) for url in config.listen_peer_urls]
         log.info("configuring peer listeners", {"listen-peer-urls": peers})
         self.peer_urls = self._peers.bind(config.listen_peer_urls)

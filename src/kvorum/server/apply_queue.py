@@ -19,6 +19,7 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime import failpoint
 from kvorum.runtime.garbage import Freezer
+from kvorum.runtime.memory import Pool
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.server import requests
@@ -74,6 +75,7 @@ class ApplyQueue:
         snapshots: Snapshots,
         loop: ReadyLoop,
         times: ApplyTimes,
+        pool: Pool,
     ) -> None:
         self._position: Final = position
         self._store: Final = store
@@ -91,7 +93,7 @@ class ApplyQueue:
         self._loop: Final = loop
         self._times: Final = times
         self._waiting: Final[deque[Entry]] = deque()
-        self._waiting_bytes = 0
+        self._pool: Final = pool
         self._long: tuple[Entry, LongRequest, int] | None = None
         """The long entry, its request, and the term of the entry before."""
         self._freezer: Freezer | None = None
@@ -116,19 +118,19 @@ class ApplyQueue:
         self._waiting.extend(entries)
         size = sum([len(entry.data) for entry in entries])
         self._snapshots.new_bytes += size
-        self._waiting_bytes += size
+        self._pool.used += size
         if self._long is None and not self._is_deferred:
             self._apply_waiting()
 
     @property
     def is_full(self) -> bool:
         """Whether so much waits that new requests and entries must be refused."""
-        return self._waiting_bytes > limits.MAX_UNAPPLIED_BYTES
+        return self._pool.used > self._pool.limit
 
     def stop(self) -> None:
         """Stop applying. A paused store stays paused and is closed without a commit."""
         self._waiting.clear()
-        self._waiting_bytes = 0
+        self._pool.used = 0
         self._long = self._freezer = None
         self._is_deferred = False
 
@@ -159,7 +161,7 @@ class ApplyQueue:
             if failpoint.enabled and self._is_delayed(waiting[0]):
                 break
             entry = waiting.popleft()
-            self._waiting_bytes -= len(entry.data)
+            self._pool.used -= len(entry.data)
             assert entry.index == position.applied_index + 1, "entries are applied without gaps or repeats"
             last_term = store.term
             store.consistent_index, store.term = entry.index, entry.term

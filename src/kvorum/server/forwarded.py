@@ -11,10 +11,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.base import limits
 from kvorum.raft.codec import entries_size
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import Message
+from kvorum.runtime.memory import Pool
 
 _OBJECT_BYTES: Final = 128
 """Memory for a message or an entry, besides its data."""
@@ -22,27 +22,26 @@ _OBJECT_BYTES: Final = 128
 
 @final
 class ForwardedRequests:
-    """The messages that wait. Those that have waited for ``seconds`` are dropped.
+    """The messages that wait. Those that have waited for ``seconds`` are dropped."""
 
-    Invariant: ``_bytes`` is their size in memory.
-    """
+    __slots__ = ("_is_full", "_pool", "_raft", "_seconds", "_waiting")
 
-    __slots__ = ("_bytes", "_is_full", "_raft", "_seconds", "_waiting")
-
-    def __init__(self, raft: RawNode, seconds: float, is_full: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self, raft: RawNode, pool: Pool, seconds: float, is_full: Callable[[], bool] = lambda: False
+    ) -> None:
         self._is_full: Final = is_full
         self._raft: Final = raft
         self._seconds: Final = seconds
         self._waiting: Final[deque[tuple[float, int, Message]]] = deque()
-        self._bytes = 0
+        self._pool: Final = pool
 
     def receive(self, message: Message, now: float) -> None:
         """Pass a message with requests to Raft, now or later; ``now`` is the loop's time."""
         if not self._waiting and self._step(message):
             return
         size = entries_size(message.entries) + _OBJECT_BYTES * (1 + len(message.entries))
-        if self._bytes + size <= limits.MAX_QUEUED_REQUEST_BYTES:
-            self._bytes += size
+        if self._pool.has_room(size):
+            self._pool.used += size
             self._waiting.append((now + self._seconds, size, message))
 
     def retry(self, now: float) -> None:
@@ -52,7 +51,7 @@ class ForwardedRequests:
             if now < deadline and not self._step(message):
                 return
             self._waiting.popleft()
-            self._bytes -= size
+            self._pool.used -= size
 
     def _step(self, message: Message) -> bool:
         return not self._is_full() and self._raft.step(message)

@@ -115,6 +115,7 @@ class Node:
         self.timers: Final = timers
         self._log: Final = log
         self._options: Final = options
+        self.memory: Final = options.memory
         self.lessor: Final = _open_lessor(store, options)
         self.lease_clock: Final = LeaseClock(timers)
         self.header: Final = Header(cluster.id, member_id)
@@ -123,6 +124,7 @@ class Node:
             store.revision,
             lambda revision: self.header.encode(revision, self.position.term),
             random.random,
+            memory=self.memory,
             max_response_bytes=options.max_request_bytes + limits.GRPC_OVERHEAD_BYTES,
             progress_interval_seconds=options.watch_progress_seconds,
         )
@@ -134,11 +136,14 @@ class Node:
             loop.schedule_round,
             timeout_seconds=timeout,
             max_request_bytes=options.max_request_bytes,
+            pool=self.memory.proposals,
             timeout_error=self.timeout_error,
             clock=timers.time,
             log=log,
         )
-        self._forwarded: Final = ForwardedRequests(raft, 2 * options.election_seconds, self._is_full)
+        self._forwarded: Final = ForwardedRequests(
+            raft, self.memory.forwarded, 2 * options.election_seconds, self._is_full
+        )
         self.reconfigure: Final = Reconfigure(
             raft,
             cluster,
@@ -152,7 +157,9 @@ class Node:
             strict=options.strict_reconfig_check,
         )
         has_time = scheduler_of(timers).consensus.has_time
-        self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, has_time, timeout)
+        self.reads: Final = LinearizableReads(
+            ids, loop.schedule_round, log, has_time, timeout, self.memory.reads
+        )
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
         self.background_jobs: Final = BackgroundJobs(store, self.watch_hub, timers, run, log, options)
         self._create_state(ids, wall_clock)
@@ -172,6 +179,7 @@ class Node:
             position, self.reads, self.background_jobs.reads, self.propose, self.linearizable_read, store,
             cluster, wall_clock, lambda: store.consistent_index,
         )  # fmt: skip
+        self.v2.store.hub.long_keys = self.memory.long_keys
         self.auth = Auth(position, cluster, store, self.lessor, timers, self._log, options)
         self.leases = Leases(
             self.lessor, position, clock, options.election_seconds, self.propose, self.propose_as_leader,
@@ -185,7 +193,7 @@ class Node:
         self._apply_queue = ApplyQueue(
             position, store, self.proposals, self.reads, self.reconfigure, self.watch_hub,
             self.background_jobs, clock, timers, self.begin_term, self._raft, self._applier, self._snapshots,
-            self._loop, self.times.apply,
+            self._loop, self.times.apply, self.memory.unapplied,
         )  # fmt: skip
 
     # --- what the API sees -----------------------------------------------------------------------------

@@ -2,10 +2,11 @@
 
 import secrets
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.state.auth.tokens import TokenProvider
 from kvorum.state.lease.types import minimum_ttl
 
@@ -21,6 +22,7 @@ class NodeOptions:
     heartbeat_seconds: float = 0.1
     election_seconds: float = 1.0
     max_request_bytes: int = limits.MAX_REQUEST_BYTES
+    memory: MemoryBudget = field(default_factory=MemoryBudget)
     compaction_batch: int = 0
     """The most changes that a compaction visits before it pauses; 0 if only the time counts."""
     compaction_sleep_seconds: float = 0.01

@@ -21,6 +21,7 @@ from kvorum import errors
 from kvorum.base import limits
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED, call_back
+from kvorum.runtime.memory import Pool
 from kvorum.server import requests
 from kvorum.server.observe.durations import Arrivals, RequestTimes
 from kvorum.state.apply.applier import Result
@@ -68,7 +69,7 @@ class Proposals:
         "_marks",
         "_max_request_bytes",
         "_pending",
-        "_pending_bytes",
+        "_pool",
         "_proposed",
         "_queue",
         "_queued_bytes",
@@ -85,6 +86,7 @@ class Proposals:
         schedule_round: Callable[[], None],
         *,
         timeout_seconds: float,
+        pool: Pool,
         max_request_bytes: int = limits.MAX_REQUEST_BYTES,
         timeout_error: Callable[[float], errors.EtcdError] = lambda _started: errors.ERR_TIMEOUT(),
         clock: Callable[[], float],
@@ -98,7 +100,7 @@ class Proposals:
         self._timeout_error: Final = timeout_error
         self._log: Final = log
         self._pending: Final[dict[bytes, _Waiting]] = {}
-        self._pending_bytes = 0
+        self._pool: Final = pool
         """The size of their entries, without those that an earlier leader may have lost."""
         self._counted_from = 0
         """The sequence number of the first call that this includes."""
@@ -134,10 +136,7 @@ class Proposals:
         Raises:
             EtcdError: ERR_REQUEST_TOO_LARGE, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
-        if (
-            applied_gap > limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT
-            or self._queued_bytes > limits.MAX_QUEUED_REQUEST_BYTES
-        ):
+        if applied_gap > limits.MAX_GAP_BETWEEN_APPLY_AND_COMMIT or self._pool.used > self._pool.limit:
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         request_id = self._ids.next_varint()
         data = requests.encode(number, body, request_id, identity)
@@ -147,7 +146,7 @@ class Proposals:
         self._proposed += 1
         self._pending[request_id] = (self._proposed, done, parsed, data, self.times.arrived(number))
         self._queue.append(data)
-        self._pending_bytes += size
+        self._pool.used += size
         self._queued_bytes += size
         if len(self._queue) == 1:
             self._schedule_round()
@@ -158,7 +157,7 @@ class Proposals:
         self._proposed += 1
         data = requests.encode(number, body, request_id, identity)
         self._pending[request_id] = (self._proposed, done, None, data, self.times.arrived(number))
-        self._pending_bytes += len(data)
+        self._pool.used += len(data)
         return data
 
     def reject(self, batch: Sequence[bytes]) -> None:
@@ -182,7 +181,7 @@ class Proposals:
         return queue
 
     def _take_some(self) -> list[bytes]:
-        if self._pending_bytes - self._queued_bytes > _UNAPPLIED_BYTES:
+        if self._pool.used - self._queued_bytes > _UNAPPLIED_BYTES:
             return []
         count = size = 0
         for data in islice(self._queue, MAX_PROPOSALS_PER_ROUND):
@@ -222,7 +221,7 @@ class Proposals:
             self._counted_from = self._number(self._queue[0])
         first = self._counted_from
         counted = takewhile(lambda waiting: waiting[0] >= first, reversed(self._pending.values()))
-        self._pending_bytes = sum(len(waiting[3]) for waiting in counted)
+        self._pool.used = sum(len(waiting[3]) for waiting in counted)
 
     def _number(self, data: bytes) -> int:
         """Return the sequence number of the call that waits for a queued entry, 0 if it has ended."""
@@ -232,7 +231,7 @@ class Proposals:
     def _subtract(self, waiting: _Waiting) -> None:
         """Subtract the entry of a call that waits no longer."""
         if waiting[0] >= self._counted_from:
-            self._pending_bytes -= len(waiting[3])
+            self._pool.used -= len(waiting[3])
 
     def _waiting_for(self, data: bytes) -> _Waiting | None:
         """Return the waiting call that proposed the entry ``data``, or None."""

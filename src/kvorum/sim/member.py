@@ -18,6 +18,7 @@ from kvorum.errors import ERR_STOPPED
 from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.server.node import Node, NodeOptions
 from kvorum.server.publish import Publisher
 from kvorum.server.ready import ReadyLoop
@@ -250,6 +251,7 @@ class SimulatedMember:
             observe_fsync=_ignore_seconds,
         )
         background = BackgroundThread(self.machine, process, self.fail)
+        options = self._node_options()
         snapshots = Snapshots(
             parts.raft,
             parts.store,
@@ -257,7 +259,9 @@ class SimulatedMember:
             last_index=parts.snapshot_index,
             in_background=self._in_background,
             write_marker=ready.write_marker,
-            options=SnapshotOptions(config.snapshot_count, config.snapshot_catchup_entries),
+            options=SnapshotOptions(
+                config.snapshot_count, config.snapshot_catchup_entries, options.memory.raft_log.limit
+            ),
             log=silent_log(),
             in_flight=peers.peering.source.in_flight if cluster.profile.keeps_log else _never,
         )
@@ -272,7 +276,7 @@ class SimulatedMember:
             ids=cast("RequestIdGenerator", ids),
             timers=process,
             log=silent_log(),
-            options=self._node_options(),
+            options=options,
             transport=peers.connections,
             removed=self._removed,
             wall_clock=lambda: int(self.machine.wall_seconds() * 1e9),
@@ -308,7 +312,11 @@ class SimulatedMember:
 
     def _node_options(self) -> NodeOptions:
         config = self.config
+        memory = MemoryBudget()  # the same on every machine
+        if self._cluster.profile.small_limits:
+            memory.unapplied.limit, memory.raft_log.limit = 1000, 4000
         return NodeOptions(
+            memory=memory,
             heartbeat_seconds=config.heartbeat_interval_ms / 1000,
             election_seconds=config.election_timeout_ms / 1000,
             lease_checkpoints=True,

@@ -12,7 +12,6 @@ from unittest.mock import patch
 from kvorum.base import limits
 from kvorum.runtime import scheduler
 from kvorum.server.reads import long_reads
-from kvorum.server.snapshots import local as snapshots
 from kvorum.state.apply import applier, kv, txn
 from kvorum.state.apply import range as ranges
 from kvorum.storage.mvcc import scan, store, view, write
@@ -26,7 +25,6 @@ _MODULES: Final = (
     long_reads,
     ranges,
     scan,
-    snapshots,
     store,
     view,
     write,
@@ -46,7 +44,7 @@ _SIZES: Final[dict[str, float]] = {
     "_CHANGES_WORTH_COUNTING": 3,
 }
 _SHARES: Final = {"consensus": scheduler.Share(0.0, 0.0), "long": scheduler.Share(0.0, 0.0, rest_turns=1)}
-_LIMITS: Final = {"MAX_GAP_BETWEEN_APPLY_AND_COMMIT": 10, "MAX_UNAPPLIED_BYTES": 1000, "_LOG_BYTES": 2000}
+_LIMITS: Final = {"MAX_GAP_BETWEEN_APPLY_AND_COMMIT": 10}
 
 
 @contextmanager

@@ -57,8 +57,8 @@ def start(tmp_path, waiting):
 def assert_all_is_freed(server, client):
     assert client.ask("POST", "/echo", b"still open").body == b"still open"
     server.wait_until(lambda: not server.http.connections)
-    server.wait_until(lambda: server.grpc.unfinished.total == server.grpc.unsent.total == 0)
-    assert server.http.buffered_bytes == server.http.unsent.total == 0
+    server.wait_until(lambda: server.grpc.memory.grpc_requests.used == server.grpc.memory.responses.used == 0)
+    assert server.http.buffered.used == server.http.unsent.used == 0
     (connection,) = server.grpc.connections
     server.thread.call(connection.engine.check_invariants)
     assert not connection.engine.streams
@@ -142,7 +142,7 @@ def test_an_answer_is_written_no_faster_than_the_client_reads(start):
     server, client = start()
     answer = client.begin("GET", "/endless")
     client.until(lambda: len(answer.body) > 1_000_000)
-    server.wait_until(lambda: 0 < server.grpc.unsent.total < 100_000)
+    server.wait_until(lambda: 0 < server.grpc.memory.responses.used < 100_000)
 
 
 def test_a_body_that_the_handler_does_not_read_closes_the_window(start):
@@ -151,7 +151,7 @@ def test_a_body_that_the_handler_does_not_read_closes_the_window(start):
     while window := client.h2.local_flow_control_window(answer.stream):
         client.send(answer, b"x" * window, end=False)
         client.ask("GET", "/empty")
-        assert server.http.buffered_bytes < 500_000
+        assert server.http.buffered.used < 500_000
 
 
 def test_slow_requests_and_unread_answers_are_reset(start):
@@ -159,7 +159,7 @@ def test_slow_requests_and_unread_answers_are_reset(start):
     client.reads = False
     for answer in (client.begin("POST", "/echo", end=False), client.begin("GET", "/endless")):
         assert (client.finish(answer).reset, answer.is_complete) == (frames.INTERNAL_ERROR, False)
-    server.wait_until(lambda: not server.http.connections and not server.grpc.unsent.total)
+    server.wait_until(lambda: not server.http.connections and not server.grpc.memory.responses.used)
 
 
 def test_a_shutdown_does_not_wait_for_a_long_poll(start, waiting):

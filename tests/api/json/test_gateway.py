@@ -349,7 +349,7 @@ def test_large_requests_that_end_together_do_not_block_the_member(tmp_path: Path
                 client.sendall(body[-1:])
 
         http = inside.member._ports.http
-        wait_until(lambda: http.buffered_bytes >= 20 * (len(body) - 1), "the requests")
+        wait_until(lambda: http.buffered.used >= 20 * (len(body) - 1), "the requests")
         with watched_turns(inside) as turns:
             inside.call(end_all)  # in one turn
             for client in clients:
@@ -383,11 +383,11 @@ def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.
                 stack.enter_context(asked(inside.endpoint, "/v3/kv/range", keys))
             wait_until(lambda: len(http.connections) == 2, "the end of two")
             # Two answers, and in each transport at most the JSON of one value.
-            assert 20_000_000 < inside.call(lambda: unsent.total) < 23_000_000
-        wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the others")
+            assert 20_000_000 < inside.call(lambda: unsent.used) < 23_000_000
+        wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the others")
         with asked(inside.endpoint, "/v3/watch", {"create_request": {**keys, "start_revision": 1}}):
-            wait_until(lambda: inside.call(lambda: unsent.total) > 1_000_000, "unread events")
-        wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the watch")
+            wait_until(lambda: inside.call(lambda: unsent.used) > 1_000_000, "unread events")
+        wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the watch")
 
 
 def test_large_answers_and_lost_clients(tmp_path: Path) -> None:

@@ -323,7 +323,7 @@ def test_a_lost_client_that_has_sent_too_much_is_noticed(inside: Inside) -> None
 def test_unfinished_objects_have_a_common_limit(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     http = inside.member._ports.http
     wait_until(lambda: not http.connections, "the end of other tests' connections")
-    monkeypatch.setattr(http, "buffered_bytes_bound", 1_000_000)
+    monkeypatch.setattr(http.buffered, "limit", 1_000_000)
     host, _, port = inside.endpoint.partition(":")
     part = b'{"x":"' + b"x" * 400_000
     stream = b"POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: 999999\r\n\r\n" + part
@@ -339,10 +339,10 @@ def test_unfinished_objects_have_a_common_limit(inside: Inside, monkeypatch: pyt
                     assert client.recv(12) == b"HTTP/1.1 101"
                     client.sendall(content)
                 expected = len(part) * min(count, 2)
-                wait_until(lambda: expected <= http.buffered_bytes < expected + 1000, "the object")  # noqa: B023
+                wait_until(lambda: expected <= http.buffered.used < expected + 1000, "the object")  # noqa: B023
             wait_until(lambda: len(http.connections) == 2, "the end of the oldest")
         wait_until(lambda: not http.connections, "the end of the others")
-        assert not http.buffered_bytes
+        assert not http.buffered.used
 
 
 def is_read(http: HttpServer) -> bool:

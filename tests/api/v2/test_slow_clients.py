@@ -84,8 +84,8 @@ def test_unread_listings_have_a_common_limit(inside: Inside, monkeypatch: pytest
         for _ in range(4):
             stack.enter_context(asked(inside, b"GET /v2/keys/large" + HOST + b"\r\n"))
         wait_until(lambda: inside.call(lambda: len(http.connections)) < 4, "the end of some")
-        assert 5_000_000 < inside.call(lambda: http.unsent.total) < 35_000_000
-    wait_until(lambda: not inside.call(lambda: http.unsent.total), "the end of the others")
+        assert 5_000_000 < inside.call(lambda: http.unsent.used) < 35_000_000
+    wait_until(lambda: not inside.call(lambda: http.unsent.used), "the end of the others")
 
 
 @pytest.mark.parametrize("query", ["", "?wait=true&waitIndex="])
@@ -95,10 +95,10 @@ def test_an_unread_long_value_counts_as_unsent(inside: Inside, query: str) -> No
     with asked(
         inside, b"GET /v2/keys/unread" + query.encode() + (index if query else b"") + HOST + b"\r\n"
     ) as client:
-        wait_until(lambda: inside.call(lambda: unsent.total) > 1_000_000, "an answer that is not read")
+        wait_until(lambda: inside.call(lambda: unsent.used) > 1_000_000, "an answer that is not read")
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
         assert read_until(client, b"\r\n0\r\n\r\n").count(b"\\u0000") > 999_000
-        wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the answer")
+        wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the answer")
 
 
 def test_events_that_a_slow_stream_has_not_got_count_as_unsent(inside: Inside) -> None:
@@ -107,8 +107,8 @@ def test_events_that_a_slow_stream_has_not_got_count_as_unsent(inside: Inside) -
     with asked(inside, b"GET /v2/keys/unread?wait=true&stream=true" + HOST + b"\r\n"):
         for _ in range(10):
             put(inside, "unread", b"value=" + bytes(1_000_000))
-        wait_until(lambda: inside.call(lambda: unsent.total) > 15_000_000, "the size of all events")
-    wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the stream")
+        wait_until(lambda: inside.call(lambda: unsent.used) > 15_000_000, "the size of all events")
+    wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the stream")
 
 
 def test_a_slow_stream_frees_its_events_when_its_client_disconnects(inside: Inside) -> None:
@@ -122,7 +122,7 @@ def test_a_slow_stream_frees_its_events_when_its_client_disconnects(inside: Insi
     with asked(inside, b"GET /v2/keys/unread?wait=true&stream=true" + HOST + b"\r\n"):
         for _ in range(10):
             put(inside, "unread", b"value=" + bytes(1_000_000))
-        wait_until(lambda: inside.call(lambda: http.unsent.total) > 15_000_000, "the size of all events")
+        wait_until(lambda: inside.call(lambda: http.unsent.used) > 15_000_000, "the size of all events")
         (poll,) = inside.call(stalled_polls)
     wait_until(lambda: sys.getrefcount(poll) <= 2, "the end of all references but this test's")
 
@@ -133,8 +133,8 @@ def test_long_keys_of_unsent_events_count_with_their_memory(inside: Inside) -> N
     with asked(inside, b"GET /v2/keys/wide?wait=true&stream=true&recursive=true" + HOST + b"\r\n"):
         for _ in range(100):
             put(inside, "wide/%F0%9F%98%80" + "k" * 60_000, b"value=v")
-        wait_until(lambda: inside.call(lambda: unsent.total) > 15_000_000, "the size of all events")
-    wait_until(lambda: not inside.call(lambda: unsent.total), "the end of the stream")
+        wait_until(lambda: inside.call(lambda: unsent.used) > 15_000_000, "the size of all events")
+    wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the stream")
 
 
 def test_a_long_poll_keeps_no_request_body(inside: Inside) -> None:
@@ -288,13 +288,13 @@ def test_a_long_listing_is_refused_if_its_user_loses_the_permission(
 
 
 def test_long_polls_have_a_bound_for_long_keys(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "WATCH_LONG_KEY_BYTES", 150_000)
+    monkeypatch.setattr(inside.node.memory.long_keys, "limit", 150_000)
     poll = b"GET /v2/keys/" + b"a" * 100_000 + b"?wait=true" + HOST + b"\r\n"
     for _ in range(2):  # the end of a poll makes room for another one
         with asked(inside, poll), pytest.raises(HTTPError, match="500") as refused:
             urlopen(f"http://{inside.endpoint}/v2/keys/{'a' * 100_000}?wait=true", timeout=30)
         refused.value.close()
-        wait_until(lambda: not inside.node.v2.store.hub.long_keys, "the end of the poll")
+        wait_until(lambda: not inside.node.memory.long_keys.used, "the end of the poll")
 
 
 def test_a_long_poll_does_not_keep_its_query(inside: Inside) -> None:

@@ -12,6 +12,7 @@ from kvorum import errors
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.runtime.memory import MemoryBudget
 from tests.net.grpc.grpc_kit import SECONDS, Running, channel, running
 
 
@@ -21,7 +22,7 @@ class Waiters:
 
     def __init__(self, server: Running) -> None:
         self.server: Final = server
-        self.calls: Final = BlockingCalls(max_total=3, max_per_connection=2)
+        self.calls: Final = BlockingCalls(MemoryBudget().long_keys, max_total=3, max_per_connection=2)
         self.gates: Final[dict[bytes, asyncio.Event]] = {}
         self.changed: Final = threading.Condition()
         server.server.unary("/test.Waiting/Wait", self.wait)

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from kvorum.api.v3.election_observer import FOLLOWING, UNSURE, VACANT, KeptValues, Leadership
 from kvorum.base.limits import ELECTION_OBSERVER_QUEUE_VALUES
 from kvorum.proto.kv_pb2 import KeyValue
+from kvorum.runtime.memory import Pool
 from kvorum.storage.mvcc.keyvalue import encode
 from tests.support.examples import examples
 from tests.support.turns import fixed_work
@@ -171,13 +172,13 @@ def test_a_long_key_is_not_compared_for_each_observer() -> None:
 
 
 def test_a_shared_value_counts_once_until_all_observers_are_done() -> None:
-    kept, kv = KeptValues(), encode(b"e/1", 5, 5, 1, b"value", 0)
+    kept, kv = KeptValues(Pool()), encode(b"e/1", 5, 5, 1, b"value", 0)
     sending, ending = (Leadership(lambda: None, BOUND, kept=kept) for _ in range(2))
     sending.store_read(5, kv)
     ending.store_read(5, kv)
-    assert kept.size == len(kv)
+    assert kept.pool.used == len(kv)
     ending.close()
     assert sending.take() == (5, kv)
-    assert kept.size == len(kv)
+    assert kept.pool.used == len(kv)
     assert sending.take() is None
-    assert kept.size == 0
+    assert kept.pool.used == 0

@@ -8,7 +8,6 @@ from typing import Final
 
 import pytest
 
-from kvorum.api.v3 import election_observer
 from kvorum.proto.v3election_pb2 import LeaderRequest, LeaderResponse
 from kvorum.proto.v3lock_pb2 import LockRequest
 from tests.net.grpc.grpc_kit import RawClient, prefixed
@@ -85,7 +84,7 @@ def test_blocked_observers_of_different_values_have_a_common_limit(
     def observers() -> int:
         return inside.call(lambda: inside.node.key_observers.size)
 
-    monkeypatch.setattr(election_observer, "MAX_KEPT_BYTES", 250_000)
+    monkeypatch.setattr(inside.node.memory.election_values, "limit", 250_000)
     names = [b"%d" % number for number in range(10)]
     for name in names:
         raw.request("/v3electionpb.Election/Observe", prefixed(LeaderRequest(name=name).SerializeToString()))

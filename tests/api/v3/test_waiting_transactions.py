@@ -10,7 +10,6 @@ import pytest
 
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.proto.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from kvorum.server.reads import linearizable as reads
 from tests.support.client import Client
 from tests.support.inside import Inside, running_inside
 from tests.support.waiting import wait_until
@@ -35,7 +34,7 @@ def start(client: Client, request: TxnRequest, count: int) -> list[grpc.Future]:
 
 
 def test_reads_count_with_their_memory(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reads, "MAX_QUEUED_REQUEST_BYTES", 200_000)
+    monkeypatch.setattr(inside.node.memory.reads, "limit", 200_000)
     operations = [RequestOp(request_range=RangeRequest(key=b"k"))] * 128
     with Client(inside.endpoint) as client:
         calls = start(client, TxnRequest(compare=COMPARES, success=operations, failure=operations), 2)

@@ -200,7 +200,7 @@ def test_bytes_after_a_request_for_a_stream_are_ignored(run: Run, more: bytes) -
             a.transport.send([vote(B, A)])
             assert await stream.chunk() == frame(vote(B, A))
             assert not a.http.unfinished
-            assert a.http.buffered_bytes == 0
+            assert a.http.buffered.used == 0
 
     run(talk())
 

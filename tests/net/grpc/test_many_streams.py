@@ -13,6 +13,7 @@ from kvorum.net.http2 import frames
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.net.http1.serving import Serving, serving
 from tests.net.http2.engine_kit import REQUEST, block
+from tests.support.memory import budget_with
 
 PATH: Final = "/test.Svc/Stream"
 STREAM_BYTES: Final = limits.CALL_BYTES + limits.STREAM_HANDLER_BYTES
@@ -43,7 +44,7 @@ def open_streams(
 
 
 def test_the_connections_with_most_streams_are_closed() -> None:
-    grpc = GrpcServer(call_bytes=1000 * STREAM_BYTES)
+    grpc = GrpcServer(memory=budget_with(calls=1000 * STREAM_BYTES))
     grpc.stream(PATH, wait_forever)
     grpc.unary("/test.Svc/Echo", lambda call, message: call.reply(message))
     with serving(grpc=grpc) as server, ExitStack() as clients:
@@ -53,17 +54,17 @@ def test_the_connections_with_most_streams_are_closed() -> None:
             clients.enter_context(open_streams(server, 300))
         server.wait_until(lambda: grpc.call_counters.connections == 6 and len(grpc.connections) <= 4)
         assert honest.finish(honest.request("/test.Svc/Echo", prefixed(b"")))["grpc-status"] == "0"
-        assert 0 < server.thread.call(lambda: grpc.open_calls.total) <= 1000 * STREAM_BYTES
+        assert 0 < server.thread.call(lambda: grpc.memory.calls.used) <= 1000 * STREAM_BYTES
         clients.close()
         server.wait_until(lambda: not grpc.connections)
-        assert server.thread.call(lambda: grpc.open_calls.total) == 0
+        assert server.thread.call(lambda: grpc.memory.calls.used) == 0
 
 
 def test_streams_that_have_ended_do_not_count() -> None:
     async def end(call: StreamCall) -> None:
         await call.write(b"")
 
-    grpc = GrpcServer(call_bytes=10 * STREAM_BYTES)
+    grpc = GrpcServer(memory=budget_with(calls=10 * STREAM_BYTES))
     grpc.stream(PATH, end)
     with serving(grpc=grpc) as server, RawClient(server.port) as client:
         for _ in range(30):
@@ -128,7 +129,7 @@ def test_the_deadlines_of_many_connections_pass_in_several_turns() -> None:
 
 
 def test_answers_that_wait_for_a_window_count_as_open_calls() -> None:
-    grpc = GrpcServer(call_bytes=1000 * limits.CALL_BYTES)
+    grpc = GrpcServer(memory=budget_with(calls=1000 * limits.CALL_BYTES))
     grpc.unary(PATH, lambda call, message: call.reply(message))
     with serving(grpc=grpc) as server, ExitStack() as clients:
         for _ in range(5):

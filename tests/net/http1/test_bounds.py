@@ -21,7 +21,7 @@ from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.runtime import scheduler
-from kvorum.runtime.buffer_limit import BufferLimit
+from kvorum.runtime.memory import ConnectionPool, Pool
 from tests.net.http1.serving import HOST, Serving, read_all, serving
 from tests.support.lanes import one_step_a_turn
 
@@ -88,7 +88,7 @@ def server(handlers: Handlers) -> Iterator[Serving]:
     with serving(
         handlers.install,
         header_bytes=4096,
-        buffered_bytes=1_000_000,
+        buffered=Pool(1_000_000),
         unfinished_requests=8,
         request_seconds=0.3,
         idle_seconds=0.3,
@@ -308,7 +308,7 @@ def test_unfinished_bodies_are_bounded_together(server: Serving) -> None:
     for client in clients:
         client.close()
     server.wait_until(lambda: not server.http.connections)
-    assert server.http.buffered_bytes == 0
+    assert server.http.buffered.used == 0
 
 
 def test_requests_of_waiting_handlers_are_bounded_together(server: Serving, handlers: Handlers) -> None:
@@ -324,7 +324,7 @@ def test_requests_of_waiting_handlers_are_bounded_together(server: Serving, hand
         assert handlers.cancelled == 1
         assert_serves(server)
     server.wait_until(lambda: not server.http.connections)
-    assert server.http.buffered_bytes == 0
+    assert server.http.buffered.used == 0
 
 
 LARGE_HEAD = b"GET /ok HTTP/1.1\r\n" + HOST + b"X: y\r\n" * 500 + b"\r\n"
@@ -336,17 +336,17 @@ def test_requests_behind_a_long_poll_are_bounded(handlers: Handlers, large: byte
     """A client can send further requests before the answer to the first one."""
     poll = b"GET /poll HTTP/1.1\r\n" + HOST + b"\r\n"
     with ExitStack() as stack:
-        server = stack.enter_context(serving(handlers.install, buffered_bytes=800_000))
+        server = stack.enter_context(serving(handlers.install, buffered=Pool(800_000)))
         first, second, third = (stack.enter_context(server.connect()) for _ in range(3))
         first.sendall(poll + large)
-        server.wait_until(lambda: server.http.buffered_bytes >= 300_000)
+        server.wait_until(lambda: server.http.buffered.used >= 300_000)
         connection = next(iter(server.http.unfinished))
         assert isinstance(connection, HttpConnection)
         assert connection.has_enough_queued
         second.sendall(poll + large)
         third.sendall(poll + large)
         assert read_all(first) == b""  # together they exceed the limit
-        server.wait_until(lambda: 600_000 < server.http.buffered_bytes < 800_000)
+        server.wait_until(lambda: 600_000 < server.http.buffered.used < 800_000)
         assert_serves(server)
 
 
@@ -358,10 +358,10 @@ def test_streamed_bodies_behind_a_long_poll_are_bounded(handlers: Handlers) -> N
         handlers.install(http)
         http.route("POST", "/unread", handlers.forever, stream_body=True)
 
-    with serving(install, buffered_bytes=20_000) as server, server.connect() as client:
+    with serving(install, buffered=Pool(20_000)) as server, server.connect() as client:
         client.sendall(b"GET /poll HTTP/1.1\r\n%b\r\n%b" % (HOST, streamed * 2))
         assert read_all(client) == b""
-        server.wait_until(lambda: server.http.buffered_bytes == 0)
+        server.wait_until(lambda: server.http.buffered.used == 0)
 
 
 @pytest.mark.parametrize("path", [b"/body", b"/unread"])
@@ -377,7 +377,7 @@ def test_a_body_in_tiny_chunks_needs_no_more_memory(handlers: Handlers, path: by
         tracemalloc.start()
         try:
             client.sendall(head + b"2\r\nab\r\n" * 50_000)
-            server.wait_until(lambda: server.http.buffered_bytes >= 100_000)
+            server.wait_until(lambda: server.http.buffered.used >= 100_000)
             assert tracemalloc.get_traced_memory()[0] < 1_000_000
         finally:
             tracemalloc.stop()
@@ -387,7 +387,7 @@ def test_a_lost_request_frees_its_body(server: Serving) -> None:
     """The connection's objects refer to each other, so Python may free them only much later."""
     with server.connect() as client:
         client.sendall(b"POST /body HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nab")
-        server.wait_until(lambda: server.http.buffered_bytes > 0)
+        server.wait_until(lambda: server.http.buffered.used > 0)
         (connection,) = server.http.connections
         assert isinstance(connection, HttpConnection)
         request = connection._parser.request
@@ -411,7 +411,7 @@ def test_garbage_of_every_kind(server: Serving) -> None:
 @pytest.mark.parametrize("body", [bytes(30_000_000), deque([bytes(100_000)] * 300)])
 def test_unread_answers_have_a_common_limit(body: bytes | deque[bytes]) -> None:
     """The connections that hold most are closed."""
-    unsent = BufferLimit(50_000_000)
+    unsent = ConnectionPool(50_000_000)
 
     def setup(http: HttpServer) -> None:
         http.route("GET", "/large", lambda request: HttpResponse(200, copy(body)))
@@ -422,8 +422,8 @@ def test_unread_answers_have_a_common_limit(body: bytes | deque[bytes]) -> None:
             client.sendall(b"GET /large HTTP/1.1\r\n" + HOST + b"\r\n")
             assert client.recv(12) == b"HTTP/1.1 200"
         server.wait_until(lambda: 0 < len(server.http.connections) < 4)
-        assert 0 < server.thread.call(lambda: unsent.total) <= 50_000_000
-    assert unsent.total == 0
+        assert 0 < server.thread.call(lambda: unsent.used) <= 50_000_000
+    assert unsent.used == 0
 
 
 def test_no_answers_are_made_for_a_client_that_does_not_read(server: Serving) -> None:

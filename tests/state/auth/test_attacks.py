@@ -270,7 +270,7 @@ def test_long_requests_with_invented_tokens_have_a_bound(v3: Inside, monkeypatch
 
 def test_the_headers_of_a_waiting_status_call_count(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """It needs no user, and the queue of reads keeps it also after a reset."""
-    monkeypatch.setattr("kvorum.server.reads.linearizable.MAX_QUEUED_REQUEST_BYTES", 6000)
+    monkeypatch.setattr(v3.node.memory.reads, "limit", 6000)
     with Client(v3.endpoint) as client:
         status = client.channel.unary_unary("/etcdserverpb.Auth/AuthStatus")
         assert status(b"", timeout=WAIT_SECONDS)

@@ -25,8 +25,8 @@ def check_hub(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
     placed = hub.synced.size + blocked + len(hub.unsynced) + in_large + partly_read
     assert watchers == placed, "a watcher is lost"
     assert slow == hub.slow_watchers, "slow watchers are miscounted"
-    assert queued == hub.queued_bytes, "queued bytes are miscounted"
-    assert 0 <= hub.long_events.size_bytes <= queued, "long events are miscounted"
+    assert queued == hub.memory.watch_queues.used, "queued bytes are miscounted"
+    assert 0 <= hub.memory.watch_events.used <= queued, "long events are miscounted"
     for cursor, cohort in hub.unsynced.cohorts():
         assert 0 <= cursor <= hub.revision + 1, "a cohort is ahead of the store"
         for subscribers in cohort.subscriber_lists():

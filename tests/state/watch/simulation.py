@@ -131,4 +131,4 @@ class HubSimulation:
                 watch.check_complete(self.history, self.history.revision)
             reader.stream.close()
         check_hub(self.hub, [])
-        assert (self.hub.watchers, self.hub.queued_bytes, self.hub.streams) == (0, 0, {})
+        assert (self.hub.watchers, self.hub.memory.watch_queues.used, self.hub.streams) == (0, 0, {})

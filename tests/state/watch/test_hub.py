@@ -17,6 +17,7 @@ from tests.state.watch.history import MemoryHistory
 from tests.state.watch.invariants import check_hub
 from tests.state.watch.reader import header
 from tests.support.colliding import colliding_numbers, cost_of_collisions
+from tests.support.memory import limit_pool
 from tests.support.turns import fixed_work
 
 
@@ -650,7 +651,7 @@ def test_new_watchers_near_the_head_do_not_hold_up_a_nearer_one() -> None:
 
 def test_all_watches_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first watches of a stream or a connection are not refused, so one client cannot exclude others."""
-    monkeypatch.setattr("kvorum.state.watch.stream.TOTAL_WATCHER_BYTES", 4000)
+    limit_pool(monkeypatch, "watchers", 4000)
     monkeypatch.setattr("kvorum.state.watch.stream._ASSURED_BYTES", 3500)
     setup = HubWithStore()
     one, other = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
@@ -662,11 +663,11 @@ def test_all_watches_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> No
     one.close()
     assert watch(other, b"k" * 1000) == 1
     other.close()
-    assert (setup.hub.watcher_bytes, setup.hub.watcher_bytes_of) == (0, {})
+    assert (setup.hub.memory.watchers.used, setup.hub.memory.watchers.owners) == (0, {})
 
 
 def test_long_keys_of_all_watches_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.state.watch.stream.WATCH_LONG_KEY_BYTES", 35_000)
+    limit_pool(monkeypatch, "long_keys", 35_000)
     setup = HubWithStore()
     one, other = setup.hub.open_stream(0.0), setup.hub.open_stream(0.0)
     long = b"k" * 10_000
@@ -678,11 +679,11 @@ def test_long_keys_of_all_watches_are_bounded(monkeypatch: pytest.MonkeyPatch) -
     assert watch(other, long) == 2
     one.close()
     other.close()
-    assert setup.hub.long_keys == 0
+    assert setup.hub.memory.long_keys.used == 0
 
 
 def test_all_queues_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.state.watch.hub.WATCH_TOTAL_QUEUE_BYTES", 20_000)
+    limit_pool(monkeypatch, "watch_queues", 20_000)
     monkeypatch.setattr("kvorum.state.watch.hub.WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE", 1_000)
     setup = HubWithStore(queue_bytes=10_000)
     streams = [setup.hub.open_stream(0.0) for _ in range(50)]
@@ -690,7 +691,7 @@ def test_all_queues_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
         watch(stream, b"k")
     for number in range(200):
         setup.put(b"k", value=b"%0200d" % number)
-    assert setup.hub.queued_bytes < 20_000 + 50 * 1_400
+    assert setup.hub.memory.watch_queues.used < 20_000 + 50 * 1_400
     for _ in range(200):
         for stream in streams:
             responses_of(stream)
@@ -700,13 +701,13 @@ def test_all_queues_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_answers_to_requests_count_towards_all_queues(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client without credentials gets refusals, and may leave them unread on thousands of streams."""
-    monkeypatch.setattr("kvorum.state.watch.hub.WATCH_TOTAL_QUEUE_BYTES", 20_000)
+    limit_pool(monkeypatch, "watch_queues", 20_000)
     monkeypatch.setattr("kvorum.state.watch.hub.WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE", 1_000)
     hub = HubWithStore(queue_bytes=10_000).hub
     for stream in [hub.open_stream(0.0) for _ in range(50)]:
         while not stream.backlogged:
             watch(stream, b"z", range_end=b"a")
-    assert hub.queued_bytes < 20_000 + 50 * 1_400
+    assert hub.memory.watch_queues.used < 20_000 + 50 * 1_400
 
 
 def test_watchers_read_the_real_store(tmp_path: Path) -> None:

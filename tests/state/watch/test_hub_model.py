@@ -165,7 +165,7 @@ def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     simulation = HubSimulation(choose(QUEUES), choose(STEPS), choose(MATCHES))
     if not seed % 3:
         monkeypatch.setattr("kvorum.state.watch.response._COPIED_BYTES", 30)
-        simulation.hub.full_bytes = 100
+        simulation.hub.memory.watch_events.limit = 100
     for _ in range(500):
         chance.step(simulation)
         simulation.check()

@@ -229,7 +229,7 @@ def test_no_responses_are_built_for_watchers_whose_stream_is_full() -> None:
 
 def test_a_full_hub_delays_only_large_revisions_of_the_history() -> None:
     setup = HubWithStore(steps=10)
-    setup.hub.full_bytes = 150_000
+    setup.hub.memory.watch_events.limit = 150_000
     stalled = [setup.hub.open_stream(0.0) for _ in range(20)]
     for number, stream in enumerate(stalled):
         watch(stream, b"a", range_end=b"b%d" % number)
@@ -252,7 +252,7 @@ def test_a_full_hub_delays_only_large_revisions_of_the_history() -> None:
 def full_hub() -> HubWithStore:
     """Return a hub that a stream without a reader has filled."""
     setup = HubWithStore(queue_bytes=1000, steps=10)
-    setup.hub.full_bytes = 50_000
+    setup.hub.memory.watch_events.limit = 50_000
     watch(setup.hub.open_stream(0.0), b"a")
     setup.put(b"a", value=bytes(100_000))
     return setup

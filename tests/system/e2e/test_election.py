@@ -11,16 +11,14 @@ import grpc
 import pytest
 
 from kvorum.api import gate
-from kvorum.api.v3 import blocking_calls
 from kvorum.api.v3.local_client import put
-from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 from kvorum.proto.rpc_pb2 import MemberAddRequest, MemberAddResponse
 from kvorum.proto.v3election_pb2 import CampaignRequest, LeaderKey, ProclaimRequest, ResignRequest
-from kvorum.server.reads import linearizable as reads
 from tests.state.auth.users import Users
 from tests.support.client import Client
 from tests.support.inside import running_inside
+from tests.support.memory import limit_pool
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.e2e.conftest import Both
@@ -341,14 +339,14 @@ NAMED: Final = LeaderKey(name=MILLION, key=b"k/1", rev=1, lease=1)
     ("limit", "request_"),
     [
         # Resign and Proclaim use the leader's key and not its name, but they keep the whole request.
-        ("WAITING_CALLS_NAME_BYTES", ResignRequest(leader=NAMED)),
-        ("WAITING_CALLS_NAME_BYTES", ProclaimRequest(leader=NAMED)),
+        ("long_keys", ResignRequest(leader=NAMED)),
+        ("long_keys", ProclaimRequest(leader=NAMED)),
         # A request without a lease gets a new one first. Without a leader that takes long.
-        ("MAX_QUEUED_REQUEST_BYTES", CampaignRequest(name=b"k", value=MILLION)),
-        ("MAX_QUEUED_REQUEST_BYTES", ProclaimRequest(leader=LeaderKey(key=b"k/1", rev=1), value=MILLION)),
-        ("MAX_QUEUED_REQUEST_BYTES", ResignRequest(leader=LeaderKey(key=MILLION, rev=1))),
+        ("long_requests", CampaignRequest(name=b"k", value=MILLION)),
+        ("long_requests", ProclaimRequest(leader=LeaderKey(key=b"k/1", rev=1), value=MILLION)),
+        ("long_requests", ResignRequest(leader=LeaderKey(key=MILLION, rev=1))),
         # While its transaction waits, a call has several copies of the value.
-        ("MAX_QUEUED_REQUEST_BYTES", CampaignRequest(name=b"k", value=bytes(300_000), lease=1)),
+        ("long_requests", CampaignRequest(name=b"k", value=bytes(300_000), lease=1)),
     ],
 )
 def test_waiting_calls_have_a_bound_for_long_requests(
@@ -357,7 +355,7 @@ def test_waiting_calls_have_a_bound_for_long_requests(
     limit: str,
     request_: CampaignRequest | ProclaimRequest | ResignRequest,
 ) -> None:
-    monkeypatch.setattr(limits if hasattr(limits, limit) else blocking_calls, limit, 1_500_000)
+    limit_pool(monkeypatch, limit, 1_500_000)
     flags = ["--strict-reconfig-check=false"]
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         client.member_add("http://127.0.0.1:1")  # without this member there is no majority
@@ -375,7 +373,7 @@ def test_refused_campaigns_have_a_bound_for_long_values(
 ) -> None:
     """Beside members of etcd 3.6, they are refused after a read, which takes long without a leader."""
     monkeypatch.setattr(gate, "LENIENT_VERSIONS", {"3.7.0"})
-    monkeypatch.setattr(reads, "MAX_QUEUED_REQUEST_BYTES", 1_500_000)
+    limit_pool(monkeypatch, "reads", 1_500_000)
     flags = ["--strict-reconfig-check=false", "--bcrypt-cost=4"]
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         users = Users(inside.endpoint)

@@ -301,7 +301,7 @@ def test_streams_that_do_not_read_a_large_revision_are_ended_and_others_are_not(
     """A queue takes a whole revision of any size. Its fragments do not reach the connection."""
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client, ExitStack() as stack:
         hub = inside.node.watch_hub
-        hub.full_bytes = 20 << 20
+        hub.memory.watch_events.limit = 20 << 20
         for number in range(16):
             client.put(b"%d" % number, bytes(1 << 20))
         readers = [stack.enter_context(WatchCall(client)) for _ in range(4)]

@@ -249,7 +249,7 @@ class JsonGateway:
         elif sum(map(len, answer)) <= to_json.STEP_BYTES:
             request.respond(_small_answer(method, b"".join(answer)))
         else:
-            pieces = write_in_steps(method.output_type, answer, self._grpc.unsent, request)
+            pieces = write_in_steps(method.output_type, answer, self._grpc.memory.responses, request)
             request.respond(HttpResponse(200, pieces, _HEADERS))
 
     # --- streams ------------------------------------------------------------------------------------------

@@ -92,7 +92,7 @@ class LoopbackConnection(asyncio.Transport):
         self._engine: Final = ClientEngine(unread_bytes // 2)  # one window is unread, and one is open
         self._incoming: Final[list[bytes]] = []
         self._closed = False
-        self.unsent: Final = server.unsent
+        self.unsent: Final = server.memory.responses
         """Counts answers that clients have not read."""
         self._protocol: Final = server.protocol()
         self._protocol.connection_made(self)

@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator
 from google.protobuf.descriptor import Descriptor
 
 from kvorum.api.json import to_json
-from kvorum.runtime.buffer_limit import BufferedConnection, BufferLimit
+from kvorum.runtime.memory import BufferedConnection, ConnectionPool
 from kvorum.runtime.tasks import checkpoint, lanes
 
 
 async def write_in_steps(
-    kind: Descriptor, answer: list[bytes], unsent: BufferLimit, client: BufferedConnection
+    kind: Descriptor, answer: list[bytes], unsent: ConnectionPool, client: BufferedConnection
 ) -> AsyncIterator[bytes]:
     """Yield the JSON of a large message in pieces, and let other work run between them.
 

@@ -65,7 +65,7 @@ class AuthService(V3Service):
         super().__init__(node, gate)
         self._passwords: Final = passwords
         self._log: Final = log
-        self.blocking_calls: Final = BlockingCalls(max_total=limits.MAX_AUTH_CALLS)
+        self.blocking_calls: Final = BlockingCalls(node.memory.long_keys, max_total=limits.MAX_AUTH_CALLS)
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""

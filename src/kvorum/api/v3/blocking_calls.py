@@ -17,16 +17,11 @@ from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import CallConnection
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http2.streams import CLOSED
+from kvorum.runtime.memory import Pool, long_bytes
 from kvorum.runtime.tasks import lanes, paced
-
-WAITING_CALLS_NAME_BYTES: Final = 64 * 1024 * 1024
-"""Long names of the locks and elections for which calls wait; each call has some copies (etcd: no bound)."""
 
 _End = Callable[[EtcdError], None]
 """Ends a call with an error."""
-
-_SHORT_NAME_BYTES: Final = 4096
-"""The number of calls bounds the memory for names up to this length."""
 
 
 @final
@@ -41,6 +36,7 @@ class BlockingCalls:
 
     def __init__(
         self,
+        long_names: Pool,
         *,
         max_total: int = limits.MAX_WAITING_CALLS,
         max_per_connection: int = limits.MAX_WAITING_CALLS_PER_CONNECTION,
@@ -52,8 +48,8 @@ class BlockingCalls:
         """By call: how to end it, and the size of its name if that is long."""
         self._tasks: Final[dict[UnaryCall, _End]] = {}
         self._stopped = False
-        self._long_names = 0
-        """The size of the long names of locks and elections for which calls wait."""
+        self._long_names: Final = long_names
+        """Counts the long names of locks and elections for which calls wait."""
 
     @contextmanager
     def track(self, call: StreamCall, name_bytes: int = 0) -> Iterator[None]:
@@ -69,9 +65,8 @@ class BlockingCalls:
             self._leave(call)
 
     def _enter(self, call: UnaryCall | StreamCall, end: _End, name_bytes: int) -> None:
-        if name_bytes <= _SHORT_NAME_BYTES:
-            name_bytes = 0
-        elif self._long_names + name_bytes > WAITING_CALLS_NAME_BYTES:
+        name_bytes = long_bytes(name_bytes)
+        if not self._long_names.has_room(name_bytes):
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
         count = len(self._by_connection.get(call.connection, ()))
         if count >= self._max_per_connection:
@@ -80,7 +75,7 @@ class BlockingCalls:
             self._end_another(count)
         self._by_connection.setdefault(call.connection, {})[call] = end, name_bytes
         self.total += 1
-        self._long_names += name_bytes
+        self._long_names.used += name_bytes
 
     def _end_another(self, count: int) -> None:
         """End a call of the connection with the most calls, for a connection that has ``count``.
@@ -101,7 +96,7 @@ class BlockingCalls:
         entered = calls.pop(call, None)
         if entered is not None:
             self.total -= 1
-            self._long_names -= entered[1]
+            self._long_names.used -= entered[1]
             if not calls:
                 del self._by_connection[call.connection]
 

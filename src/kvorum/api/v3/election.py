@@ -70,7 +70,7 @@ class ElectionService(V3Service):
         self._client: Final = queues.client
         self._blocking_calls: Final = blocking_calls
         self._streams: Final = streams
-        self._kept: Final = KeptValues()
+        self._kept: Final = KeptValues(node.memory.election_values)
         self._unsent: Final[WeakValueDictionary[tuple[bytes, int], _Leader]] = WeakValueDictionary()
         """The leaders that Observe calls have read and not yet sent, by key and revision."""
 
@@ -253,7 +253,7 @@ class ElectionService(V3Service):
             # All observers share the value, which may be long.
             head = self._header(revision) + _KV_TAG + varint(len(kv))
             while not call.write_pieces(head, [kv]):
-                if self._kept.is_full:
+                if self._kept.pool.is_full:
                     raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
                 await call.drained()
             if leadership.queued:  # thousands of observers may have as many values

@@ -17,6 +17,7 @@ from typing import Final, final
 from weakref import WeakValueDictionary
 
 from kvorum.base import limits
+from kvorum.runtime.memory import Pool
 from kvorum.server.key_observers import KeyObserver, KeyObservers
 from kvorum.state.apply.range import key_of, mod_revision_of
 
@@ -24,8 +25,6 @@ UNSURE: Final = 0
 VACANT: Final = 1
 FOLLOWING: Final = 2
 
-MAX_KEPT_BYTES: Final = 256 * 1024 * 1024
-"""Different values queued for all observers. Beyond it, queues are dropped, and blocked streams end."""
 
 LeaderValue = tuple[int, bytes]
 """The revision for the response's header, and the leader's serialized KeyValue."""
@@ -45,24 +44,19 @@ class _Value:
     def __init__(self, kv: bytes, kept: "KeptValues") -> None:
         self.kv: Final = kv
         self._kept: Final = kept
-        kept.size += len(kv)
+        kept.pool.used += len(kv)
 
     def __del__(self) -> None:
-        self._kept.size -= len(self.kv)
+        self._kept.pool.used -= len(self.kv)
 
 
 @final
 class KeptValues:
     """Counts the values that all observers keep. One that they share counts once."""
 
-    def __init__(self) -> None:
+    def __init__(self, pool: Pool) -> None:
         self._values: Final[WeakValueDictionary[int, _Value]] = WeakValueDictionary()
-        self.size = 0
-
-    @property
-    def is_full(self) -> bool:
-        """Whether they are above their limit."""
-        return self.size > MAX_KEPT_BYTES
+        self.pool: Final = pool
 
     def keep(self, kv: bytes) -> _Value:
         """Count a value as long as the result is kept."""
@@ -107,7 +101,7 @@ class Leadership:
         """The revision of the newest value. Changes up to it are ignored."""
         self._queue: Final[deque[tuple[int, _Value]]] = deque()
         self._queued_bytes = 0
-        self._kept: Final = kept or KeptValues()
+        self._kept: Final = kept or KeptValues(Pool())
         self._taken: _Value | None = None
         """The value that the call is sending."""
         self._wake: Final = wake
@@ -158,7 +152,7 @@ class Leadership:
         was_empty = not self._queue
         is_full = self._queued_bytes + len(kv) > self._max_queue_bytes
         is_full = is_full or len(self._queue) >= limits.ELECTION_OBSERVER_QUEUE_VALUES
-        if (self._queue and is_full) or ((self._queue or self._taken) and self._kept.is_full):
+        if (self._queue and is_full) or ((self._queue or self._taken) and self._kept.pool.is_full):
             self._queue.clear()
             self._queued_bytes = 0
             self.state = UNSURE

@@ -42,7 +42,7 @@ def install_services(
     streams = LongLivedStreams(node)
     KvService(node, gate, max_txn_ops=max_txn_ops, max_request_bytes=max_request_bytes).register(methods)
     WatchService(node, gate, streams).register(methods)
-    blocking_calls = BlockingCalls()
+    blocking_calls = BlockingCalls(node.memory.long_keys)
     streams.when_stopped(blocking_calls.stop)
     LeaseService(node, gate, streams, blocking_calls).register(methods)
     queues = Queues(LocalClient(node, gate, max_txn_ops))

@@ -28,6 +28,7 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.runtime.callbacks import settle
+from kvorum.runtime.memory import long_bytes
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server import requests
 from kvorum.server.node import Node
@@ -93,7 +94,7 @@ class LocalClient:
                 succeeded(result)
 
         body = request.SerializeToString()
-        with self.node.background_jobs.reads.keep(_COPIES * len(body)):
+        with self.node.memory.long_requests.reserve(long_bytes(_COPIES * len(body))):
             result = await self._apply(call, requests.TXN, body, opened, applied)
         response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
         return result.revision or self.node.revision, response
@@ -112,7 +113,7 @@ class LocalClient:
             raise errors.ERR_NO_SPACE
         lease = self.node.leases.choose_id()
         grant = LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_SECONDS)
-        with self.node.background_jobs.reads.keep(request_bytes):
+        with self.node.memory.long_requests.reserve(long_bytes(request_bytes)):
             await self._apply(call, requests.LEASE_GRANT, grant.SerializeToString())
         return lease
 

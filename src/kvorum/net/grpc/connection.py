@@ -31,6 +31,9 @@ NO_DEADLINE: Final = float("inf")
 MESSAGE_OVERHEAD: Final = 64
 """Bytes counted for each queued message beyond its size, so that many empty ones are bounded as well."""
 
+_GRANT_SHARES: Final = 8
+"""Large messages arrive a few at a time, so that several senders together do not fill the pool."""
+
 TOO_MANY_WAITING: Final = "grpc: too many requests waiting on this connection"
 
 UnaryHandler = Callable[["UnaryCall", bytes], None]
@@ -153,6 +156,7 @@ class CallConnection:
         "granted",
         "grants",
         "held",
+        "max_held",
         "max_message_bytes",
         "peer",
         "waiting",
@@ -163,7 +167,8 @@ class CallConnection:
     call_counters: RpcCounters
     peer: str
 
-    def __init__(self, call_counters: RpcCounters, max_message_bytes: int) -> None:
+    def __init__(self, call_counters: RpcCounters, max_message_bytes: int, pool_bytes: int) -> None:
+        self.max_held = min(limits.MAX_UNFINISHED_BYTES, pool_bytes // 2)
         self.call_counters = call_counters
         self.max_message_bytes = max_message_bytes
         self.peer = ""
@@ -192,7 +197,7 @@ class CallConnection:
 
     def hold(self, size: int) -> bool:
         """Count ``size`` buffered bytes. Returns False, without counting them, if they exceed the bound."""
-        if self.held + size > limits.MAX_UNFINISHED_BYTES + self.granted:
+        if self.held + size > self.max_held + self.granted:
             return False
         self.held += size
         return True
@@ -239,7 +244,7 @@ class CallConnection:
             if stream.state != OPEN:
                 del self.grants[incomplete]
                 continue
-            if self.granted and self.granted + size > limits.MAX_UNFINISHED_BYTES:
+            if self.granted and self.granted + size > self.max_held // _GRANT_SHARES:
                 return
             del self.grants[incomplete]
             self.granted += size

@@ -104,7 +104,9 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     )
 
     def __init__(self, server: "GrpcServer") -> None:
-        super().__init__(server.call_counters, server.options.max_message_bytes)
+        super().__init__(
+            server.call_counters, server.options.max_message_bytes, server.memory.grpc_requests.limit
+        )
         self._server = server
         self.open_http: Callable[[], asyncio.Protocol | None] | None = None
         """If set, it returns the protocol for a request that is not gRPC, or None if there are too many."""
@@ -150,7 +152,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             options.keepalive_min_time,
             now,
         )
-        self.engine.shared = self._server.unsent.shared
+        self.engine.shared = self._server.memory.responses
         # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
         self.engine.pings.is_enforced = self.open_http is None
         self.flush_soon()
@@ -235,7 +237,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         )
         if held != self._noted and self._transport is not None and not self._transport.is_closing():
             self._noted = held
-            self._server.unfinished.note(self, held)
+            self._server.memory.grpc_requests.note(self, held)
 
     def eof_received(self) -> bool | None:
         """Close the connection. No gRPC client half-closes, so the client is gone."""
@@ -258,9 +260,9 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._timer = None
         self._transport = None
         self._unhandled = b""
-        self._server.unfinished.forget(self)
-        self._server.unsent.forget(self)
-        self._server.open_calls.forget(self)
+        self._server.memory.grpc_requests.forget(self)
+        self._server.memory.responses.forget(self)
+        self._server.memory.calls.forget(self)
         self.engine.lost()
         self.engine.out.clear()
         self.waiting.clear()
@@ -347,7 +349,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         size = len(self.engine.streams) * limits.CALL_BYTES + self._handlers * limits.STREAM_HANDLER_BYTES
         if size != self._noted_calls and self._transport is not None and not self._transport.is_closing():
             self._noted_calls = size
-            self._server.open_calls.note(self, size)
+            self._server.memory.calls.note(self, size)
 
     def handler_failed(self, call: UnaryCall | StreamCall, error: Exception) -> None:
         """Log an unexpected exception of a handler."""
@@ -382,7 +384,9 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             self._note_unfinished()
         if (engine.unsent or self._noted_unsent) and not transport.is_closing():
             self._noted_unsent = engine.unsent
-            self._server.unsent.note(self, engine.unsent - engine.shared_saving, engine.shared_bytes)
+            self._server.memory.responses.note(
+                self, engine.unsent - engine.shared_saving, engine.shared_bytes
+            )
         self._note_calls()
 
     def _resume_waiting(self) -> None:

@@ -9,7 +9,6 @@ import logging
 from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
-from kvorum.base import limits
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, MethodCounters, RpcCounters
 from kvorum.net.grpc.connection import CallConnection, StreamHandler, UnaryHandler
 from kvorum.net.grpc.messages import StatusError, unreadable_message
@@ -18,7 +17,7 @@ from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.net.sockets import wait_or_abort
-from kvorum.runtime.buffer_limit import BufferLimit
+from kvorum.runtime.memory import MemoryBudget
 
 __all__ = [
     "GrpcOptions", "GrpcProtocol", "GrpcServer", "MethodCounters", "RpcCounters", "StatusError",
@@ -45,9 +44,7 @@ class GrpcServer:
         *,
         alike: "GrpcServer | None" = None,
         allows_origin: AllowsOrigin | None = None,
-        unfinished_bytes: int = limits.TOTAL_UNFINISHED_BYTES,
-        unsent_bytes: int = limits.TOTAL_UNSENT_BYTES,
-        call_bytes: int = limits.TOTAL_CALL_BYTES,
+        memory: MemoryBudget | None = None,
     ) -> None:
         """Create a server.
 
@@ -56,9 +53,7 @@ class GrpcServer:
             logger: for failed handlers; by default ``kvorum.net``.
             alike: another server whose methods this one serves as well. The connections are separate.
             allows_origin: decides on calls with the field ``origin``, which browsers send.
-            unfinished_bytes: bound on buffered unfinished requests, over all connections of both servers.
-            unsent_bytes: the same for answers.
-            call_bytes: the same for the open calls themselves.
+            memory: has the pools for requests, responses and calls.
         """
         self.allows_origin: Final = allows_origin
         self.options: Final = options if options is not None else GrpcOptions()
@@ -68,11 +63,7 @@ class GrpcServer:
         )
         self.connections: Final[dict[GrpcProtocol, None]] = {}
         self.methods: Final[MethodTable] = MethodTable(self.call_counters) if alike is None else alike.methods
-        self.unfinished: Final[BufferLimit] = (
-            BufferLimit(unfinished_bytes) if alike is None else alike.unfinished
-        )
-        self.unsent: Final[BufferLimit] = BufferLimit(unsent_bytes) if alike is None else alike.unsent
-        self.open_calls: Final[BufferLimit] = BufferLimit(call_bytes) if alike is None else alike.open_calls
+        self.memory: Final[MemoryBudget] = alike.memory if alike else memory or MemoryBudget()
         self.lost_calls = 0
         """The calls of lost connections that are not cancelled yet."""
         self._stopping = False

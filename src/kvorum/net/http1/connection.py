@@ -431,7 +431,7 @@ class HttpConnection(asyncio.Protocol):
     def _hold(self, more: int) -> None:
         """Count the memory of queued requests; a negative number when it is freed."""
         self._queued_bytes += more
-        self._server.buffered_bytes += more
+        self._server.buffered.used += more
 
     def _drop_queue(self) -> None:
         self._queue.clear()
@@ -441,12 +441,12 @@ class HttpConnection(asyncio.Protocol):
         """Count the memory of a long request while its handler waits."""
         if size > limits.SHORT_REQUEST_BYTES:
             self._current_bytes = size
-            self._server.buffered_bytes += size
+            self._server.buffered.used += size
 
     def _release_current(self) -> None:
         """Stop counting the current request. Does nothing if it is not counted."""
         if self._current_bytes:
-            self._server.buffered_bytes -= self._current_bytes
+            self._server.buffered.used -= self._current_bytes
             self._current_bytes = 0
             if self._parser.request is None and not self._queued_bytes:
                 self._server.unfinished.pop(self, None)

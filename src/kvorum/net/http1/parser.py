@@ -140,7 +140,7 @@ class RequestParser:
         if self._in_head:
             more = max(self._head_bytes, self._seen_bytes) - self._buffered
             self._buffered += more
-            self._server.buffered_bytes += more
+            self._server.buffered.used += more
 
     def close(self) -> None:
         """Free all buffers, because no more bytes will come. A reader of a streamed body gets an error."""
@@ -235,7 +235,7 @@ class RequestParser:
         elif request.early_answer is None:
             request.received += piece
             self._buffered += len(piece)
-            self._server.buffered_bytes += len(piece)
+            self._server.buffered.used += len(piece)
 
     def on_message_complete(self) -> None:
         """Queue a complete request."""
@@ -378,7 +378,7 @@ class RequestParser:
             self._reader = None
 
     def _release_buffered(self) -> None:
-        self._server.buffered_bytes -= self._buffered
+        self._server.buffered.used -= self._buffered
         self._buffered = 0
 
 
@@ -423,7 +423,7 @@ class BodyReader:
         """Count bytes that are in memory, but not in this queue; a negative number when they are freed."""
         if not self._ended and not self._failed:
             self.held += more
-            self._server.buffered_bytes += more
+            self._server.buffered.used += more
 
     def end(self) -> None:
         """Mark the body as complete."""

@@ -30,11 +30,9 @@ from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.router import Handler, Router
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.net.sockets import wait_or_abort
-from kvorum.runtime.buffer_limit import BufferLimit
+from kvorum.runtime.memory import ConnectionPool, MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
 
-HTTP1_BUFFERED_BYTES: Final = 256 * 1024 * 1024
-"""Requests of a port that are unfinished, or whose handlers wait. Beyond it the oldest one is dropped."""
 HTTP1_UNFINISHED_REQUESTS: Final = 4096
 """Connections in the middle of receiving a request. Beyond it the oldest one is closed."""
 HTTP1_HALF_CLOSED_SECONDS: Final = 5.0
@@ -75,10 +73,10 @@ class HttpServer:
         logger: Logger,
         *,
         gate: Gate | None = None,
-        unsent: BufferLimit | None = None,
+        unsent: ConnectionPool | None = None,
         clock: Callable[[], float] = time.time,
         header_bytes: int = limits.HTTP1_HEADER_BYTES,
-        buffered_bytes: int = HTTP1_BUFFERED_BYTES,
+        buffered: Pool | None = None,
         unfinished_requests: int = HTTP1_UNFINISHED_REQUESTS,
         request_seconds: float = limits.HTTP1_REQUEST_SECONDS,
         idle_seconds: float = limits.HTTP1_IDLE_SECONDS,
@@ -88,9 +86,10 @@ class HttpServer:
     ) -> None:
         self.logger: Final = logger
         self.gate: Final = gate
-        self.unsent: Final = unsent or BufferLimit(limits.TOTAL_UNSENT_BYTES)
+        self.unsent: Final = unsent or MemoryBudget().responses
         self.header_bytes: Final = header_bytes
-        self.buffered_bytes_bound: Final = buffered_bytes
+        self.buffered: Final = buffered or MemoryBudget().http_requests
+        """Requests that are unfinished, or whose handlers wait."""
         self.unfinished_bound: Final = unfinished_requests
         self.request_seconds: Final = request_seconds
         self.idle_seconds: Final = idle_seconds
@@ -100,7 +99,6 @@ class HttpServer:
         self.router: Final = Router()
         self.connections: Final[dict[ServedConnection, None]] = {}
         self.unfinished: Final[dict[ServedConnection, None]] = {}
-        self.buffered_bytes = 0
         self.closing = False
         self.now = 0.0
         self._clock = clock
@@ -188,10 +186,11 @@ class HttpServer:
         unfinished = self.unfinished
         unfinished.setdefault(connection)
         while unfinished and (
-            len(unfinished) > self.unfinished_bound or self.buffered_bytes > self.buffered_bytes_bound
+            len(unfinished) > self.unfinished_bound or self.buffered.used > self.buffered.limit
         ):
             oldest = next(iter(unfinished))
             del unfinished[oldest]
+            self.buffered.closed_total += self.buffered.is_full
             oldest.abort()
             oldest.drop_body()
 

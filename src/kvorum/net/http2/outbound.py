@@ -19,7 +19,7 @@ from kvorum.base import limits
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW, MAX_WINDOW
 from kvorum.net.http2.streams import CLOSED, HALF_CLOSED, OPEN, ResponseTemplate, SendQueue, Stream
-from kvorum.runtime.shared_bytes import SharedBytes
+from kvorum.runtime.memory import SharedPool
 
 MAX_QUEUED_CONTROL_BYTES: Final = 64 * 1024
 """Acks and resets queued for a client that does not read (CVE-2019-9512, -9514, -9515). Beyond it the server
@@ -93,7 +93,7 @@ class Outbound:
         self.peer_header_list: int = MAX_WINDOW
         self.sendable: OrderedDict[Stream, None] = OrderedDict()
         self.unsent = 0
-        self.shared = SharedBytes()
+        self.shared = SharedPool()
         self.shared_bytes = 0
         self.shared_saving = 0
         self.send_budget: int = _SEND_BUDGET
@@ -159,7 +159,7 @@ class Outbound:
         if outgoing is not None and outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
             assert outgoing.shared is None, "the stream had no room for a message"
             outgoing.shared = pieces, size, own
-            self.shared.add(pieces)
+            self.shared.share(pieces)
             self.shared_bytes += size
             self.shared_saving += outgoing.size - own
 
@@ -173,7 +173,7 @@ class Outbound:
         if outgoing.shared is not None:
             pieces, size, own = outgoing.shared
             outgoing.shared = None
-            self.shared.remove(pieces)
+            self.shared.unshare(pieces)
             self.shared_bytes -= size
             self.shared_saving -= outgoing.size - own
 

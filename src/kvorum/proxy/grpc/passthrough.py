@@ -10,7 +10,6 @@ import functools
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias, final
 
-from kvorum.base import limits
 from kvorum.client.calls import ClientStream
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
@@ -19,6 +18,7 @@ from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
 from kvorum.proxy.grpc.upstream import Metadata, Upstream, forwarded_metadata
 from kvorum.proxy.limits import PROXY_CALLS
+from kvorum.runtime.memory import MemoryBudget, long_bytes
 
 SendRequest: TypeAlias = Callable[[bytes], Awaitable[bytes]]
 """Sends a request to a member on behalf of one call. Raises EtcdError."""
@@ -34,21 +34,19 @@ class Passthrough:
         self._upstream: Final = upstream
         self._loop: Final = asyncio.get_running_loop()
         self._tasks: Final[set[asyncio.Task[None]]] = set()
-        self._long_requests = 0
-        """The size of the long requests of these calls."""
+        self._long_requests: Final = MemoryBudget().long_requests
 
     def unary(self, method: str, *, repeatable: bool, wrapper: MethodWrapper | None = None) -> UnaryHandler:
         """Return the handler of a unary method. ``wrapper`` may change requests and responses."""
 
         def handler(call: UnaryCall, message: bytes) -> None:
-            size = len(message) if len(message) > limits.SHORT_REQUEST_BYTES else 0
-            has_room = not size or self._long_requests + size <= limits.MAX_QUEUED_REQUEST_BYTES
-            if len(self._tasks) >= PROXY_CALLS or not has_room:
+            size = long_bytes(len(message))
+            if len(self._tasks) >= PROXY_CALLS or not self._long_requests.has_room(size):
                 call.fail(RESOURCE_EXHAUSTED, "grpc: too many calls wait for members")
                 return
             task = self._loop.create_task(self._answer(call, method, message, wrapper, repeatable=repeatable))
             self._tasks.add(task)
-            self._long_requests += size
+            self._long_requests.used += size
             task.add_done_callback(functools.partial(self._done, size))
             call.on_cancel = functools.partial(_cancel, task)
 
@@ -56,7 +54,7 @@ class Passthrough:
 
     def _done(self, size: int, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
-        self._long_requests -= size
+        self._long_requests.used -= size
 
     def stream(self, method: str) -> StreamHandler:
         """Return the handler of a method with streams."""

@@ -12,9 +12,9 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.base.limits import MAX_QUEUED_REQUEST_BYTES
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED, call_back, log_callback_failure
+from kvorum.runtime.memory import Pool
 from kvorum.telemetry.logging import Logger
 
 READ_INDEX_RETRY_SECONDS: Final = 0.5
@@ -86,8 +86,8 @@ class LinearizableReads:
         "_timeout_seconds",
         "_waiting",
         "_waiting_bytes",
-        "bytes",
         "failed_total",
+        "pool",
         "run_batch",
         "slow_total",
     )
@@ -99,6 +99,7 @@ class LinearizableReads:
         log: Logger,
         has_time: Callable[[], bool],
         timeout_seconds: float,
+        pool: Pool,
     ) -> None:
         self._log: Final = log
         self._has_time: Final = has_time
@@ -107,8 +108,7 @@ class LinearizableReads:
         self._timeout_seconds: Final = timeout_seconds
         self._waiting: list[Read] = []
         self._waiting_bytes = 0
-        self.bytes = 0
-        """The memory of all reads here."""
+        self.pool: Final = pool
         self._asked: _Batch | None = None
         self._confirmed: Final[deque[_Batch]] = deque()
         self._searched = 0
@@ -126,10 +126,10 @@ class LinearizableReads:
         many reads wait already, ``read(error)`` is called at once.
         """
         size = request_bytes + _CALL_BYTES
-        if self.bytes + size > MAX_QUEUED_REQUEST_BYTES:
+        if self.pool.used + size > self.pool.limit:
             self._fail([read], errors.ERR_REQUEST_TOO_MANY_REQUESTS())
             return
-        self.bytes += size
+        self.pool.used += size
         self._waiting_bytes += size
         self._waiting.append(read)
         if len(self._waiting) == 1:
@@ -189,7 +189,7 @@ class LinearizableReads:
             if not batch.reads:
                 confirmed.popleft()
                 self._searched = max(0, self._searched - 1)
-                self.bytes -= batch.size
+                self.pool.used -= batch.size
             self._succeed(reads)
 
     def run_health_checks(self, committed: int) -> None:
@@ -205,7 +205,7 @@ class LinearizableReads:
                 self._searched += 1
             else:
                 del confirmed[self._searched]
-                self.bytes -= batch.size
+                self.pool.used -= batch.size
             self._succeed(checks)
 
     def _succeed(self, reads: Sequence[Read]) -> None:
@@ -237,12 +237,12 @@ class LinearizableReads:
         waiting, self._waiting = self._waiting, []
         waiting += [read for read, _ in self._failed]
         self._failed.clear()
-        self.bytes = self._waiting_bytes = self._searched = 0
+        self.pool.used = self._waiting_bytes = self._searched = 0
         for reads in (*(batch.reads for batch in batches), waiting):
             self._fail(reads, error)
 
     def _fail_batch(self, batch: _Batch, error: errors.EtcdError) -> None:
-        self.bytes -= batch.size
+        self.pool.used -= batch.size
         self._failed.extend((read, error) for read in batch.reads)
         self._answer_failed()
 

@@ -6,19 +6,19 @@ it starts again from the beginning. A client can only use one slot of a kind, so
 
 There are two kinds of slots. A read begins in a short one, and leaves it after SHORT_READ_STEPS steps for a
 long one. So a read of some thousand keys never waits until reads of a million keys have ended. Both kinds get
-half of the steps.
+half of the steps. While the pool of partial responses is full, only the largest read of each kind continues.
 """
 
 import asyncio
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Final, Generic, Protocol, TypeVar, final
 
 from kvorum.base import limits
 from kvorum.base.round_robin import RoundRobin
 from kvorum.base.steps import Steps
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, ERR_STOPPED, EtcdError
+from kvorum.runtime.memory import MemoryBudget, Pool, long_bytes
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.storage.mvcc.scan import StoreReplacedError
@@ -57,7 +57,7 @@ class LongRead(Protocol):
 class _Awaited(Generic[T]):
     """A long read whose result a coroutine awaits."""
 
-    request_bytes: Final = 0  # the coroutine may count it, see ``keep``
+    request_bytes: Final = 0  # the coroutine may count it
 
     def __init__(self, client: object, begin: Callable[[], Steps[T]]) -> None:
         self.client: Final = client
@@ -106,9 +106,11 @@ class _Slots:
         count: the number of slots.
         max_steps: a read leaves its slot after this many steps.
         leave: called with such a read.
+        pool: has the bytes that each read has fetched.
     """
 
-    def __init__(self, count: int, max_steps: int, leave: Callable[[LongRead], None]) -> None:
+    def __init__(self, count: int, max_steps: int, leave: Callable[[LongRead], None], pool: Pool) -> None:
+        self._pool: Final = pool
         self._count: Final = count
         self._max_steps: Final = max_steps
         self._leave: Final = leave
@@ -122,15 +124,18 @@ class _Slots:
     def add(self, read: LongRead) -> None:
         """Give a read a slot, or let it wait for one."""
         client = read.client
-        if client not in self._running and len(self._running) < self._count:
+        if client not in self._running and len(self._running) < (1 if self._pool.is_full else self._count):
             self._running[client] = read, 0
         else:
             read.restart()
+            self._pool.release(read)
             self.waiting.add(client, read)
 
     def run(self, step: Callable[[LongRead], bool]) -> None:
         """Run one step of the read whose turn it is. There must be one."""
         client = next(iter(self._running))
+        if self._pool.is_full:
+            client = max(self._running, key=lambda each: self._pool.owners.get(self._running[each][0], 0))
         read, steps = self._running.pop(client)
         if step(read):
             self._fill()
@@ -158,16 +163,18 @@ class _Slots:
 class LongReads:
     """Runs all long reads: the first step in the lane of requests, the others in that of long work."""
 
-    def __init__(self, timers: Timers) -> None:
+    def __init__(self, timers: Timers, memory: MemoryBudget, fetched_bytes: Callable[[], int]) -> None:
+        """``fetched_bytes`` returns how much all ranges have read from the store so far."""
         self._lanes: Final = scheduler_of(timers)
-        self._long_requests = 0
-        """The size of the long requests of all reads."""
-        self._of_client: Final[dict[object, int]] = {}
-        """The same for each client that has such reads."""
+        self._requests: Final = memory.long_requests
+        self._partial: Final = memory.partial_responses
+        self._fetched_bytes: Final = fetched_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
         """The reads that wait for their first step."""
-        self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never)
-        self._short: Final = _Slots(4 * limits.MAX_LONG_READS, SHORT_READ_STEPS, self._long.add)
+        self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never, self._partial)
+        self._short: Final = _Slots(
+            4 * limits.MAX_LONG_READS, SHORT_READ_STEPS, self._long.add, self._partial
+        )
         self._next: tuple[_Slots, _Slots] = self._short, self._long
         """The slots that get the next step, and those that get it if these are empty."""
         self._stopped = False
@@ -180,11 +187,13 @@ class LongReads:
         if self._stopped:
             read.refuse(ERR_STOPPED())
             return
-        try:
-            self._count_read(read)
-        except EtcdError as error:
-            read.refuse(error)
-            return
+        if size := long_bytes(read.request_bytes):
+            pool = self._requests
+            held = pool.owners.get(read.client, 0)
+            if not pool.has_room(size) or (held and held + size > pool.limit // _CLIENT_SHARES):
+                read.refuse(ERR_REQUEST_TOO_MANY_REQUESTS())
+                return
+            pool.add(size, read.client)
         if self._lanes.requests.admits(read.client) and read.client not in self._new.queues:
             self._begin(read)
         else:
@@ -196,45 +205,9 @@ class LongReads:
         if any(one.remove(read.client, read) for one in (self._new, self._short.waiting, self._long.waiting)):
             self._forget_read(read)
 
-    def _count_read(self, read: LongRead) -> None:
-        """Count a read's request. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
-        if read.request_bytes > limits.SHORT_REQUEST_BYTES:
-            held = self._of_client.get(read.client, 0)
-            if held and held + read.request_bytes > limits.MAX_QUEUED_REQUEST_BYTES // _CLIENT_SHARES:
-                raise ERR_REQUEST_TOO_MANY_REQUESTS
-            self._count(read.request_bytes)
-            self._of_client[read.client] = held + read.request_bytes
-
     def _forget_read(self, read: LongRead) -> None:
-        if read.request_bytes > limits.SHORT_REQUEST_BYTES:
-            self._forget(read.request_bytes)
-            held = self._of_client.pop(read.client) - read.request_bytes
-            if held:
-                self._of_client[read.client] = held
-
-    def _count(self, request_bytes: int) -> None:
-        """Count a request that is kept. Raises ERR_REQUEST_TOO_MANY_REQUESTS."""
-        if request_bytes > limits.SHORT_REQUEST_BYTES:
-            if self._long_requests + request_bytes > limits.MAX_QUEUED_REQUEST_BYTES:
-                raise ERR_REQUEST_TOO_MANY_REQUESTS
-            self._long_requests += request_bytes
-
-    def _forget(self, request_bytes: int) -> None:
-        if request_bytes > limits.SHORT_REQUEST_BYTES:
-            self._long_requests -= request_bytes
-
-    @contextmanager
-    def keep(self, request_bytes: int) -> Iterator[None]:
-        """Count a request that a coroutine keeps while the ``with`` block runs.
-
-        Raises:
-            EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS.
-        """
-        self._count(request_bytes)
-        try:
-            yield
-        finally:
-            self._forget(request_bytes)
+        self._requests.add(-long_bytes(read.request_bytes), read.client)
+        self._partial.release(read)
 
     async def finish(self, client: object, begin: Callable[[], Steps[T]]) -> T:
         """Run the steps that ``begin`` returns, and return their result. ``begin`` may be called again.
@@ -277,9 +250,12 @@ class LongReads:
         return bool(first or second)
 
     def _step(self, read: LongRead) -> bool:
+        before = self._fetched_bytes()
         done = read.step()
         if done:
             self._forget_read(read)
+        else:
+            self._partial.add(self._fetched_bytes() - before, read)
         return done
 
 

@@ -25,6 +25,7 @@ from kvorum.raft.progress import REPLICATE, STATE_NAMES
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ConfState, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
+from kvorum.runtime.memory import SHARES
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.store import LoadedTree
@@ -36,9 +37,6 @@ LONE_MEMBER_LOG_ENTRIES: Final = 64
 
 InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
-
-_LOG_BYTES: Final = 256 * 1024 * 1024
-"""The size of new entries after which a snapshot is due, and the size of those that are kept after it."""
 
 
 @final
@@ -81,6 +79,8 @@ class SnapshotOptions:
 
     count: int = 10_000
     catchup_entries: int = 5_000
+    log_bytes: int = SHARES["raft_log"].max_bytes
+    """A snapshot is due when new entries fill half of this. The other half is for those kept after it."""
 
 
 @final
@@ -111,6 +111,7 @@ class Snapshots:
         self._in_background: Final = in_background
         self._write_marker: Final = write_marker
         self._options: Final = options
+        self._half_bytes: Final = options.log_bytes // 2
         self._log: Final = log
         self._in_flight: Final = in_flight
         self._index = last_index
@@ -167,13 +168,13 @@ class Snapshots:
 
     def after_apply(self, applied_index: int) -> None:
         """Take a snapshot or truncate the log in memory, if one is due after applying ``applied_index``."""
+        is_large = self.new_bytes >= self._half_bytes and applied_index > self._index
         if self._dropped_to > self._truncated_to or (
-            applied_index - self._truncated_to >= LONE_MEMBER_LOG_ENTRIES and self.is_alone()
+            (is_large or applied_index - self._truncated_to >= LONE_MEMBER_LOG_ENTRIES) and self.is_alone()
         ):
             self._truncate_log(applied_index)
         is_due = applied_index - self._index >= self._options.count or self._dropped_to > self._index
-        is_due = is_due or (self.new_bytes >= _LOG_BYTES and applied_index > self._index)
-        if is_due and not self._saving:
+        if (is_due or is_large) and not self._saving:
             self._take(applied_index)
 
     def is_alone(self) -> bool:
@@ -230,7 +231,7 @@ class Snapshots:
             self._index = index
             self._files.release_to(index)
         by_count = index - self._options.catchup_entries
-        keep_from = self._last_to_drop(index, by_count, _LOG_BYTES)
+        keep_from = self._last_to_drop(index, by_count, self._half_bytes)
         if keep_from > by_count and self._is_being_fetched(keep_from):
             keep_from = self._last_to_drop(index, by_count, self._catch_up_bytes())
         if keep_from > self._truncated_to and not self.is_alone():
@@ -262,7 +263,7 @@ class Snapshots:
 
     def _catch_up_bytes(self) -> int:
         """Return how much of the log a follower may need. With more, a snapshot is cheaper."""
-        return max(4 * _LOG_BYTES, self._store.backend.size)
+        return max(4 * self._half_bytes, self._store.backend.size)
 
     def _last_to_drop_in_flight(self, index: int) -> int:
         """Keep the whole log for the receiver of a snapshot, unless another snapshot would be cheaper."""

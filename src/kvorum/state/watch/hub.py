@@ -42,16 +42,14 @@ from operator import attrgetter
 from typing import Final, final
 
 from kvorum.base.limits import (
-    TOTAL_UNSENT_BYTES,
     WATCH_CATCH_UP_BYTES,
     WATCH_PROGRESS_INTERVAL_SECONDS,
     WATCH_RESPONSE_BYTES,
     WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE,
-    WATCH_TOTAL_QUEUE_BYTES,
 )
 from kvorum.base.untracked import untracked
 from kvorum.runtime import failpoint
-from kvorum.runtime.shared_bytes import SharedBytes
+from kvorum.runtime.memory import MemoryBudget
 from kvorum.state.watch import response
 from kvorum.state.watch.history import History, in_parts, read_changes, read_large
 from kvorum.state.watch.large_revisions import Change, LargeRevision, LargeRevisions
@@ -116,17 +114,14 @@ class WatchHub:
         "delivery",
         "events",
         "events_built",
-        "full_bytes",
         "header",
-        "long_events",
-        "long_keys",
         "max_response_bytes",
+        "memory",
         "on_ready",
         "on_unsynced",
         "partly_read",
         "progress",
         "queue_bytes",
-        "queued_bytes",
         "queued_events",
         "revision",
         "slow_watchers",
@@ -134,8 +129,6 @@ class WatchHub:
         "synced",
         "unsynced",
         "waiting_for_delivery",
-        "watcher_bytes",
-        "watcher_bytes_of",
         "watchers",
         "with_room",
     )
@@ -147,6 +140,7 @@ class WatchHub:
         header: Callable[[int], bytes],
         jitter: Callable[[], float],
         *,
+        memory: MemoryBudget | None = None,
         max_response_bytes: int = WATCH_RESPONSE_BYTES,
         queue_bytes: int = WATCH_STREAM_QUEUE_BYTES,
         catch_up_steps: int = WATCH_CATCH_UP_STEPS,
@@ -157,7 +151,7 @@ class WatchHub:
         self.header: Final = header
         self.max_response_bytes = max_response_bytes
         self.queue_bytes = queue_bytes
-        self.full_bytes = TOTAL_UNSENT_BYTES
+        self.memory: Final = memory or MemoryBudget()
         self._catch_up_steps: Final = catch_up_steps
         self._matches_at_once: Final = matches_at_once
         self.progress: Final = ProgressTimer(self, progress_interval_seconds, jitter)
@@ -180,17 +174,8 @@ class WatchHub:
         self.with_room: Final[dict[WatchStream, None]] = {}
         """Streams with blocked watchers and room in their queues."""
         self._ready: list[WatchStream] = []
-        self.queued_bytes = 0
-        """Total size of all streams' queues."""
         self.queued_events = 0
-        """Number of events in these queues."""
-        self.long_events: Final = SharedBytes()
-        self.long_keys = 0
-        """Size of the long keys of all watches."""
-        self.watcher_bytes = 0
-        """Memory of all watches, roughly."""
-        self.watcher_bytes_of: Final[dict[object, int]] = {}
-        """The same for each connection that has watches."""
+        """Number of events in all streams' queues."""
         self.streams: Final[dict[WatchStream, None]] = {}
         self.watchers = self.slow_watchers = 0
         """How many there are. Slow watchers are blocked or catching up."""
@@ -487,7 +472,7 @@ class WatchHub:
                 queued_bytes += self._queue_with_options(watcher, batch, events)
         self.events += sent
         self.queued_events += sent
-        self.queued_bytes += queued_bytes
+        self.memory.watch_queues.used += queued_bytes
         return full
 
     def _queue_with_options(self, watcher: Watcher, batch: EventBatch, events: int) -> int:
@@ -702,28 +687,24 @@ class WatchHub:
     @property
     def is_full(self) -> bool:
         """Whether the long events in all queues take too much memory."""
-        return self.long_events.size_bytes > self.full_bytes
+        return self.memory.watch_events.is_full
 
     def release(self, message: LongResponse) -> None:
         """Subtract a long response that leaves its queue."""
         was_full = self.is_full
-        self.long_events.remove(message.events)
+        self.memory.watch_events.unshare(message.events)
         if was_full and not self.is_full:
             self.on_unsynced()
 
     def queue_bound(self) -> int:
         """Return how much a stream's queue may hold before events must wait; less under memory pressure."""
-        if self.queued_bytes >= WATCH_TOTAL_QUEUE_BYTES:
+        if self.memory.watch_queues.used >= self.memory.watch_queues.limit:
             return min(self.queue_bytes, WATCH_STREAM_QUEUE_BYTES_UNDER_PRESSURE)
         return self.queue_bytes
 
-    def response_queued(self, size: int) -> None:
-        """Count a response without events that a stream has queued."""
-        self.queued_bytes += size
-
     def responses_written(self, size: int, events: int) -> None:
         """Subtract responses that have left a stream's queue."""
-        self.queued_bytes -= size
+        self.memory.watch_queues.used -= size
         self.queued_events -= events
 
     def stream_closed(self, stream: WatchStream, events: int) -> None:

@@ -13,7 +13,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum import errors
-from kvorum.base.limits import MAX_WATCHERS_PER_STREAM, WATCH_LONG_KEY_BYTES
+from kvorum.base.limits import MAX_WATCHERS_PER_STREAM
 from kvorum.proto.rpc_pb2 import WatchCreateRequest
 from kvorum.runtime import failpoint
 from kvorum.state.watch import response
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 WATCH_RESPONSE_OVERHEAD_BYTES: Final = 64
 """Memory that a queued response needs besides its bytes."""
-TOTAL_WATCHER_BYTES: Final = 1024 * 1024 * 1024
-"""All watchers with their keys. Beyond it, each connection may have only a few (etcd: no bound)."""
 
 INVALID_WATCH_ID: Final = -1
 """The ID in responses that belong to no watch (etcd ``clientv3``: InvalidWatchID)."""
@@ -40,7 +38,7 @@ _PREFIX_BYTES: Final = 5
 _WATCHER_BYTES: Final = 512
 """Memory that a watcher needs besides its key and range end."""
 _ASSURED_BYTES: Final = 1024 * 1024
-"""Memory for watchers that each connection gets beyond TOTAL_WATCHER_BYTES. Its buffers may need as much."""
+"""Memory for watchers that each connection gets from a full pool. Its buffers may need as much."""
 
 _FILTERS: Final[dict[int, int]] = {
     int(WatchCreateRequest.FilterType.NOPUT): NO_PUT,
@@ -155,8 +153,8 @@ class WatchStream:
             start_revision=start_revision,
             next_revision=start_revision or hub.revision + 1,
         )
-        hub.long_keys += watcher.long_key
-        self._count_memory(_memory_of(watcher.key, watcher.end))
+        hub.memory.long_keys.used += watcher.long_key
+        self._hub.memory.watchers.add(_memory_of(watcher.key, watcher.end), self._client)
         self.watchers[watcher.id_field] = watcher
         if start_revision > hub.revision + 1:
             self.later[watcher.id_field] = watcher
@@ -170,22 +168,13 @@ class WatchStream:
 
     def _may_add(self, key: bytes, end: bytes) -> bool:
         """Return whether the limits allow another watch."""
-        hub, long_key, memory = self._hub, long_size(key, end), _memory_of(key, end)
+        pool, size = self._hub.memory.watchers, _memory_of(key, end)
+        is_assured = not self.watchers or pool.owners.get(self._client, 0) + size <= _ASSURED_BYTES
         return (
             len(self.watchers) < MAX_WATCHERS_PER_STREAM
-            and (not long_key or hub.long_keys + long_key <= WATCH_LONG_KEY_BYTES)
-            and (
-                not self.watchers
-                or hub.watcher_bytes + memory <= TOTAL_WATCHER_BYTES
-                or hub.watcher_bytes_of.get(self._client, 0) + memory <= _ASSURED_BYTES
-            )
+            and self._hub.memory.long_keys.has_room(long_size(key, end))
+            and (is_assured or pool.has_room(size))
         )
-
-    def _count_memory(self, change: int) -> None:
-        hub = self._hub
-        hub.watcher_bytes += change
-        if of_client := hub.watcher_bytes_of.pop(self._client, 0) + change:
-            hub.watcher_bytes_of[self._client] = of_client
 
     def _find_free_id(self) -> bool:
         """Advance ``_next_id`` to an ID that no watch has. Returns False if that would take too long."""
@@ -266,8 +255,8 @@ class WatchStream:
         """End a watch that was removed from ``watchers``."""
         self.reporting.pop(watcher.id_field, None)
         self.later.pop(watcher.id_field, None)
-        self._hub.long_keys -= watcher.long_key
-        self._count_memory(-_memory_of(watcher.key, watcher.end))
+        self._hub.memory.long_keys.used -= watcher.long_key
+        self._hub.memory.watchers.add(-_memory_of(watcher.key, watcher.end), self._client)
         self._hub.stop(watcher)
 
     def close(self) -> None:
@@ -292,13 +281,14 @@ class WatchStream:
 
     def push(self, message: bytes) -> None:
         """Queue a response without events."""
-        self._hub.response_queued(self.enqueue(message, 0))
+        size = self.enqueue(message, 0)
+        self._hub.memory.watch_queues.used += size
 
     def enqueue(self, message: Response, events: int) -> int:
         """Queue a response; return its size in the queue, which the hub counts."""
         size = len(message) + WATCH_RESPONSE_OVERHEAD_BYTES
         if type(message) is LongResponse:  # quicker than isinstance, for each event and watcher
-            self._hub.long_events.add(message.events)
+            self._hub.memory.watch_events.share(message.events)
         self.queue.append(message)
         self._event_counts.append(events)
         self.queued_bytes += size

@@ -72,6 +72,7 @@ def fetch_batch(store: Store, revisions: list[bytes]) -> list[bytes]:
         size += len(kv)
         if size >= STEP_BYTES:
             break
+    store.fetched_bytes += size
     return kvs
 
 

@@ -90,6 +90,7 @@ class Store:
         "conf_state",
         "consistent_index",
         "deletes",
+        "fetched_bytes",
         "finished_compact_revision",
         "generation",
         "index",
@@ -131,6 +132,8 @@ class Store:
         self.restored_leases: LargeDict[int] = LargeDict()
         """Keys with leases that were found when the store was opened."""
         self.puts = self.deletes = self.ranges = self.txns = self.compacted_revisions = self.put_bytes = 0
+        self.fetched_bytes = 0
+        """The size of all KeyValues that ranges have read."""
         self.compaction_work = 0
         """The changes that compactions have visited, plus those deleted, plus one for each slice."""
         self.compactions_held = 0

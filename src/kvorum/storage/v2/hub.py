@@ -20,6 +20,7 @@ from itertools import chain, islice
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.runtime.memory import Pool
 from kvorum.storage.v2.errors import EVENT_INDEX_CLEARED, RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import DELETE, EXPIRE, V2Event
 from kvorum.storage.v2.paths import is_hidden
@@ -185,7 +186,7 @@ class WatcherHub:
     """All watchers by key, in order of creation, and the history.
 
     Invariants: every key in ``_watchers`` has a watcher, and ``count`` is their total number. ``long_keys``
-    is the length of their long keys. No key has more than ``most_parts`` parts.
+    counts their long keys. No key has more than ``most_parts`` parts.
     """
 
     __slots__ = ("_watchers", "count", "deletion", "history", "long_keys", "most_parts", "requests_total")
@@ -193,7 +194,7 @@ class WatcherHub:
     def __init__(self) -> None:
         self.history = EventHistory()
         self.count = 0
-        self.long_keys = 0
+        self.long_keys = Pool()
         self.most_parts = 0
         self.deletion: V2Event | None = None
         """A deletion whose watchers are being notified in steps. It is not in the history yet."""
@@ -209,7 +210,7 @@ class WatcherHub:
         """
         self.requests_total += 1
         long_key = _long_size(key)
-        if long_key and self.long_keys + long_key > limits.WATCH_LONG_KEY_BYTES:
+        if not self.long_keys.has_room(long_key):
             raise V2Error(RAFT_INTERNAL, "etcdserver: too many requests")
         watcher = V2Watcher(self, key, recursive, stream, since, store_index)
         past = self.history.scan(key, recursive, since, store_index)
@@ -224,7 +225,7 @@ class WatcherHub:
         self.most_parts = max(self.most_parts if self.count else 0, key.count("/"))
         self._watchers.setdefault(key, {})[watcher] = None
         self.count += 1
-        self.long_keys += long_key
+        self.long_keys.used += long_key
         return watcher
 
     def remove(self, watcher: V2Watcher) -> None:
@@ -234,7 +235,7 @@ class WatcherHub:
         if at_key is not None and watcher in at_key:
             del at_key[watcher]
             self.count -= 1
-            self.long_keys -= _long_size(watcher.key)
+            self.long_keys.used -= _long_size(watcher.key)
             if not at_key:
                 del self._watchers[watcher.key]
 

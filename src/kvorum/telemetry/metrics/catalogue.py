@@ -25,7 +25,7 @@ class Metric:
     buckets: tuple[float, ...] = ()
     """Upper bounds of a histogram's buckets, without the infinite one."""
     since: str = "3.5"
-    """The first etcd release that has this metric with these labels."""
+    """The first etcd release that has this metric with these labels; empty if only Kvorum has it."""
     clustered: bool = False
     """Whether only members of clusters with several members expose it. The facts come from a single
     member."""
@@ -525,6 +525,16 @@ _METRICS: Final = (
         "Calls that have begun.",
         labels=("grpc_method", "grpc_service", "grpc_type"),
     ),
+    Metric("kvorum_memory_budget_bytes", GAUGE, "Memory for all pools of buffers and queues.", since=""),
+    Metric(
+        "kvorum_memory_pool_closed_connections_total",
+        COUNTER,
+        "Connections closed because a pool was full.",
+        ("pool",),
+        since="",
+    ),
+    Metric("kvorum_memory_pool_limit_bytes", GAUGE, "A pool's share of the budget.", ("pool",), since=""),
+    Metric("kvorum_memory_pool_used_bytes", GAUGE, "Memory that a pool holds.", ("pool",), since=""),
     Metric("os_fd_limit", GAUGE, "File descriptors that the process may have open."),
     Metric("os_fd_used", GAUGE, "File descriptors that the process has open."),
     Metric("process_cpu_seconds_total", COUNTER, "Processor time spent, user and system, in seconds."),

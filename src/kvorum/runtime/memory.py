@@ -1,0 +1,219 @@
+"""The memory budget: one table divides ``--memory-budget-bytes`` among the pools of a member.
+
+A pool counts one kind of buffer. Pools do not borrow from each other, so a flood of one kind leaves room for
+the others, and for Raft. Applying an entry never asks a pool: all members must get the same result. The index
+of keys, the leases and the v2 tree are data, and are outside the budget. etcd has no such bounds.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple, Protocol, final
+
+from kvorum.base import limits
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
+
+REFUSE: Final = "refuse"
+"""New work fails with "too many requests"."""
+PAUSE: Final = "pause"
+"""The work waits, and continues when there is room."""
+CLOSE: Final = "close"
+"""The member closes connections or streams that hold the memory."""
+DROP: Final = "drop"
+"""The member drops data that Raft can do without."""
+
+
+class Share(NamedTuple):
+    """A pool's part of the budget."""
+
+    percent: int
+    max_bytes: int
+    """A larger pool would only make the queues longer."""
+    policy: str
+    """What happens when the pool is full."""
+    holds_requests: bool = False
+    """Whether the pool has room for four of the largest requests, however small the budget is."""
+
+
+SHARES: Final = {
+    "grpc_requests": Share(12, 256 << 20, CLOSE, True),  # incomplete, or not read by their handlers
+    "http_requests": Share(4, 256 << 20, CLOSE, True),  # the same for HTTP routes
+    "calls": Share(8, 288 << 20, CLOSE),  # open calls and streams, without their messages
+    "responses": Share(22, 2048 << 20, CLOSE),  # not read by their clients
+    "partial_responses": Share(6, 1024 << 20, PAUSE),  # of ranges that are read in steps
+    "proposals": Share(8, 256 << 20, REFUSE, True),  # writes that wait for their results
+    "forwarded": Share(2, 256 << 20, DROP, True),  # writes from followers that Raft cannot take yet
+    "reads": Share(4, 256 << 20, REFUSE, True),  # linearizable reads that wait for the leader
+    "long_requests": Share(2, 256 << 20, REFUSE, True),  # of ranges, locks and elections that run
+    "long_keys": Share(1, 64 << 20, REFUSE, True),  # of watches, and of locks and elections that wait
+    "watchers": Share(8, 1024 << 20, REFUSE),
+    "watch_queues": Share(3, 256 << 20, PAUSE),  # a shared event counts for each stream
+    "watch_events": Share(7, 2048 << 20, CLOSE),  # the long events in these queues, each once
+    "election_values": Share(1, 256 << 20, CLOSE, True),  # queued for observers
+    "unapplied": Share(4, 512 << 20, REFUSE, True),  # committed entries behind a slow one
+    "raft_log": Share(8, 512 << 20, DROP),  # applied entries, kept for slow followers
+}
+
+_NOTHING: Final = 0, 0
+
+
+class Pool:
+    """Bytes in use, and their limit. Hot paths change ``used`` directly, which costs no call."""
+
+    def __init__(self, limit: int = sys.maxsize) -> None:
+        self.limit = limit
+        self.used = 0
+        self.owners: Final[dict[object, int]] = {}
+        """The bytes of each owner that has some, as counted by ``add``."""
+        self.closed_total = 0
+        """Connections that were closed to make room."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the pool is above its limit."""
+        return self.used > self.limit
+
+    def has_room(self, size: int) -> bool:
+        """Return whether ``size`` more bytes fit."""
+        return not size or self.used + size <= self.limit
+
+    def add(self, size: int, owner: object = None) -> None:
+        """Count bytes, whether they fit or not. A negative size releases them."""
+        self.used += size
+        if held := self.owners.pop(owner, 0) + size:
+            self.owners[owner] = held
+
+    def release(self, owner: object) -> None:
+        """Release all bytes of an owner."""
+        self.used -= self.owners.pop(owner, 0)
+
+    @contextmanager
+    def reserve(self, size: int, owner: object = None) -> Iterator[None]:
+        """Count bytes until the block ends. Raises ERR_REQUEST_TOO_MANY_REQUESTS if they do not fit."""
+        if not self.has_room(size):
+            raise ERR_REQUEST_TOO_MANY_REQUESTS
+        self.add(size, owner)
+        try:
+            yield
+        finally:
+            self.add(-size, owner)
+
+
+class SharedPool(Pool):
+    """A pool of messages in pieces. A list or a piece that several messages share counts once.
+
+    For example, the watch responses to one range share a list. Those to overlapping ranges share long pieces.
+    The caller keeps a list alive and unchanged while it is counted, so that its ``id`` stays unique.
+    """
+
+    def __init__(self, limit: int = sys.maxsize) -> None:
+        super().__init__(limit)
+        self._references: Final[Counter[int]] = Counter()
+
+    def share(self, pieces: list[bytes]) -> None:
+        """Count the pieces of a message that enters a queue."""
+        if self._count(pieces, 1) == 1:
+            self.used += sum(len(piece) for piece in pieces if self._count(piece, 1) == 1)
+
+    def unshare(self, pieces: list[bytes]) -> None:
+        """Subtract the pieces of a message that leaves its queue."""
+        if not self._count(pieces, -1):
+            self.used -= sum(len(piece) for piece in pieces if not self._count(piece, -1))
+
+    def _count(self, thing: object, change: int) -> int:
+        count = self._references[id(thing)] = self._references[id(thing)] + change
+        if not count:
+            del self._references[id(thing)]
+        return count
+
+
+class BufferedConnection(Protocol):
+    """A connection."""
+
+    def abort(self) -> None:
+        """Cut the connection, which frees its buffers and unshares its messages."""
+
+
+@final
+class ConnectionPool(SharedPool):
+    """A pool that closes the connections with the largest buffers when it is full.
+
+    It frees a quarter of its limit. Otherwise, the search would run again for almost every further request.
+    One connection may fill the pool up to ``lone_limit``, while the others use no more than that quarter. So
+    a single response can be larger than the pool.
+    """
+
+    def __init__(self, limit: int, lone_limit: int = 0) -> None:
+        super().__init__(limit)
+        self._lone_limit: Final = lone_limit
+        self._own_bytes = 0
+        self._held: Final[dict[BufferedConnection | None, tuple[int, int]]] = {}
+        self._largest: BufferedConnection | None = None
+
+    def note(self, connection: BufferedConnection, own: int, shared: int = 0) -> None:
+        """Record how many bytes are buffered for a connection alone, and how many it shares."""
+        more = own - self._held.pop(connection, _NOTHING)[0]
+        self._own_bytes += more
+        self.used += more
+        if own or shared:
+            self._held[connection] = own, shared
+            if self.used > self.limit and not self._is_lone():
+                self._relieve()
+        elif connection is self._largest:
+            self._largest = None
+
+    def forget(self, connection: BufferedConnection) -> None:
+        """Remove a connection whose buffers are freed."""
+        self.note(connection, 0)
+
+    def _size(self, connection: BufferedConnection | None) -> int:
+        own, shared = self._held.get(connection, _NOTHING)
+        return own + min(shared, self.used - self._own_bytes)
+
+    def _is_lone(self) -> bool:
+        return self.used <= min(self._lone_limit, self._size(self._largest) + self.limit // 4)
+
+    def _relieve(self) -> None:
+        for connection in sorted(filter(None, self._held), key=self._size, reverse=True):
+            self._largest = connection
+            if self.used <= self.limit * 3 // 4 or self._is_lone():
+                return
+            self.closed_total += 1
+            self.forget(connection)
+            connection.abort()
+
+
+@final
+class MemoryBudget:
+    """The pools of one member or proxy. Without a total, each pool has its largest size."""
+
+    def __init__(self, total: int = sys.maxsize, max_request_bytes: int = limits.MAX_REQUEST_BYTES) -> None:
+        def limit(name: str) -> int:
+            share = SHARES[name]
+            least = 4 * (max_request_bytes + limits.GRPC_OVERHEAD_BYTES) if share.holds_requests else 0
+            return min(max(total * share.percent // 100, least), share.max_bytes)
+
+        self.total: Final = total
+        self.grpc_requests: Final = ConnectionPool(limit("grpc_requests"))
+        self.http_requests: Final = Pool(limit("http_requests"))
+        self.calls: Final = ConnectionPool(limit("calls"))
+        self.responses: Final = ConnectionPool(limit("responses"), SHARES["responses"].max_bytes)
+        self.partial_responses: Final = Pool(limit("partial_responses"))
+        self.proposals: Final = Pool(limit("proposals"))
+        self.forwarded: Final = Pool(limit("forwarded"))
+        self.reads: Final = Pool(limit("reads"))
+        self.long_requests: Final = Pool(limit("long_requests"))
+        self.long_keys: Final = Pool(limit("long_keys"))
+        self.watchers: Final = Pool(limit("watchers"))
+        self.watch_queues: Final = Pool(limit("watch_queues"))
+        self.watch_events: Final = SharedPool(limit("watch_events"))
+        self.election_values: Final = Pool(limit("election_values"))
+        self.unapplied: Final = Pool(limit("unapplied"))
+        self.raft_log: Final = Pool(limit("raft_log"))
+        self.pools: Final[dict[str, Pool]] = {name: getattr(self, name) for name in SHARES}
+
+
+def long_bytes(size: int) -> int:
+    """Return the size of a long request or key, else 0. The number of calls bounds the short ones."""
+    return size if size > limits.SHORT_REQUEST_BYTES else 0
