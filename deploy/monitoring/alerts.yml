@@ -66,6 +66,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses more than 80 % of its quota."
 
+      - alert: KvorumMemoryPoolAlmostFull
+        expr: |
+          kvorum_memory_pool_used_bytes{job=~"kvorum.*", pool!="raft_log"}
+          / kvorum_memory_pool_limit_bytes{job=~"kvorum.*"} > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The pool {{ $labels.pool }} of {{ $labels.instance }} is almost full."
+
       - alert: KvorumProcessorBusy
         expr: rate(process_cpu_seconds_total{job=~"kvorum.*"}[5m]) > 0.9
         for: 15m
