@@ -97,7 +97,9 @@ class Load:
             jobs = [threads.submit(self.scrape)]
             for number in range(WATCHERS):
                 watch = pb.WatchCreateRequest(key=b"flood/%d" % (number % WRITERS), range_end=b"flood0")
-                jobs.append(threads.submit(self.read_slowly, "Watch/Watch", pb.WatchRequest(create_request=watch)))
+                jobs.append(
+                    threads.submit(self.read_slowly, "Watch/Watch", pb.WatchRequest(create_request=watch))
+                )
             large = pb.RangeRequest(key=b"range/", range_end=b"range0")
             jobs += [threads.submit(self.read_slowly, "KV/Range", large) for _ in range(READERS)]
             jobs += [threads.submit(self.write, writer) for writer in range(WRITERS)]

@@ -122,4 +122,6 @@ def test_client_pools_are_empty_after_the_last_connection_has_closed(start_membe
         wait_until(lambda: pool_metric(member.url, "closed_connections_total")["responses"])
     client.close()
     wait_until(lambda: not in_use())
-    assert pool_metric(member.url, "used_bytes")["raft_log"] < pool_metric(member.url, "limit_bytes")["raft_log"]
+    assert (
+        pool_metric(member.url, "used_bytes")["raft_log"] < pool_metric(member.url, "limit_bytes")["raft_log"]
+    )

@@ -24,7 +24,7 @@ DROP: Final = "drop"
 """The member drops data that Raft can do without."""
 
 
-class Share(NamedTuple):
+class PoolShare(NamedTuple):
     """A pool's part of the budget."""
 
     percent: int
@@ -37,22 +37,22 @@ class Share(NamedTuple):
 
 
 SHARES: Final = {
-    "grpc_requests": Share(12, 256 << 20, CLOSE, True),  # incomplete, or not read by their handlers
-    "http_requests": Share(4, 256 << 20, CLOSE, True),  # the same for HTTP routes
-    "calls": Share(8, 288 << 20, CLOSE),  # open calls and streams, without their messages
-    "responses": Share(22, 2048 << 20, CLOSE),  # not read by their clients
-    "partial_responses": Share(6, 1024 << 20, PAUSE),  # of ranges that are read in steps
-    "proposals": Share(8, 256 << 20, REFUSE, True),  # writes that wait for their results
-    "forwarded": Share(2, 256 << 20, DROP, True),  # writes from followers that Raft cannot take yet
-    "reads": Share(4, 256 << 20, REFUSE, True),  # linearizable reads that wait for the leader
-    "long_requests": Share(2, 256 << 20, REFUSE, True),  # of ranges, locks and elections that run
-    "long_keys": Share(1, 64 << 20, REFUSE, True),  # of watches, and of locks and elections that wait
-    "watchers": Share(8, 1024 << 20, REFUSE),
-    "watch_queues": Share(3, 256 << 20, PAUSE),  # a shared event counts for each stream
-    "watch_events": Share(7, 2048 << 20, CLOSE),  # the long events in these queues, each once
-    "election_values": Share(1, 256 << 20, CLOSE, True),  # queued for observers
-    "unapplied": Share(4, 512 << 20, REFUSE, True),  # committed entries behind a slow one
-    "raft_log": Share(8, 512 << 20, DROP),  # applied entries, kept for slow followers
+    "grpc_requests": PoolShare(12, 256 << 20, CLOSE, True),  # incomplete, or not read by their handlers
+    "http_requests": PoolShare(4, 256 << 20, CLOSE, True),  # the same for HTTP routes
+    "calls": PoolShare(8, 288 << 20, CLOSE),  # open calls and streams, without their messages
+    "responses": PoolShare(22, 2048 << 20, CLOSE),  # not read by their clients
+    "partial_responses": PoolShare(6, 1024 << 20, PAUSE),  # of ranges that are read in steps
+    "proposals": PoolShare(8, 256 << 20, REFUSE, True),  # writes that wait for their results
+    "forwarded": PoolShare(2, 256 << 20, DROP, True),  # writes from followers that Raft cannot take yet
+    "reads": PoolShare(4, 256 << 20, REFUSE, True),  # linearizable reads that wait for the leader
+    "long_requests": PoolShare(2, 256 << 20, REFUSE, True),  # of ranges, locks and elections that run
+    "long_keys": PoolShare(1, 64 << 20, REFUSE, True),  # of watches, and of locks and elections that wait
+    "watchers": PoolShare(8, 1024 << 20, REFUSE),
+    "watch_queues": PoolShare(3, 256 << 20, PAUSE),  # a shared event counts for each stream
+    "watch_events": PoolShare(7, 2048 << 20, CLOSE),  # the long events in these queues, each once
+    "election_values": PoolShare(1, 256 << 20, CLOSE, True),  # queued for observers
+    "unapplied": PoolShare(4, 512 << 20, REFUSE, True),  # committed entries behind a slow one
+    "raft_log": PoolShare(8, 512 << 20, DROP),  # applied entries, kept for slow followers
 }
 
 _NOTHING: Final = 0, 0

@@ -81,7 +81,9 @@ class DirectConnection(CallConnection):
     __slots__ = ("_answers", "_call", "_client_info", "_loop", "_on_end", "_server", "_timer")
 
     def __init__(self, server: GrpcServer, client_info: Callable[[str], Any]) -> None:
-        super().__init__(server.call_counters, server.options.max_message_bytes)
+        super().__init__(
+            server.call_counters, server.options.max_message_bytes, server.memory.grpc_requests.limit
+        )
         self.peer = format_remote_address(client_info("peername"))
         self.flush_pending = True  # there is nothing to flush
         self._answers: Final = _Answers()
