@@ -75,7 +75,7 @@ def test_a_line(utc: None) -> None:
     log.info("serving", {"data-dir": "x"}, address="[::]:1", took=Duration(816_752), n=3)
     (line,) = lines.raw
     assert re.sub(rb"test_logger.py:\d+", b"HERE", line) == (
-        b'{"level":"info","ts":"2021-12-01T10:00:00.123Z","caller":"log/HERE","msg":"serving",'
+        b'{"level":"info","ts":"2021-12-01T10:00:00.123Z","caller":"telemetry/HERE","msg":"serving",'
         b'"data-dir":"x","address":"[::]:1","took":"816.752\xc2\xb5s","n":3}\n'
     )
 
@@ -94,7 +94,8 @@ def test_console_form(utc: None) -> None:
     log.warn("slow", took=Duration(1), who=["a", "b"])
     line = re.sub(rb"test_logger.py:\d+", b"HERE", lines.raw[0])
     assert (
-        line == b'2021-12-01T10:00:00.000Z\twarn\traft\tlog/HERE\tslow\t{"took": "1ns", "who": ["a", "b"]}\n'
+        line
+        == b'2021-12-01T10:00:00.000Z\twarn\traft\ttelemetry/HERE\tslow\t{"took": "1ns", "who": ["a", "b"]}\n'
     )
     log.info("bare")
     assert lines.raw[1].endswith(b"\tbare\n")
@@ -107,8 +108,8 @@ def test_the_caller_is_the_code_that_logs() -> None:
     log.log(INFO, "b")
     log.log(INFO, "c", caller="else/where.py:1")
     callers = [json.loads(line)["caller"] for line in lines.raw]
-    assert callers[0].startswith("log/test_logger.py:")
-    assert callers[1].startswith("log/test_logger.py:")
+    assert callers[0].startswith("telemetry/test_logger.py:")
+    assert callers[1].startswith("telemetry/test_logger.py:")
     assert callers[2] == "else/where.py:1"
 
 
@@ -244,7 +245,7 @@ def test_standard_logging_is_captured() -> None:
     try:
         logging.getLogger("asyncio").warning("took %s", 5)
         assert (lines.last["level"], lines.last["logger"], lines.last["msg"]) == ("warn", "asyncio", "took 5")
-        assert str(lines.last["caller"]).startswith("log/test_logger.py:")
+        assert str(lines.last["caller"]).startswith("telemetry/test_logger.py:")
         logging.getLogger("x").warning("slow", extra={"took": "2s"}, exc_info=False)
         assert lines.last["took"] == "2s"
         assert set(lines.last) == {"level", "ts", "logger", "caller", "msg", "took"}

@@ -98,7 +98,7 @@ def report(phase, info):
 async def main():
     gc.set_threshold(1)
     gc.callbacks.append(report)
-    await Profiles().profile(SimpleNamespace(query_string="seconds=0.1"))
+    await Profiles().profile(SimpleNamespace(query=lambda: {"seconds": ["0.1"]}))
     gc.callbacks.clear()
     print(gc.isenabled())
 asyncio.run(main())

@@ -24,6 +24,7 @@ from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.scan import StoreReplacedError
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger
+from tests.support.lanes import one_step_a_turn
 
 open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headroom_bytes=1 << 24)
 
@@ -203,7 +204,8 @@ def test_a_hash_whose_revision_is_gone_uses_the_current_one(store: Store, tmp_pa
 
 
 @pytest.mark.parametrize("revision", [0, 3000])
-def test_a_client_gets_no_hash_of_another_revision(store: Store, tmp_path: Path, revision: int) -> None:
+def test_a_client_gets_no_hash_of_another_revision(store, tmp_path, revision, monkeypatch) -> None:
+    one_step_a_turn(monkeypatch, "long")
     put(store, b"more", 3000)
     theirs = open_store(str(tmp_path / "snap"))
     put(theirs, b"theirs", 4000)
