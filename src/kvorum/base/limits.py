@@ -153,8 +153,7 @@ RAFT_MAX_FIELDS_PER_MESSAGE: Final = RAFT_MAX_SIZE_PER_MESSAGE // 6
 """Fields in one message from another member; each entry is one. Decoding so many takes half a second, which
 delays heartbeats. A leader sends fewer, because the shortest entry has six bytes (etcd: no bound)."""
 RAFT_MAX_INFLIGHT_BYTES: Final = 64 * 1024 * 1024
-"""The same in bytes of entries. 512 full messages would be half a GiB for one slow follower (etcd: no
-bound)."""
+"""Unacknowledged entries for one follower. 512 full messages would be half a GiB (etcd: no bound)."""
 RAFT_MAX_UNCOMMITTED_SIZE: Final = 128 * 1024 * 1024
 """Proposals that a leader accepts while none commits. Further ones are dropped at once (etcd: no bound here,
 and MAX_GAP_BETWEEN_APPLY_AND_COMMIT counts entries only)."""
@@ -225,7 +224,7 @@ MAX_WAITING_CALLS: Final = 20_000
 MAX_WAITING_CALLS_PER_CONNECTION: Final = 10_000
 """The same for one connection (etcd: no bound)."""
 ELECTION_OBSERVER_QUEUE_VALUES: Final = 256
-"""The same as a number of values. Small ones need more memory than their bytes, 20 KB for each observer."""
+"""Values queued for an observer. Small ones need more memory than their bytes, 20 KB for each observer."""
 
 # --- v2 API (v2/api) ----------------------------------------------------------------------------------------
 V2_USER_BODY_BYTES: Final = 256 * 1024
@@ -245,7 +244,7 @@ PEER_CLOSE_SECONDS: Final = 0.5
 PEER_HEARTBEAT_SECONDS: Final = PEER_READ_SECONDS / 3
 """How often a stream sends a heartbeat (etcd ``stream.go``: ConnReadTimeout / 3)."""
 PEER_STREAM_QUEUE_BYTES: Final = RAFT_MAX_INFLIGHT_BYTES + 4 * RAFT_MAX_SIZE_PER_MESSAGE
-"""The same in bytes of entries. Everything that Raft allows in flight fits, but forwarded proposals cannot
+"""Entries queued for a stream. Everything that Raft allows in flight fits, but forwarded proposals cannot
 grow the queue without end (etcd: no bound)."""
 PEER_STREAM_BUFFER_BYTES: Final = 1024 * 1024
 """Encoded bytes handed to a connection: one full MsgApp. Further messages wait unencoded."""

@@ -95,7 +95,7 @@ def open_traces(address: str, service_name: str, instance_id: str, sampled_share
         from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, ParentBased, TraceIdRatioBased
     except ImportError as error:
         raise ImportError(
-            f'--enable-distributed-tracing needs more packages: pip install "kvorum[tracing]" ({error})'
+            f'--enable-distributed-tracing needs more packages: pip install ".[tracing]" in a clone ({error})'
         ) from None
     names = {"service.name": service_name, "service.instance.id": instance_id}
     provider = TracerProvider(
