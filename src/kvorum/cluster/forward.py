@@ -79,7 +79,7 @@ class PeerHttpClient(Protocol):
 
 
 class Follower(Protocol):
-    """Knows the current leader (``node.Node``)."""
+    """Knows the current leader (``server/position.py``)."""
 
     leader: int
     """The leader's ID; 0 if there is none."""

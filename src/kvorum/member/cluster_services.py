@@ -247,7 +247,11 @@ class ClusterServices:
         self._monitoring.extend(map(Tasks(self._log).spawn, monitors))
         active_peers = self._connections.active_peers
         self._tree_recovery.start()
-        FastForward(self._node, self._config, self._log, active_peers=active_peers).begin()
+        node = self._node
+        FastForward(
+            node.position, node.cluster, node.timers, node.fast_forward, node.run_or_stop_member, config,
+            self._log, active_peers=active_peers,
+        ).begin()  # fmt: skip
 
     def _peer_without_v2(self) -> int | None:
         """Return the ID of a member that cannot apply v2 requests, or may be unable to; None without one.

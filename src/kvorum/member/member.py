@@ -364,14 +364,9 @@ class Member:
         node, config, grpc, http = self.node, self.config, self._ports.grpc, self._ports.http
         if self._tokens is not None:
             self._tokens.start()
+        by_cert = bool(config.value("client-cert-auth"))
         gate = Gate(
-            node.auth,
-            node.position,
-            node.cluster,
-            node.lessor,
-            node.timers,
-            self.log,
-            by_certificate=bool(config.value("client-cert-auth")),
+            node.auth, node.position, node.cluster, node.lessor, node.timers, self.log, by_certificate=by_cert
         )
         v2 = self._install_v2(gate) if config.enable_v2 else None
         self._streams = install_services(

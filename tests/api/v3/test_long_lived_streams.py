@@ -52,7 +52,9 @@ class World:
     def __init__(self, server: Running) -> None:
         self.server = server
         self.member = Member()
-        self.standing = LongLivedStreams(self.member)
+        self.standing = LongLivedStreams(
+            self.member, self.member, self.member.election_seconds, lambda: self.member.stalled_seconds
+        )
         server.ask(lambda: server.server.stream("/test.Svc/Stand", self.stand))
 
     async def stand(self, call: StreamCall) -> None:

@@ -39,7 +39,9 @@ def install_services(
 ) -> LongLivedStreams:
     """Register the services. Returns the open streams, which must be stopped with the member."""
     methods = CheckedMethods(server, node.position, node.cluster, gate)
-    streams = LongLivedStreams(node)
+    streams = LongLivedStreams(
+        node.position, node.timers, node.election_seconds, lambda: node.stalled_seconds
+    )
     KvService(node, gate, max_txn_ops=max_txn_ops, max_request_bytes=max_request_bytes).register(methods)
     WatchService(node, gate, streams).register(methods)
     blocking_calls = BlockingCalls(node.memory.long_keys)

@@ -9,12 +9,13 @@ whose disk hangs cannot follow its leader, so it counts as a member without one.
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Final, Protocol, final
+from typing import Final, final
 
 from kvorum.errors import ERR_NO_LEADER, ERR_STOPPED
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.runtime.tasks import lanes
 from kvorum.runtime.timers import Timers
+from kvorum.server.position import MemberPosition
 
 MAX_NO_LEADER_ELECTIONS: Final = 3
 """Election timeouts without a leader after which streams that require a leader end (etcd:
@@ -24,32 +25,21 @@ LEADER_METADATA: Final = "hasleader"
 LEADER_REQUIRED: Final = "true"
 
 
-class StreamingMember(Protocol):
-    """A member that may lose its leader (``server/node.py``)."""
-
-    @property
-    def leader(self) -> int:
-        """The leader's ID, or 0 if there is no leader."""
-
-    @property
-    def timers(self) -> Timers:
-        """The clock and timers of the event loop."""
-
-    @property
-    def election_seconds(self) -> float:
-        """The election timeout."""
-
-    @property
-    def stalled_seconds(self) -> float:
-        """How long the running sync of the log has taken; 0 if the cluster has no other member."""
-
-
 @final
 class LongLivedStreams:
     """All open streams of a member."""
 
-    def __init__(self, member: StreamingMember) -> None:
-        self._member: Final = member
+    def __init__(
+        self,
+        position: MemberPosition,
+        timers: Timers,
+        election_seconds: float,
+        stalled_seconds: Callable[[], float],
+    ) -> None:
+        self._position: Final = position
+        self._timers: Final = timers
+        self._election_seconds: Final = election_seconds
+        self._stalled_seconds: Final = stalled_seconds
         self._open: Final[dict[StreamCall, bool]] = {}
         """By call: whether its client requires a leader."""
         self._check_scheduled = False
@@ -72,7 +62,7 @@ class LongLivedStreams:
             raise ERR_STOPPED
         needs_leader = requires_leader(call)
         if needs_leader:
-            if not self._member.leader or self._disk_hangs():
+            if not self._position.leader or self._disk_hangs():
                 raise ERR_NO_LEADER
             self._schedule_leader_check()
         self._open[call] = needs_leader
@@ -90,12 +80,12 @@ class LongLivedStreams:
             callback()
 
     def _disk_hangs(self) -> bool:
-        return self._member.stalled_seconds >= MAX_NO_LEADER_ELECTIONS * self._member.election_seconds
+        return self._stalled_seconds() >= MAX_NO_LEADER_ELECTIONS * self._election_seconds
 
     def _schedule_leader_check(self) -> None:
         if not self._check_scheduled:
             self._check_scheduled = True
-            self._member.timers.call_later(self._member.election_seconds, self._check_leader)
+            self._timers.call_later(self._election_seconds, self._check_leader)
 
     def _check_leader(self) -> None:
         """End streams that require a leader after several election timeouts without one.
@@ -104,7 +94,7 @@ class LongLivedStreams:
         is expensive.
         """
         self._check_scheduled = False
-        self._elections_without_leader = 0 if self._member.leader else self._elections_without_leader + 1
+        self._elections_without_leader = 0 if self._position.leader else self._elections_without_leader + 1
         calls = [call for call, needs_leader in self._open.items() if needs_leader]
         if self._elections_without_leader >= MAX_NO_LEADER_ELECTIONS or self._disk_hangs():
             for call in calls:

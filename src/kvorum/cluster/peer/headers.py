@@ -50,11 +50,6 @@ class MemberIdentity:
             headers.append(("X-PeerURLs", ",".join(map(str, self.urls))))
         object.__setattr__(self, "headers", tuple(headers))
 
-    @property
-    def cluster_header(self) -> tuple[str, str]:
-        """The header of every answer to a peer."""
-        return ("X-Etcd-Cluster-ID", hex_id(self.cluster_id))
-
     def is_cluster(self, header: str) -> bool:
         """Return whether the cluster ID in an answer is this member's. Any web server may answer 403."""
         return header == hex_id(self.cluster_id)
