@@ -44,6 +44,10 @@ SOURCE = os.path.dirname(kvorum.__file__)
 class StoppableLoop(asyncio.SelectorEventLoop):
     stopped_at = None
 
+    def __init__(self):
+        super().__init__()
+        self._clock_resolution = 1e-6  # so that a timer without a delay is due, also after a long uptime
+
     def time(self):
         return self.stopped_at or super().time()
 

@@ -89,8 +89,10 @@ class Lane:
     def admits(self, owner: object) -> bool:
         """Return whether an owner may do one step now, and count that step."""
         waiting = self.waiting.queues
-        if (waiting and (self._is_running or owner in waiting)) or not self.has_time():
+        if waiting and (self._is_running or owner in waiting):
             return False
+        if (self._end if self.is_open else self.end()) <= self._clock() or self._left_seconds <= 1e-9:
+            return False  # as in ``has_time``, whose call each HTTP request would pay for
         self._left_seconds -= self._step_seconds
         return True
 
