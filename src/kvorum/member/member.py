@@ -282,7 +282,10 @@ class Member:
         self._cluster_services = ClusterServices(
             config, transport, parts.raft, self.node, log, schedule_round=ready.schedule_round
         )
-        log.info(
+        self._log_identity(parts)
+
+    def _log_identity(self, parts: MemberParts) -> None:
+        self.log.info(
             "starting etcd server",
             local_member_id=hex_id(parts.member_id),
             local_server_version=ETCD_VERSION,

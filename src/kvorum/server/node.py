@@ -115,7 +115,8 @@ class Node:
         self.timers: Final = timers
         self._log: Final = log
         self._options: Final = options
-        self.memory: Final = options.memory
+        memory = options.memory
+        self.memory: Final = memory
         self.lessor: Final = _open_lessor(store, options)
         self.lease_clock: Final = LeaseClock(timers)
         self.header: Final = Header(cluster.id, member_id)
@@ -157,9 +158,7 @@ class Node:
             strict=options.strict_reconfig_check,
         )
         has_time = scheduler_of(timers).consensus.has_time
-        self.reads: Final = LinearizableReads(
-            ids, loop.schedule_round, log, has_time, timeout, self.memory.reads
-        )
+        self.reads: Final = LinearizableReads(ids, loop.schedule_round, log, has_time, timeout, memory.reads)
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
         self.background_jobs: Final = BackgroundJobs(store, self.watch_hub, timers, run, log, options)
         self._create_state(ids, wall_clock)

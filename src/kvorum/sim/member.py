@@ -283,16 +283,19 @@ class SimulatedMember:
         )
         # No leader asks for versions here. After a snapshot, the member knows none, as in a new cluster.
         parts.cluster.version = "3.5.0" if cluster.profile.old_release else str(LOCAL_VERSION.of_cluster)
-        observed = ObservedNode(
+        ready.attach(node.proposals, node.reads, self._observed(node))
+        peers.attach(node, ready.schedule_round)
+        services = Services(node, ids, silent_log(), config.max_request_bytes)
+        return Running(process, parts, wal, writer, ready, node, peers, databases, background, services)
+
+    def _observed(self, node: Node) -> ObservedNode:
+        cluster = self._cluster
+        return ObservedNode(
             node,
             lambda entry: cluster.applied(self, entry),
             lambda snapshot: cluster.installed(self, snapshot),
             lambda index: cluster.raft_checker.configured(self, index),
         )
-        ready.attach(node.proposals, node.reads, observed)
-        peers.attach(node, ready.schedule_round)
-        services = Services(node, ids, silent_log(), config.max_request_bytes)
-        return Running(process, parts, wal, writer, ready, node, peers, databases, background, services)
 
     def _make_peers(
         self, process: Process, parts: MemberParts, open_store: Callable[[str], Store], databases: list[Store]
