@@ -102,8 +102,8 @@ HEADER_CACHE_BLOCK_BYTES: Final = 512
 """Longer header blocks are not cached. Blocks that repeat are short: they refer to the dynamic table."""
 MAX_UNFINISHED_BYTES: Final = 64 * 1024 * 1024
 """Bytes of requests, for each connection, that are incomplete or not yet read by their handlers. Large
-messages get their windows one after another within this bound. If small messages alone exceed it, further
-ones fail with RESOURCE_EXHAUSTED."""
+messages get their windows one after another within an eighth of this. If small messages alone exceed it,
+further ones fail with RESOURCE_EXHAUSTED. A connection never gets more than half of its memory pool."""
 SEND_BUFFER_BYTES: Final = 256 * 1024
 """Response bytes of a connection written before the transport's buffer is checked again, and the transport's
 high-water mark. While a client leaves more than this unread, its further requests wait."""

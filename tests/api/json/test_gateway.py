@@ -376,8 +376,8 @@ def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         for number in range(10):
             client.put(b"k%d" % number, bytes(1_000_000))
-        unsent, http = inside.member._ports.grpc.unsent, inside.member._ports.http
-        monkeypatch.setattr(unsent, "_bound", 35_000_000)
+        unsent, http = inside.member._ports.grpc.memory.responses, inside.member._ports.http
+        monkeypatch.setattr(unsent, "limit", 35_000_000)
         with ExitStack() as stack:
             for _ in range(4):
                 stack.enter_context(asked(inside.endpoint, "/v3/kv/range", keys))

@@ -79,7 +79,7 @@ def test_unread_listings_have_a_common_limit(inside: Inside, monkeypatch: pytest
     store = inside.node.v2.store
     inside.call(lambda: [store.set(f"/1/large/{number}", False, "x" * 1_000_000, 0) for number in range(20)])
     http = inside.member._ports.http
-    monkeypatch.setattr(http.unsent, "_bound", 35_000_000)
+    monkeypatch.setattr(http.unsent, "limit", 35_000_000)
     with ExitStack() as stack:
         for _ in range(4):
             stack.enter_context(asked(inside, b"GET /v2/keys/large" + HOST + b"\r\n"))

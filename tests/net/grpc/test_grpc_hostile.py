@@ -392,7 +392,7 @@ def test_requests_that_never_finish_are_bounded_in_memory(server: Running) -> No
 
 
 def test_windows_of_large_messages_are_granted_in_turn(server: Running) -> None:
-    size = 2 * 1024 * 1024
+    size, bound = 320 * 1024, limits.MAX_UNFINISHED_BYTES // 8
     with Bare(server) as bare:
         for number in range(40):
             stream_id = 2 * number + 1
@@ -400,7 +400,7 @@ def test_windows_of_large_messages_are_granted_in_turn(server: Running) -> None:
             bare.send(bare.headers(stream_id, "/test.Svc/Echo") + announced)
         connection = bare.wait(lambda c: len(c.engine.streams) == 40)
         granted, waiting = server.ask(lambda: (connection.granted, len(connection.grants)))
-        assert limits.MAX_UNFINISHED_BYTES - size < granted <= limits.MAX_UNFINISHED_BYTES
+        assert bound - size < granted <= bound
         assert waiting == 40 - granted // (size + 5 - DEFAULT_WINDOW)
         bare.send(frames.rst_stream_frame(79, frames.CANCEL))
         bare.wait(lambda c: len(c.engine.streams) == 39)
