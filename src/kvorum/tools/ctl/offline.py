@@ -31,8 +31,8 @@ def run(line: ParsedCommand) -> int | None:
 
 
 def _find(path: Sequence[str]) -> tuple[Tool, Command]:
-    if sys.platform == "win32":
-        raise CtlError(EXIT_ERROR, f"this command works on a member's files: {NOT_ON_WINDOWS}")
-    from kvorum.tools.utl.main import TOOL  # imported late, because it loads the storage
+    if sys.platform != "win32":
+        from kvorum.tools.utl.main import TOOL  # imported late, because it loads the storage
 
-    return TOOL, next(command for command in TOOL.commands if command.name == " ".join(path))
+        return TOOL, next(command for command in TOOL.commands if command.name == " ".join(path))
+    raise CtlError(EXIT_ERROR, f"this command works on a member's files: {NOT_ON_WINDOWS}")
