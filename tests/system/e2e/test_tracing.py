@@ -199,5 +199,5 @@ def test_long_trace_fields_are_not_parsed(start_member: StartMember, collector: 
 
 def test_missing_packages_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.trace", None)
-    with pytest.raises(ImportError, match=r'needs more packages: pip install "kvorum\[tracing\]"'):
+    with pytest.raises(ImportError, match=r'needs more packages: pip install "\.\[tracing\]"'):
         open_traces("localhost:4317", "etcd", "", 0.0)
