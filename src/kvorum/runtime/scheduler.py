@@ -158,7 +158,7 @@ class Scheduler:
         """The deadline of this turn. While it is finite, the next turn is scheduled."""
         self._lanes: Final = {name: Lane(name, timers.time, self._deadline) for name in SHARES}
         self.consensus: Final = self._lanes["consensus"]
-        """Messages of other members, committed entries, and confirmed reads."""
+        """Input on outgoing connections such as Raft's streams, committed entries, and confirmed reads."""
         self.requests: Final = self._lanes["requests"]
         """The first step of a request, and calls that continue or end."""
         self.events: Final = self._lanes["events"]
