@@ -75,6 +75,12 @@ groups:
         annotations:
           summary: "The pool {{ $labels.pool }} of {{ $labels.instance }} is almost full."
 
+      - alert: KvorumConnectionsClosed
+        expr: increase(kvorum_memory_pool_closed_connections_total{job=~"kvorum.*"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has closed connections, because the pool {{ $labels.pool }} was full."
+
       - alert: KvorumProcessorBusy
         expr: rate(process_cpu_seconds_total{job=~"kvorum.*"}[5m]) > 0.9
         for: 15m

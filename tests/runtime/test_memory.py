@@ -5,13 +5,17 @@ import socket
 from contextlib import ExitStack
 
 import pytest
+from grpc import insecure_channel
 
+from kvorum.net.grpc.server import GrpcServer
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.v3election_pb2 import LeaderRequest
 from kvorum.runtime.memory import SHARES, ConnectionPool, MemoryBudget
 from kvorum.runtime.system.memory_limit import memory_limit
 from kvorum.server.reads.long_reads import LongReads
+from kvorum.sim.loop import SimulatedLoop
 from tests.net.grpc.grpc_kit import RawClient, prefixed
+from tests.net.http1.serving import serving
 from tests.support import process
 from tests.support.memory import budget_with, pool_metric
 from tests.support.waiting import wait_until
@@ -91,6 +95,58 @@ def test_a_lone_request_or_response_may_be_larger_than_the_budget(start_member, 
     client.put(b"a", value)
     client.put(b"b", b"small")
     assert [kv.value for kv in client.range(b"a", b"c").kvs] == [value, b"small"]
+
+
+def test_a_client_that_hangs_is_closed_before_those_that_read(start_member, connect):
+    member = start_member(process.kvorum(), flags=[SMALL])
+    client = connect(member)
+    for number in range(10, 70):
+        client.put(b"%d" % number, bytes(100_000))
+    with RawClient(member.client_port) as hanging:
+        half = pb.RangeRequest(key=b"1", range_end=b"4")
+        hanging.request("/etcdserverpb.KV/Range", prefixed(half.SerializeToString()))
+        wait_until(lambda: pool_metric(member.url, "used_bytes")["responses"])
+        assert len(client.range(b"1", b"7").kvs) == 60
+        assert '"pool":"responses"' in member.wait_log("--memory-budget-bytes is too small")
+
+
+def test_a_large_range_waits_while_the_response_before_it_is_sent():
+    memory, steps = budget_with(partial_responses=20, responses=100), []
+
+    def read():
+        for step in range(60):  # each step fetches one byte
+            steps.append(step)
+            yield
+
+    async def run():
+        loop = asyncio.get_running_loop()
+        reads = LongReads(loop, memory, lambda: len(steps))
+        for seconds in (0.1, None):
+            await reads.finish("first", read)
+            memory.responses.used = 60
+            second = loop.create_task(reads.finish("second", read))
+            await asyncio.wait([second], timeout=seconds)
+            assert second.done() == (seconds is None), "it waits, but not for ever"
+            memory.responses.used = 0
+            await second
+
+    with asyncio.Runner(loop_factory=lambda: SimulatedLoop(pytest.fail)) as runner:
+        runner.run(run())
+
+
+def test_large_requests_of_many_connections_wait_for_their_windows():
+    grpc = GrpcServer(memory=budget_with(grpc_requests=8 * MIB))
+    grpc.unary("/test.Svc/Size", lambda call, message: call.reply(b"%d" % len(message)))
+    with serving(grpc=grpc) as server, ExitStack() as stack:
+        for _ in range(3):  # these get windows, and hang
+            hanging = stack.enter_context(RawClient(server.port))
+            hanging.request("/test.Svc/Size", prefixed(bytes(MIB))[:9000], ended=False)
+        alone = [("grpc.use_local_subchannel_pool", 1)]
+        channels = [
+            stack.enter_context(insecure_channel(f"127.0.0.1:{server.port}", alone)) for _ in range(30)
+        ]
+        calls = [one.unary_unary("/test.Svc/Size").future(bytes(MIB), timeout=60) for one in channels]
+        assert {call.result() for call in calls} == {b"%d" % MIB}
 
 
 def test_client_pools_are_empty_after_the_last_connection_has_closed(start_member, connect):

@@ -69,6 +69,7 @@ from kvorum.storage.wal import segments
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import Logger, hex_id
 
+_POOL_IS_FULL: Final = "closed a connection: its client is too slow, or --memory-budget-bytes is too small"
 _CERTIFICATE_IGNORED: Final = (
     "CommonName of client sending a request against gateway will be ignored and not used as expected"
 )
@@ -94,6 +95,8 @@ class Member:
         self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
         budget_bytes = config.memory_budget_bytes or memory_limit() // 2
         self._memory: Final = MemoryBudget(budget_bytes, config.max_request_bytes)
+        for name, pool in self._memory.pools.items():
+            pool.on_closed = partial(log.warn, _POOL_IS_FULL, pool=name, limit_bytes=pool.limit)
         self._ports: Final = Ports(config, log, self._memory)
         self._health: Final = HealthService()
         self._streams: LongLivedStreams | None = None

@@ -7,7 +7,7 @@ of keys, the leases and the v2 tree are data, and are outside the budget. etcd h
 
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple, Protocol, final
 
@@ -68,6 +68,12 @@ class Pool:
         """The bytes of each owner that has some, as counted by ``add``."""
         self.closed_total = 0
         """Connections that were closed to make room."""
+        self.on_closed: Callable[[], None] = lambda: None
+
+    def count_closed(self) -> None:
+        """Report a connection that is closed to make room."""
+        self.closed_total += 1
+        self.on_closed()
 
     @property
     def is_full(self) -> bool:
@@ -141,7 +147,8 @@ class ConnectionPool(SharedPool):
 
     It frees a quarter of its limit. Otherwise, the search would run again for almost every further request.
     One connection may fill the pool up to ``lone_limit``, while the others use no more than that quarter. So
-    a single response can be larger than the pool.
+    a single response can be larger than the pool. Such a pool first closes the large holders that have not
+    read for the longest time, because the largest may be the only healthy one.
     """
 
     def __init__(self, limit: int, lone_limit: int = 0) -> None:
@@ -153,7 +160,10 @@ class ConnectionPool(SharedPool):
 
     def note(self, connection: BufferedConnection, own: int, shared: int = 0) -> None:
         """Record how many bytes are buffered for a connection alone, and how many it shares."""
-        more = own - self._held.pop(connection, _NOTHING)[0]
+        own_before, shared_before = self._held.get(connection, _NOTHING)
+        if own + shared < own_before + shared_before:
+            del self._held[connection]  # so the connections are in the order of their last progress
+        more = own - own_before
         self._own_bytes += more
         self.used += more
         if own or shared:
@@ -175,11 +185,18 @@ class ConnectionPool(SharedPool):
         return self.used <= min(self._lone_limit, self._size(self._largest) + self.limit // 4)
 
     def _relieve(self) -> None:
-        for connection in sorted(filter(None, self._held), key=self._size, reverse=True):
-            self._largest = connection
+        by_size = sorted(filter(None, self._held), key=self._size)
+        victims = by_size[::-1]
+        if self._size(victims[0]) <= self._lone_limit:
+            small = self.limit // 4 // len(by_size)
+            victims = sorted(filter(None, self._held), key=lambda each: self._size(each) <= small)
+        for connection in victims:
+            while by_size and by_size[-1] not in self._held:
+                by_size.pop()
+            self._largest = by_size[-1] if by_size else None
             if self.used <= self.limit * 3 // 4 or self._is_lone():
                 return
-            self.closed_total += 1
+            self.count_closed()
             self.forget(connection)
             connection.abort()
 

@@ -2,6 +2,7 @@
 
 messages.py         timeouts, status texts, compression
 call_counters.py    counters of calls
+windows.py          backpressure for the large requests of all connections
 connection.py       what both kinds of call share
 unary_call.py       calls with one request and one response: the hot path
 stream_call.py      streaming calls

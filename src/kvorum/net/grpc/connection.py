@@ -12,6 +12,7 @@ from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import OK
 from kvorum.net.grpc.call_counters import ClientCounters, MethodCounters, RpcCounters
 from kvorum.net.grpc.messages import PREFIX_BYTES, check_prefix, decompress, encode_status_message
+from kvorum.net.grpc.windows import RequestWindows
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.streams import OPEN, Stream
 
@@ -160,6 +161,7 @@ class CallConnection:
         "max_message_bytes",
         "peer",
         "waiting",
+        "windows",
         "writers",
     )
 
@@ -175,6 +177,7 @@ class CallConnection:
         self.flush_pending = False
         self.held = 0
         self.granted = 0
+        self.windows: RequestWindows | None = None
         self.grants: OrderedDict[IncompleteMessage, tuple[Stream, int]] = OrderedDict()
         self.waiting: OrderedDict[Stream, tuple[int, Callable[[], None]]] = OrderedDict()
         self.writers: dict[StreamCall, None] = {}
@@ -246,6 +249,8 @@ class CallConnection:
                 continue
             if self.granted and self.granted + size > self.max_held // _GRANT_SHARES:
                 return
+            if self.windows is not None and not self.windows.take(self, size):
+                return
             del self.grants[incomplete]
             self.granted += size
             incomplete.granted += size
@@ -254,8 +259,10 @@ class CallConnection:
     def end_grant(self, incomplete: "IncompleteMessage") -> None:
         """Release the grant of a message that is complete or abandoned, or its request for one."""
         if self.grants.pop(incomplete, None) is not None or incomplete.granted:
-            self.granted -= incomplete.granted
-            incomplete.granted = 0
+            size, incomplete.granted = incomplete.granted, 0
+            self.granted -= size
+            if self.windows is not None:
+                self.windows.give_back(self, size)
             self.give_grants()
 
 

@@ -108,6 +108,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             server.call_counters, server.options.max_message_bytes, server.memory.grpc_requests.limit
         )
         self._server = server
+        self.windows = server.windows
         self.open_http: Callable[[], asyncio.Protocol | None] | None = None
         """If set, it returns the protocol for a request that is not gRPC, or None if there are too many."""
         self._transport: asyncio.Transport | None = None
@@ -267,6 +268,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self.engine.out.clear()
         self.waiting.clear()
         self.grants.clear()
+        self._server.windows.forget(self)
         self.engine.stream_factory = cast("StreamFactory", None)  # a cycle: it is this object
         self._server.closed(self)
 

@@ -16,6 +16,7 @@ from kvorum.net.grpc.methods import GrpcOptions, MethodTable
 from kvorum.net.grpc.protocol import GrpcProtocol
 from kvorum.net.grpc.stream_call import StreamCall
 from kvorum.net.grpc.unary_call import UnaryCall
+from kvorum.net.grpc.windows import RequestWindows
 from kvorum.net.sockets import wait_or_abort
 from kvorum.runtime.memory import MemoryBudget
 
@@ -64,6 +65,9 @@ class GrpcServer:
         self.connections: Final[dict[GrpcProtocol, None]] = {}
         self.methods: Final[MethodTable] = MethodTable(self.call_counters) if alike is None else alike.methods
         self.memory: Final[MemoryBudget] = alike.memory if alike else memory or MemoryBudget()
+        self.windows: Final[RequestWindows] = (
+            alike.windows if alike else RequestWindows(self.memory.grpc_requests.limit // 3)
+        )
         self.lost_calls = 0
         """The calls of lost connections that are not cancelled yet."""
         self._stopping = False

@@ -190,7 +190,8 @@ class HttpServer:
         ):
             oldest = next(iter(unfinished))
             del unfinished[oldest]
-            self.buffered.closed_total += self.buffered.is_full
+            if self.buffered.is_full:
+                self.buffered.count_closed()
             oldest.abort()
             oldest.drop_body()
 

@@ -12,6 +12,7 @@ half of the steps. While the pool of partial responses is full, only the largest
 import asyncio
 import sys
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Generic, Protocol, TypeVar, final
 
 from kvorum.base import limits
@@ -28,6 +29,8 @@ SHORT_READ_STEPS: Final = 16
 
 T = TypeVar("T")
 
+_SENDING_SECONDS: Final = 1.0
+"""How long large reads wait for a client to take the last response, if theirs would not fit beside it."""
 _CLIENT_SHARES: Final = 4
 """A client may use one of this many shares of the room for long requests, because its reads can wait long."""
 
@@ -168,6 +171,9 @@ class LongReads:
         self._lanes: Final = scheduler_of(timers)
         self._requests: Final = memory.long_requests
         self._partial: Final = memory.partial_responses
+        self._responses: Final = memory.responses
+        self._timers: Final = timers
+        self._sending_until = 0.0
         self._fetched_bytes: Final = fetched_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
         """The reads that wait for their first step."""
@@ -243,16 +249,28 @@ class LongReads:
 
     def _run_slot(self) -> bool:
         """Run the next step of a read with a slot. Returns whether more are left."""
+        if self._waits_for_sending():
+            self._timers.call_later(
+                _SENDING_SECONDS / 100, partial(self._lanes.long.later, self, self._run_slot)
+            )
+            return False
         first, second = self._next
         if first or second:
             self._next = second, first
             (first or second).run(self._step)
         return bool(first or second)
 
+    def _waits_for_sending(self) -> bool:
+        responses = self._responses
+        is_crowded = responses.used > responses.limit // 4 and not responses.has_room(self._partial.used)
+        return is_crowded and self._partial.is_full and self._timers.time() < self._sending_until
+
     def _step(self, read: LongRead) -> bool:
         before = self._fetched_bytes()
         done = read.step()
         if done:
+            if self._partial.owners.get(read, 0) > self._responses.limit // 16:
+                self._sending_until = self._timers.time() + _SENDING_SECONDS
             self._forget_read(read)
         else:
             self._partial.add(self._fetched_bytes() - before, read)
