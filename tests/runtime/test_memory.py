@@ -129,6 +129,11 @@ def test_a_large_range_waits_while_the_response_before_it_is_sent():
             assert second.done() == (seconds is None), "it waits, but not for ever"
             memory.responses.used = 0
             await second
+        third = loop.create_task(reads.finish("third", read))
+        for memory.responses.used in (100, 90, 80, 70, 60):
+            await asyncio.sleep(0.9)
+            assert not third.done(), "it waits while the client reads"
+        await third
 
     with asyncio.Runner(loop_factory=lambda: SimulatedLoop(pytest.fail)) as runner:
         runner.run(run())

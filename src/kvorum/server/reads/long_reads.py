@@ -30,7 +30,7 @@ SHORT_READ_STEPS: Final = 16
 T = TypeVar("T")
 
 _SENDING_SECONDS: Final = 1.0
-"""How long large reads wait for a client to take the last response, if theirs would not fit beside it."""
+"""How long large reads wait for progress with the last response, if theirs would not fit beside it."""
 _CLIENT_SHARES: Final = 4
 """A client may use one of this many shares of the room for long requests, because its reads can wait long."""
 
@@ -174,6 +174,8 @@ class LongReads:
         self._responses: Final = memory.responses
         self._timers: Final = timers
         self._sending_until = 0.0
+        self._progress_at = 0
+        """When the unsent responses have shrunk to this size, the wait for them begins again."""
         self._fetched_bytes: Final = fetched_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
         """The reads that wait for their first step."""
@@ -263,14 +265,19 @@ class LongReads:
     def _waits_for_sending(self) -> bool:
         responses = self._responses
         is_crowded = responses.used > responses.limit // 4 and not responses.has_room(self._partial.used)
-        return is_crowded and self._partial.is_full and self._timers.time() < self._sending_until
+        if not is_crowded or not self._partial.is_full:
+            return False
+        if responses.used <= self._progress_at:
+            self._progress_at = responses.used - responses.limit // 16
+            self._sending_until = self._timers.time() + _SENDING_SECONDS
+        return self._timers.time() < self._sending_until
 
     def _step(self, read: LongRead) -> bool:
         before = self._fetched_bytes()
         done = read.step()
         if done:
             if self._partial.owners.get(read, 0) > self._responses.limit // 16:
-                self._sending_until = self._timers.time() + _SENDING_SECONDS
+                self._progress_at = sys.maxsize
             self._forget_read(read)
         else:
             self._partial.add(self._fetched_bytes() - before, read)
