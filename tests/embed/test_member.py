@@ -349,7 +349,9 @@ def test_a_member_in_the_loop_starts_once_there_is_room_for_its_data(
     asyncio.run(scenario())
 
 
-def test_a_member_in_the_loop_keeps_no_garbage_of_the_program() -> None:
+def test_a_member_in_the_loop_keeps_no_garbage_of_the_program(monkeypatch) -> None:
+    monkeypatch.setattr("kvorum.runtime.garbage._owns_process", False)  # as without tests/conftest.py
+
     class Cycle:
         """An object that only the garbage collector frees."""
 
