@@ -62,6 +62,15 @@ def _ignore(_result: Result) -> None:
     """Ignore the result of a proposal."""
 
 
+def _without_other_value(result: Result, own: bytes) -> Result:
+    """Shorten a found value that differs from ``own``. No pool counts it while its call waits for a turn."""
+    response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
+    for found in response.responses[0].response_range.kvs:
+        if found.value != own:
+            found.value = b"" if own else b"other"
+    return Result(result.revision, response.SerializeToString(), None)
+
+
 @final
 class LocalClient:
     """Sends requests to this member with the permissions of the call that it works for."""
@@ -78,6 +87,7 @@ class LocalClient:
         """Run a transaction that may write. Returns the revision for the header, and the response.
 
         ``succeeded`` is called when it is applied with true conditions, also after the end of the call.
+        Otherwise it may get one key. Its value only shows whether it equals that of the first put.
 
         Raises:
             EtcdError: as KV.Txn.
@@ -89,9 +99,12 @@ class LocalClient:
         if error is not None:
             raise error
 
-        def applied(result: Result) -> None:
+        def applied(result: Result) -> Result:
             if result.error is None and result.body.startswith(_SUCCEEDED):
                 succeeded(result)
+            elif result.error is None and (result.rest or long_bytes(len(result.body))):
+                return _without_other_value(result, request.success[0].request_put.value)
+            return result
 
         body = request.SerializeToString()
         with self.node.memory.long_requests.reserve(long_bytes(_COPIES * len(body))):
@@ -123,9 +136,9 @@ class LocalClient:
         number: int,
         body: bytes,
         parsed: object = None,
-        applied: Done = _ignore,
+        applied: Callable[[Result], Result] = lambda result: result,
     ) -> Result:
-        """Propose a request, and return its result. ``applied`` is called at once, also after the call."""
+        """Propose a request. Its result passes ``applied`` at once, also after the end of the call."""
         user = self._gate.log_identity(call)
         if user and self._gate.must_check_entry(number, body, parsed, user):
             await self.linearizable_read(call, len(body))
@@ -133,11 +146,7 @@ class LocalClient:
             self._gate.check_entry(number, body, parsed, user)
 
         def propose(done: Done) -> None:
-            def both(result: Result) -> None:
-                applied(result)
-                done(result)
-
-            self.node.propose(number, body, both, parsed, user)
+            self.node.propose(number, body, lambda result: done(applied(result)), parsed, user)
 
         result = await self._answer(call, propose)
         if result.error is not None:
