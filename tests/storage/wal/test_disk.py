@@ -18,5 +18,6 @@ def test_new_directories_survive_a_power_cut(tmp_path: Path, monkeypatch: pytest
         fsync(handle)
 
     monkeypatch.setattr(os, "fsync", record)
+    monkeypatch.setattr("fcntl.fcntl", lambda handle, _full_sync: record(handle))  # on macOS
     OsDisk().make_dirs(str(tmp_path / "data" / "member"))
     assert synced == [str(tmp_path), str(tmp_path / "data")]
