@@ -32,7 +32,7 @@ def test_each_feature_is_used(size: int, has_users: bool, page: Page, tmp_path: 
             log_in(page, "root", "secret")
         expect(page.get_by_role("navigation").get_by_role("link")).to_have_count(len(PLACES))
         with Client(member.endpoint, user="root", password="secret") as client:
-            Tour(page, cluster, member, client).run()
+            Tour(page, cluster, member, client, has_users).run()
 
 
 def test_the_pages_explain_an_empty_store_on_a_phone(page: Page, kvorum: Member) -> None:

@@ -10,9 +10,9 @@ import yaml
 from playwright.sync_api import Page, expect
 
 from kvorum.client import Client, CompactedError, prefix
+from tests.state.auth.users import http_ask
 from tests.support.cluster import Cluster
 from tests.support.process import Member
-from tests.support.v2_keys import v2_get
 from tests.system.browser.steps import editor, open_page, press, row, rows, save, value
 from tests.system.browser.test_bulk import box
 from tests.system.browser.test_charts import chart
@@ -32,6 +32,7 @@ class Tour:
     cluster: Cluster
     member: Member
     client: Client
+    has_users: bool
 
     def run(self) -> None:
         self.open_a_new_object()
@@ -125,12 +126,18 @@ class Tour:
     def edit_a_v2_key(self) -> None:
         page = self.page
         open_page(page, "v2 keys")
+        if self.has_users:
+            expect(page.get_by_text("log in as the root of v3")).to_be_visible()
+            page.get_by_label("User", exact=True).fill("root")
+            page.get_by_label("Password").fill("secret")
+            page.keyboard.press("Enter")
         page.get_by_role("link", name="primary").click()
         press(page, "Edit")
         editor(page).fill("db-2")
         press(page, "Review and save", "Save")
         expect(value(page)).to_have_text("db-2")
-        assert v2_get(self.member, "/primary")["value"] == "db-2"
+        _, stored = http_ask("GET", f"{self.member.url}/v2/keys/primary", user="root:secret")
+        assert b'"value":"db-2"' in stored
 
     def revoke_a_lock(self) -> None:
         page, lease = self.page, self.client.range("services/web/0")[0].lease
