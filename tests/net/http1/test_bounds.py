@@ -24,6 +24,7 @@ from kvorum.runtime import scheduler
 from kvorum.runtime.memory import ConnectionPool, Pool
 from tests.net.http1.serving import HOST, Serving, read_all, serving
 from tests.support.lanes import one_step_a_turn
+from tests.support.peers import needs_interpreted_modules
 
 PAGE = b"p" * 100_000
 CLIENTS = 10
@@ -134,6 +135,7 @@ def test_a_long_read_is_parsed_in_several_turns(handlers: Handlers, monkeypatch:
         turns += 1
         return receive(connection)
 
+    needs_interpreted_modules()
     monkeypatch.setattr(HttpConnection, "receive_piece", counted)
     monkeypatch.setattr(scheduler, "STEP_SECONDS", 0.0)
     head = b"POST /body HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n" + HOST + b"\r\n"
