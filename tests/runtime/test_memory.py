@@ -152,6 +152,10 @@ def test_large_requests_of_many_connections_wait_for_their_windows():
         ]
         calls = [one.unary_unary("/test.Svc/Size").future(bytes(MIB), timeout=60) for one in channels]
         assert {call.result() for call in calls} == {b"%d" % MIB}
+        calls = [
+            one.unary_unary("/test.Svc/Size").future(bytes(MIB), timeout=60) for one in channels[:6] * 40
+        ]
+        assert {call.details() for call in calls if call.exception()} <= {"etcdserver: too many requests"}
 
 
 def test_client_pools_are_empty_after_the_last_connection_has_closed(start_member, connect):

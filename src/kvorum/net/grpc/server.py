@@ -66,7 +66,7 @@ class GrpcServer:
         self.methods: Final[MethodTable] = MethodTable(self.call_counters) if alike is None else alike.methods
         self.memory: Final[MemoryBudget] = alike.memory if alike else memory or MemoryBudget()
         self.windows: Final[RequestWindows] = (
-            alike.windows if alike else RequestWindows(self.memory.grpc_requests.limit // 3)
+            alike.windows if alike else RequestWindows(self.memory.grpc_requests)
         )
         self.lost_calls = 0
         """The calls of lost connections that are not cancelled yet."""

@@ -15,7 +15,15 @@ from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.errors import CANCELLED as CODE_CANCELLED
-from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError, drop_frames
+from kvorum.errors import (
+    DEADLINE_EXCEEDED,
+    ERR_REQUEST_TOO_MANY_REQUESTS,
+    INTERNAL,
+    OK,
+    RESOURCE_EXHAUSTED,
+    EtcdError,
+    drop_frames,
+)
 from kvorum.net.grpc.connection import (
     ANSWERED,
     CANCELLED,
@@ -307,6 +315,8 @@ class UnaryCall(Stream):
                 )
             if not known and not ended and incomplete.need > DEFAULT_WINDOW:
                 connection.ask_grant(self, incomplete, incomplete.need - DEFAULT_WINDOW)
+            if incomplete in connection.grants and connection.windows and connection.windows.is_crowded:
+                raise StatusError(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
         if not ended:
             return
         if not incomplete.body:

@@ -23,11 +23,17 @@ class WindowOwner(Protocol):
 class RequestWindows:
     """The open windows, and the connections that wait in order. One window of any size is always possible."""
 
-    def __init__(self, limit_bytes: int) -> None:
-        self._open = Pool(limit_bytes)
+    def __init__(self, requests: Pool) -> None:
+        self._requests: Final = requests
+        self._open = Pool(requests.limit // 4)
         self._waiting: Final[dict[WindowOwner, int]] = {}
         self._served: WindowOwner | None = None
         self._stall: asyncio.TimerHandle | None = None
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether no further request may wait. Each holds its first 64 KiB in the pool."""
+        return bool(self._waiting) and self._requests.used > self._requests.limit * 5 // 8
 
     def take(self, connection: WindowOwner, size: int) -> bool:
         """Count a window if it may open now. Otherwise ``give_grants`` is called later."""
