@@ -94,6 +94,15 @@ def test_a_v2_request_is_an_empty_read_for_etcd_3_7(request_id: int, end: bytes)
         assert (message.ID, message.v2.Path) == (request_id, "/1/key")
 
 
+@given(IDS, st.text(max_size=200), st.integers(0, 20), st.binary(max_size=2))
+def test_a_damaged_v2_entry_is_decoded_as_without_the_shortcut(
+    request_id: int, value: str, at: int, damage: bytes
+) -> None:
+    data = requests.encode(requests.V2, V2Request("PUT", "/1/key", value).encode(), varint(request_id))
+    for entry in (data, data[:at] + damage + data[at + 1 :], data[:at] + damage + data[at:]):
+        assert requests._decode_v2(entry) in (None, requests._decode_slowly(entry))
+
+
 def test_a_v2_request_with_a_header_is_decoded() -> None:
     """Earlier versions of Kvorum have written this form."""
     body = V2Request("PUT", "/1/key", "value").encode()

@@ -260,8 +260,8 @@ class ClusterServices:
         start, so the log decides.
         """
         cluster = self._node.cluster
-        for member in cluster.others():
-            applies = self._connections.applies_v2(member.id)
+        for member in cluster.members.values():
+            applies = member.id == cluster.local_id or self._connections.applies_v2(member.id)
             if applies is None:
                 has_published = bool(member.client_urls)
                 applies = not has_published or member.id in cluster.publishes_by_v2

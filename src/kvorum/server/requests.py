@@ -165,7 +165,25 @@ def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
                     if int.from_bytes(header, "big") & more == more:
                         return header, number, data[at:end], b""
                 return _decode_header(header, number, data[at:end]) or _decode_slowly(data)
-    return _decode_slowly(data)
+    return _decode_v2(data) or _decode_slowly(data)
+
+
+def _decode_v2(data: bytes) -> tuple[bytes, int, bytes, bytes] | None:
+    """Decode a v2 request as ``encode`` writes it; return None for all other data."""
+    if len(data) < 24 or data[0] != _ID_TAG[0] or not data.endswith(_EMPTY_RANGE):
+        return None
+    last = 1
+    while last < 10 and data[last] > 127:
+        last += 1
+    if not 0 < data[last] < (2 if last == 10 else 128) or data[last + 1] != V2 << 3 | 2:
+        return None
+    try:
+        length, at = read_varint(data, last + 2)
+    except IndexError:
+        return None
+    if length <= len("DELETE") or at + length + len(_EMPTY_RANGE) != len(data):
+        return None  # so short a field may be the method of a raw request
+    return data[1 : last + 1], V2, data[at : at + length], b""
 
 
 def _decode_header(header: bytes, number: int, body: bytes) -> tuple[bytes, int, bytes, bytes] | None:
@@ -184,7 +202,7 @@ _NOTHING: Final = (b"\0", NO_REQUEST, b"", b"")
 
 
 def _decode_slowly(data: bytes) -> tuple[bytes, int, bytes, bytes]:
-    """Decode v2 requests, entries of etcd's members, and malformed data.
+    """Decode entries of etcd's members, and malformed data.
 
     Several fields with the same number are concatenated, as in protobuf. If there are several requests, the
     one with the lowest field number counts.

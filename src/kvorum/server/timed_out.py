@@ -69,6 +69,8 @@ class TimedOutProposals:
     @property
     def total(self) -> int:
         """The sum of the amounts. A new leader may have shortened the log."""
+        if not self._total:
+            return 0
         self._catch_up()
         position, waiting = self._position, self._waiting
         while waiting and min(waiting[0][0], position.log_end[1]) <= position.applied_index:
