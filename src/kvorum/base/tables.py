@@ -35,8 +35,11 @@ class BackendTable(Protocol):
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None if the key is missing."""
 
-    def put(self, key: bytes, value: bytes) -> None:
-        """Set the value of a key, which must have 1 to 511 bytes."""
+    def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
+        """Set the value of a key, which must have 1 to 511 bytes.
+
+        ``is_adjacent``: the key is that of the last put, or the next one. Such puts share their pages.
+        """
 
     def delete(self, key: bytes) -> bool:
         """Remove a key; return False if it did not exist."""
@@ -64,7 +67,7 @@ class MemoryTable:
         assert 0 < len(key) <= _MAX_KEY_BYTES, "LMDB rejects this key"
         return self.records.get(key)
 
-    def put(self, key: bytes, value: bytes) -> None:
+    def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
         """Set the value of a key."""
         assert 0 < len(key) <= _MAX_KEY_BYTES, "LMDB rejects this key"
         self.records[key] = value

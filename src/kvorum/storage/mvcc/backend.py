@@ -152,8 +152,8 @@ class Table:
         """Return the value of a key, or None if the key is missing."""
         return self._backend.txn.get(key, None, self._db)
 
-    def put(self, key: bytes, value: bytes) -> None:
-        """Set the value of a key, which must have 1 to 511 bytes.
+    def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
+        """Set the value of a key, which must have 1 to 511 bytes. See ``BackendTable.put``.
 
         Raises:
             ValueError: the key has another length; nothing was written.
@@ -168,7 +168,7 @@ class Table:
             backend.txn.put(key, value, db=self._db)
         except lmdb.Error as error:
             raise backend.fail("write", error) from error
-        backend.note_changes(1, len(key) + len(value) + CHANGE_OVERHEAD_BYTES)
+        backend.note_changes(1, len(key) + len(value) + (0 if is_adjacent else CHANGE_OVERHEAD_BYTES))
 
     def delete(self, key: bytes) -> bool:
         """Remove a key; return False if it did not exist."""

@@ -173,7 +173,7 @@ class BulkTable:
         """Return the value of a key, None without one."""
         return self._writer.get(self.name, key)
 
-    def put(self, key: bytes, value: bytes) -> None:
+    def put(self, key: bytes, value: bytes, is_adjacent: bool = False) -> None:
         """Set the value of a key, which must have 1 to 511 bytes."""
         self._writer.put(self.name, key, value)
 
