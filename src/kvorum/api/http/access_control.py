@@ -138,7 +138,8 @@ class AccessController:
             host = host_of(request.header("host") or "")
             if host not in self._hosts and not self._is_private(request):
                 return error_response(421, _unknown_host(host))
-        if self._browsers is not None:
+        is_marked = _has_marks(request)
+        if is_marked and self._browsers is not None:
             refusal = self._browsers.refusal(request)
             if refusal is not None:
                 return refusal
@@ -148,7 +149,7 @@ class AccessController:
             origin = request.header("origin") or ""
             if origin in self._origins:
                 request.extra_head = _cors_head(origin)
-        if any(name in _MARKS for name, _ in request.headers):
+        if is_marked:
             request.extra_head += _NOT_FOR_OTHER_PAGES
             if (request.method, request.path) == ("GET", "/") and "text/html" in (
                 request.header("accept") or ""
@@ -164,9 +165,17 @@ class AccessController:
 
 def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
     """Return an error response for a browser on the peer port, whose requests need no credentials."""
-    if any(name in _MARKS for name, _ in request.headers) and not request.path.startswith(_HARMLESS):
+    if _has_marks(request) and not request.path.startswith(_HARMLESS):
         return error_response(403, "This port is for other members, not for browsers. Use the client port.")
     return None
+
+
+def _has_marks(request: HttpRequest) -> bool:
+    """Return whether a request has a header by which browsers are recognized."""
+    for name, _ in request.headers:  # noqa: SIM110 - a generator costs each request five calls
+        if name in _MARKS:
+            return True
+    return False
 
 
 def host_of(authority: str) -> str:

@@ -155,19 +155,26 @@ class HttpConnection(asyncio.Protocol):
         return self._scheduled
 
     def _continue(self) -> bool:
-        self._feeding = True
-        self._step_ends_at = self._loop.time() + scheduler.STEP_SECONDS
-        try:
-            self._parser.feed()
-        finally:
-            self._feeding = False
-        self._answer_some()
+        is_idle = self._current is None and not self._queue and not self._write_paused
+        request = self._parser.take_plain() if is_idle else None
+        if request is not None:
+            self._answer_at_once(request)
+        else:
+            self._feeding = True
+            self._step_ends_at = self._loop.time() + scheduler.STEP_SECONDS
+            try:
+                self._parser.feed()
+            finally:
+                self._feeding = False
+            self._answer_some()
         if self._transport is None:  # another protocol has taken over
             return False
         if self._parser.request is not None or self._queued_bytes or self._current_bytes:
             self._server.has_unfinished(self)
         elif self._server.unfinished:
             self._server.unfinished.pop(self, None)
+        if request is not None and not self._reading_paused and not self._eof:
+            return False  # nothing else has arrived
         self._pause_or_resume_reading()
         if self._eof and not self._parser.ahead and not self._closing and not self._answers_after_eof():
             self._close()
@@ -330,9 +337,8 @@ class HttpConnection(asyncio.Protocol):
             request.keep_alive = False
         body = response.body
         if isinstance(body, bytes):
-            self._write(wire.response_head(request, response, len(body), self._server.date()))
-            if body and request.method != "HEAD":
-                self._write(body)
+            head = wire.response_head(request, response, len(body), self._server.date())
+            self._write(head if request.method == "HEAD" else head + body)
             self._completed(request)
         else:
             if request.version == "1.0":
@@ -414,6 +420,17 @@ class HttpConnection(asyncio.Protocol):
         if (self._queue or self._parser.ahead) and self._is_free():
             self._submit()
 
+    def _answer_at_once(self, request: HttpRequest) -> None:
+        """Answer a request that need not wait in the queue."""
+        self._deadline = inf
+        self._dispatching = True
+        try:
+            self._start(request)
+        finally:
+            self._dispatching = False
+        if self._out:
+            self._flush()
+
     def _answer_some(self) -> None:
         """Answer some queued requests, until one has to wait, or the client does not read."""
         self._dispatching = True
@@ -421,7 +438,9 @@ class HttpConnection(asyncio.Protocol):
         try:
             for _ in range(_ANSWERS_AT_ONCE):
                 if self._queue and self._is_free():
-                    self._start(self._queue.popleft())
+                    request = self._queue.popleft()
+                    self._hold(-request.size)
+                    self._start(request)
                     if self._queue and self._loop.time() > until:
                         break
         finally:
@@ -458,7 +477,6 @@ class HttpConnection(asyncio.Protocol):
     def _start(self, request: HttpRequest) -> None:
         self._current = request
         self._started_at = self._server.now
-        self._hold(-request.size)
         if request is self._parser.request and _waits_for_events(request):
             self._deadline = inf
         early = request.early_answer
@@ -561,7 +579,8 @@ class HttpConnection(asyncio.Protocol):
     def _completed(self, request: HttpRequest) -> None:
         """Close the connection after an answer, or continue with the next request."""
         self._current = None
-        self._release_current()
+        if self._current_bytes:
+            self._release_current()
         if not request.keep_alive or self._is_last():
             self._close(linger=self._parser.refused or self._parser.request is not None)
             return
@@ -571,8 +590,10 @@ class HttpConnection(asyncio.Protocol):
             else:
                 self._parser.ask_for_body()
         if not self._feeding and not self._dispatching:
-            self._dispatch()
-            self._pause_or_resume_reading()
+            self._flush()
+            if self._queue or self._parser.ahead or self._reading_paused:
+                self._dispatch()
+                self._pause_or_resume_reading()
 
     def _is_last(self) -> bool:
         """Return whether no request can follow the current one."""
@@ -628,14 +649,14 @@ class HttpConnection(asyncio.Protocol):
 
     def _pause_or_resume_reading(self) -> None:
         """Read from the client only while there is space for its requests."""
-        if self._transport is None or self._transport.is_closing():
-            return
         full = not self._closing and (self._write_paused or self.has_enough_queued or self._parser.is_full)
-        if full and not self._reading_paused:
+        if full == self._reading_paused or self._transport is None or self._transport.is_closing():
+            return
+        if full:
             self._reading_paused = True
             self._unread_since = self._server.now
             self._transport.pause_reading()
-        elif not full and self._reading_paused:
+        else:
             self._reading_paused = False
             self._transport.resume_reading()
 

@@ -23,9 +23,12 @@ Form: TypeAlias = dict[str, str]
 FORM_TYPE: Final = "application/x-www-form-urlencoded"
 _WITH_FORM: Final = frozenset(("POST", "PUT", "PATCH"))
 _BROKEN_ESCAPE: Final = re.compile(rb"%(?![0-9a-fA-F]{2})")
-_PIECE_BYTES: Final = 1 << 16
-"""Bytes that are decoded at once. The search for a broken escape is slow, so it covers only one piece."""
+_PIECE_BYTES = 1 << 16
+"""Bytes that are decoded at once. The search for a broken escape is slow, so it covers only one piece. It is
+not final, so that tests can change it in compiled code."""
 _PERCENT_AS_EQUALS: Final = bytes.maketrans(b"%", b"=")
+_SEMICOLON: Final = ord(";")
+"""A number is found in bytes faster than a byte string."""
 _TOKEN: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 _TYPE_CHARACTERS: Final = 1024
 """Longest Content-Type. Parsing takes quadratic time: a second for 128 KiB."""
@@ -55,7 +58,10 @@ def read_form(request: "HttpRequest") -> Form:
         fault = fault or query_fault
     if fault:
         raise FormError(fault)
-    return dict(reversed(pairs))
+    form: Form = {}
+    for name, value in reversed(pairs):
+        form[name] = value
+    return form
 
 
 def parse_query(text: str) -> Values:
@@ -73,30 +79,32 @@ def _parse_pairs(data: bytes, pairs: list[tuple[str, str]], *, skip_bad: bool = 
     if data.count(b"&") >= limits.HTTP1_FORM_PAIRS:
         return f"more than {limits.HTTP1_FORM_PAIRS} form values"
     fault = ""
-    for pair in data.split(b"&"):
-        if b";" in pair:
+    for raw in data.split(b"&"):
+        if _SEMICOLON in raw:
             fault = "invalid semicolon separator in query"
-        elif pair and (skip_bad or not fault):
-            name, _, value = pair.replace(b"+", b" ").partition(b"=")
+        elif raw and (skip_bad or not fault):
+            pair = raw.decode("utf-8", "surrogateescape")
+            name, _, value = pair.replace("+", " ").partition("=")
             try:
-                pairs.append((unescape(name), unescape(value)))
+                pairs.append((unescape(name), unescape(value)) if "%" in pair else (name, value))
             except FormError as error:
                 fault = fault or str(error)
     return fault
 
 
-def unescape(raw: bytes) -> str:
-    """Decode ``%xx``. Bytes that are not UTF-8 become surrogates. Raises FormError for a broken escape."""
-    if b"%" in raw:
-        pieces = []
-        at = 0
-        while at < len(raw):
-            end = raw.find(b"%", at + _PIECE_BYTES)  # no valid escape contains a second one
-            end = len(raw) if end < 0 else end
-            pieces.append(_unescape_piece(raw, at, end))
-            at = end
-        raw = b"".join(pieces)
-    return raw.decode("utf-8", "surrogateescape")
+def unescape(text: str) -> str:
+    """Decode ``%xx``. Bytes that are not UTF-8 are surrogates. Raises FormError for a broken escape."""
+    if "%" not in text:
+        return text
+    raw = text.encode("utf-8", "surrogateescape")
+    pieces = []
+    at = 0
+    while at < len(raw):
+        end = raw.find(b"%", at + _PIECE_BYTES)  # no valid escape contains a second one
+        end = len(raw) if end < 0 else end
+        pieces.append(_unescape_piece(raw, at, end))
+        at = end
+    return b"".join(pieces).decode("utf-8", "surrogateescape")
 
 
 def _unescape_piece(raw: bytes, at: int, end: int) -> bytes:

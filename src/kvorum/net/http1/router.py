@@ -122,7 +122,7 @@ class Router:
             if raw_path == "*" and request.method == "OPTIONS":
                 return HttpResponse(200, b"", ())
             raw_path = path_of_absolute(raw_path)
-        path = unescape(raw_path.encode("utf-8", "surrogateescape")) if "%" in raw_path else raw_path
+        path = unescape(raw_path) if "%" in raw_path else raw_path
         for prefix, target in self._aliases.items():
             if path.startswith(prefix):
                 path = target + path.removeprefix(prefix)

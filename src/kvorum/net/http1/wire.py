@@ -46,6 +46,8 @@ def response_head(request: HttpRequest, response: HttpResponse, size: int, date:
     """
     status = response.status
     old = request.version == "1.0"
+    if status == 200 and size >= 0 and request.keep_alive and not old and not response.headers:
+        return b"HTTP/1.1 200 OK\r\n%b%bContent-Length: %d\r\n\r\n" % (request.extra_head, date, size)
     parts = [
         b"HTTP/1.0" if old else b"HTTP/1.1",
         _STATUS.get(status) or b" %d status code %d\r\n" % (status, status),
