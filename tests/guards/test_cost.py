@@ -28,7 +28,7 @@ RECORDED = {
     "get": 41,
     "compare_and_put": 146,
     "watched_put": 129,
-    "v2_put": 236,
+    "v2_put": 136,
     "replicated_put": 162,
 }
 """Calls for each request, with a margin for the order of syncs.

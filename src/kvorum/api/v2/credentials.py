@@ -90,7 +90,7 @@ class Credentials:
     @property
     def enabled(self) -> bool:
         """Whether authentication is enabled."""
-        return self._v2.peek(_ENABLED) == "true"
+        return self._v2.store.peek(_ENABLED) == "true"
 
     # --- reading ------------------------------------------------------------------------------------------
 

@@ -34,7 +34,6 @@ _NANOSECONDS: Final = 1_000_000_000
 _LONGEST_NUMBER: Final = len(str(MAX_UINT64))
 _LONG_PATH: Final = 1024
 _NOT_ASCII_FACTOR: Final = 8
-_ONLY_VALUE: Final = frozenset(("value",))
 
 
 def parse_key_request(request: HttpRequest, now_ns: int) -> tuple[V2Request, bool]:
@@ -53,7 +52,7 @@ def parse_key_request(request: HttpRequest, now_ns: int) -> tuple[V2Request, boo
     if len(path) > _LONG_PATH and _cost_of(path) > V2_PATH_COST_BYTES:
         raise V2Error(INVALID_FIELD, "the key has too many parts")
     parsed = V2Request(request.method, path, form.get("value", ""))
-    if not form or form.keys() <= _ONLY_VALUE:
+    if len(form) == ("value" in form):  # no other parameter
         return parsed, False
     return parsed, _take_parameters(parsed, form, now_ns)
 

@@ -15,7 +15,7 @@ from kvorum.api.v2.long_polls import LongPolls
 from kvorum.api.v2.responses import KEYS, V2Responses
 from kvorum.errors import ERR_REQUEST_TOO_LARGE, EtcdError
 from kvorum.net.http1.types import HttpRequest, HttpResponse
-from kvorum.server.v2.store import V2Server
+from kvorum.server.v2.store import Done, V2Server
 from kvorum.storage.v2.errors import UNAUTHORIZED, V2Error
 from kvorum.storage.v2.request import V2Request
 
@@ -59,26 +59,24 @@ class KeyOperations:
         request.free_content()
         v2, responses = self._v2, self._responses
         if parsed.method != "GET" and parsed.method != "HEAD":
-            v2.propose(parsed, lambda outcome: request.respond(responses.outcome(request, outcome, no_value)))
+            v2.propose(parsed, self._answer_to(request, no_value))
             return None
-        is_quorum = parsed.quorum and parsed.method == "GET"  # it ignores ``wait``, as in etcd
-        if (is_quorum or not parsed.wait) and v2.is_long(parsed.path, parsed.recursive):
-            return self._list(request, parsed, is_allowed)
-        if is_quorum:
-            v2.quorum_get(
-                parsed.path,
-                parsed.recursive,
-                parsed.sorted,
-                lambda outcome: request.respond(responses.outcome(request, outcome)),
-            )
+        if parsed.quorum and parsed.method == "GET":  # it ignores ``wait``, as in etcd
+            if v2.is_long(parsed.path, parsed.recursive):
+                return self._list(request, parsed, is_allowed)
+            v2.quorum_get(parsed.path, parsed.recursive, parsed.sorted, self._answer_to(request, False))
             return None
         try:
             if parsed.wait:
                 self._polls.begin(request, parsed)
                 return None
-            return responses.outcome(request, v2.get(parsed.path, parsed.recursive, parsed.sorted))
+            event = v2.get_if_short(parsed.path, parsed.recursive, parsed.sorted)
         except V2Error as error:
             return responses.outcome(request, error)
+        return self._list(request, parsed, is_allowed) if event is None else responses.outcome(request, event)
+
+    def _answer_to(self, request: HttpRequest, no_value: bool) -> Done:
+        return lambda outcome: request.respond(self._responses.outcome(request, outcome, no_value))
 
 
 @final

@@ -75,7 +75,7 @@ class LongPolls:
     def json(self, event: V2Event) -> bytes:
         """Return an event's line, to write it now. The last one is cached for the next client."""
         if event is not self._last:
-            self._last, self._last_json = event, event.to_json(KEYS) + b"\n"
+            self._last, self._last_json = event, event.to_json(KEYS, "\n")
         return self._last_json
 
 

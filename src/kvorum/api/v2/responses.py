@@ -6,13 +6,12 @@ routes pass a list of headers. Headers are sorted by name, as Go sends them. Sou
 """
 
 from collections import deque
-from collections.abc import AsyncIterator
 from typing import Final, final
 
+from kvorum.api.v2.long_values import line_in_steps
 from kvorum.base.golang import json_string
 from kvorum.errors import EtcdError
 from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
-from kvorum.runtime.tasks import checkpoint, lanes
 from kvorum.server.position import MemberPosition
 from kvorum.server.v2.store import Outcome
 from kvorum.storage.v2.errors import RAFT_INTERNAL, V2Error
@@ -22,8 +21,6 @@ from kvorum.telemetry.logging import hex_id
 KEYS: Final = "/1"
 """The prefix that is removed from keys and causes (etcd ``StoreKeysPrefix``)."""
 
-_JSON_LINE: Final = b"Content-Type: application/json\r\n"
-
 
 @final
 class V2Responses:
@@ -31,7 +28,12 @@ class V2Responses:
 
     def __init__(self, position: MemberPosition, cluster_id: int) -> None:
         self._position: Final = position
-        self._cluster_line: Final = f"X-Etcd-Cluster-Id: {hex_id(cluster_id)}\r\n".encode()
+        self._before_index: Final = (
+            f"Content-Type: application/json\r\nX-Etcd-Cluster-Id: {hex_id(cluster_id)}\r\nX-Etcd-Index: "
+        ).encode()
+        self._indexes = (-1, -1, -1)
+        self._index_headers = b""
+        """The headers for those indexes of the store and of Raft. Reads between two writes share them."""
         self.cluster: Final = ("X-Etcd-Cluster-Id", hex_id(cluster_id))
         """The header for responses that are not about keys."""
 
@@ -42,25 +44,15 @@ class V2Responses:
             status = 201 if outcome.is_created else 200
             if no_value and outcome.writes_value:
                 return HttpResponse(status, f'{{"action":"{outcome.action}"}}\n'.encode(), ())
-            return self._with_json(status, outcome)
+            if outcome.value_size < LONG_VALUE:
+                return HttpResponse(status, outcome.to_json(KEYS, "\n"), ())
+            return HttpResponse(status, line_in_steps(outcome.in_pieces(KEYS)), (), outcome.value_size)
         if isinstance(outcome, EtcdError):
             outcome = V2Error(RAFT_INTERNAL, outcome.message)
-        request.extra_head += b"%b%bX-Etcd-Index: %d\r\n" % (_JSON_LINE, self._cluster_line, outcome.index)
-        return self._with_json(outcome.status, outcome)
-
-    def _with_json(self, status: int, outcome: V2Event | V2Error) -> HttpResponse:
-        size = outcome.value_size
-        if size < LONG_VALUE:
-            return HttpResponse(status, outcome.to_json(KEYS) + b"\n", ())
-        return HttpResponse(status, self._in_steps(outcome), (), held_bytes=size)
-
-    async def _in_steps(self, outcome: V2Event | V2Error) -> AsyncIterator[bytes]:
-        """Yield the JSON of a long value, one piece in each step."""
-        await checkpoint(lanes().long)
-        for piece in outcome.in_pieces(KEYS):
-            yield piece.encode()
-            await checkpoint(lanes().long)
-        yield b"\n"
+        request.extra_head += b"%b%d\r\n" % (self._before_index, outcome.index)
+        if outcome.value_size < LONG_VALUE:
+            return HttpResponse(outcome.status, outcome.to_json(KEYS, "\n"), ())
+        return HttpResponse(outcome.status, line_in_steps(outcome.in_pieces(KEYS)), (), outcome.value_size)
 
     def listing(self, request: HttpRequest, node: deque[bytes], index: int) -> HttpResponse:
         """Return the response to a read of a directory. ``node`` contains the pieces of its JSON."""
@@ -76,13 +68,16 @@ class V2Responses:
 
     def _add_index_headers(self, request: HttpRequest, index: int) -> None:
         position = self._position
-        request.extra_head += b"%b%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
-            _JSON_LINE,
-            self._cluster_line,
-            index,
-            position.committed_index,
-            position.term,
-        )
+        indexes = (index, position.committed_index, position.term)
+        if indexes != self._indexes:
+            self._indexes = indexes
+            self._index_headers = b"%b%d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n" % (
+                self._before_index,
+                index,
+                indexes[1],
+                indexes[2],
+            )
+        request.extra_head += self._index_headers
 
     def json(self, text: str, status: int = 200) -> HttpResponse:
         """Return a response with a JSON text that is not about keys."""

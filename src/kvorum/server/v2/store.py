@@ -35,7 +35,7 @@ from kvorum.storage.v2.errors import INVALID_FIELD, RAFT_INTERNAL, V2Error
 from kvorum.storage.v2.event import V2Event
 from kvorum.storage.v2.hub import V2Watcher
 from kvorum.storage.v2.listing import is_long, list_in_steps
-from kvorum.storage.v2.node import json_bytes_of
+from kvorum.storage.v2.node import growth_of
 from kvorum.storage.v2.request import V2Request
 from kvorum.storage.v2.store import LoadedTree, V2Store
 from kvorum.telemetry.logging import hex_id
@@ -57,11 +57,10 @@ LACKS_WRITES: Final = "this member has missed v2 writes and waits for the v2 tre
 """The cause of the error while this member's tree is not complete."""
 REGISTRY: Final = "/_etcd/registry"
 """The directory of the discovery service's tokens."""
+_IN_REGISTRY: Final = f"/1{REGISTRY}/"
 FULL: Final = "the v2 store is full: a snapshot could not carry more; delete v2 keys"
 """The cause of the error for a write beyond V2_TREE_JSON_BYTES."""
 _LIKE_ATTRIBUTES: Final = "etcd takes this key for a member's attributes; write it with prevExist"
-_UNIQUE_NAME: Final = "/" + "0" * 20
-"""As long as what a POST appends to its path."""
 
 
 @final
@@ -123,7 +122,7 @@ class V2Server:
 
     def check_complete(self) -> None:
         """Raise V2Error, RAFT_INTERNAL, unless the tree is complete."""
-        if not self.is_complete:
+        if self.store.lacks_after is not None:
             raise V2Error(RAFT_INTERNAL, LACKS_WRITES)
 
     def hold_writes(self) -> None:
@@ -142,25 +141,23 @@ class V2Server:
         UNAVAILABLE if a member cannot apply v2 requests. A write that may not fit into the tree gets
         RAFT_INTERNAL.
         """
-        growth = _growth_of(request)
+        is_refresh = request.method == "PUT" and request.refresh and request.prev_exist is not False
+        growth = 0 if request.method == "DELETE" or is_refresh else growth_of(request.path, request.val)
 
         def applied(result: Result) -> None:
             nonlocal growth
             self._proposed_bytes -= growth
-            if is_timeout(result.error):
-                self._timed_out.add(growth)
-            growth = 0  # this is called again if ``done`` raises
-            if result.error is not None:
-                done(result.error)
-                return
-            if not self.is_complete:  # a snapshot came after the proposal, so the outcome may be wrong
+            counted, growth = growth, 0  # this is called again if ``done`` raises
+            failure, outcome = result.error, result.value
+            if failure is not None:
+                if is_timeout(failure):
+                    self._timed_out.add(counted)
+                done(failure)
+            elif self.store.lacks_after is not None:  # a snapshot came meanwhile, so the outcome may be wrong
                 done(V2Error(RAFT_INTERNAL, LACKS_WRITES))
-                return
-            outcome = result.value
-            assert isinstance(outcome, V2Event | V2Error), (
-                "only SYNC and what members publish have no outcome"
-            )
-            done(outcome)
+            else:
+                assert isinstance(outcome, (V2Event, V2Error)), "only SYNC and publishing have no outcome"
+                done(outcome)
 
         refusal = self._refusal(request, growth)
         if refusal is not None:
@@ -175,7 +172,7 @@ class V2Server:
 
     def _refusal(self, request: V2Request, growth: int) -> V2Error | EtcdError | None:
         """Return why a request that adds ``growth`` bytes to the tree must not enter the log, or None."""
-        if not self.is_complete:
+        if self.store.lacks_after is not None:
             return V2Error(RAFT_INTERNAL, LACKS_WRITES)
         if self._ticked_at < self._held_until:
             return EtcdError(UNAVAILABLE, "another member copies the v2 tree; try again")
@@ -188,7 +185,7 @@ class V2Server:
         room = limits.V2_TREE_JSON_BYTES - self.store.json_bytes - growth
         if request.path.startswith("/2"):
             room += V2_USERS_RESERVE_BYTES
-        elif request.path.startswith(f"/1{REGISTRY}/"):  # clients without a login must leave room for others
+        elif request.path.startswith(_IN_REGISTRY):  # clients without a login must leave room for others
             room -= limits.V2_TREE_JSON_BYTES // 2
         proposed = self._proposed_bytes + self._timed_out.total
         if growth and proposed > room:
@@ -224,6 +221,11 @@ class V2Server:
         """
         self.check_complete()
         return self.store.get(path, recursive, ordered)
+
+    def get_if_short(self, path: str, recursive: bool, ordered: bool) -> V2Event | None:
+        """Read like ``get``, but return None if ``list`` should be used."""
+        self.check_complete()
+        return self.store.get_if_short(path, recursive, ordered)
 
     def is_long(self, path: str, recursive: bool) -> bool:
         """Return whether a read returns so many nodes that ``list`` should be used."""
@@ -350,12 +352,3 @@ class V2Server:
         self._syncing = False
         if result.error is None:
             self._expire()  # the others that had expired
-
-
-def _growth_of(request: V2Request) -> int:
-    """Return how many bytes a request adds to the tree's JSON, at most. It may create all its directories."""
-    is_refresh = request.method == "PUT" and request.refresh and request.prev_exist is not False
-    if request.method == "DELETE" or is_refresh:
-        return 0
-    directories = request.path.count("/") * json_bytes_of("", request.path * 2)
-    return directories + json_bytes_of(request.path + _UNIQUE_NAME, request.val)

@@ -23,6 +23,7 @@ V2Outcome: TypeAlias = V2Event | V2Error | None
 _OF_ETCD_3_5: Final = "3.5.0"
 """The cluster version while the oldest members run etcd 3.5. They do not change when directories expire."""
 _MEMBERS_TREE: Final = "/0"
+_BELOW_MEMBERS_TREE: Final = "/0/"
 _ATTRIBUTES: Final = re.compile("/0/members/[0-9a-fA-F]{1,16}/attributes")
 
 
@@ -31,7 +32,8 @@ def is_taken_for_attributes(request: V2Request) -> bool:
 
     etcd looks for their path anywhere in the key. It panics unless the value and the member are valid.
     """
-    return _is_plain_put(request) and _ATTRIBUTES.search(request.path) is not None
+    path = request.path
+    return "/0/members/" in path and _is_plain_put(request) and _ATTRIBUTES.search(path) is not None
 
 
 def _is_plain_put(request: V2Request) -> bool:
@@ -40,7 +42,7 @@ def _is_plain_put(request: V2Request) -> bool:
 
 
 def _is_about_members(path: str) -> bool:
-    return f"{clean(path)}/".startswith(f"{_MEMBERS_TREE}/")
+    return (clean(path) + "/").startswith(_BELOW_MEMBERS_TREE)
 
 
 class MembershipRequests(Protocol):

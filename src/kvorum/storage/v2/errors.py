@@ -118,9 +118,9 @@ class V2Error(Exception):
         """The number of the cause's characters. It may contain two values."""
         return len(self.cause)
 
-    def to_json(self, trim: str = "") -> bytes:
-        """Return the response's body without the line end. ``trim`` is removed from the cause's beginning."""
-        return "".join(self.in_pieces(trim)).encode()
+    def to_json(self, trim: str = "", end: str = "") -> bytes:
+        """Return the response's body, followed by ``end``. ``trim`` is removed from the cause's beginning."""
+        return ("".join(self.in_pieces(trim)) + end).encode()
 
     def in_pieces(self, trim: str = "") -> Iterator[str]:
         """Yield the text of ``to_json`` in pieces."""

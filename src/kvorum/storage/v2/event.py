@@ -31,10 +31,20 @@ class NodeView:
 
     ``value`` is None for directories and deleted nodes. ``expiration`` is in nanoseconds since 1970, or 0.
     ``ttl`` is the number of whole seconds to it when this view was created. ``nodes`` is the listed content
-    of a directory, or None.
+    of a directory, or None. ``is_plain`` is True only if key and value need no escapes in JSON.
     """
 
-    __slots__ = ("created_index", "dir", "expiration", "key", "modified_index", "nodes", "ttl", "value")
+    __slots__ = (
+        "created_index",
+        "dir",
+        "expiration",
+        "is_plain",
+        "key",
+        "modified_index",
+        "nodes",
+        "ttl",
+        "value",
+    )
 
     def __init__(
         self,
@@ -45,14 +55,15 @@ class NodeView:
         is_dir: bool = False,
         expiration: int = 0,
         ttl: int = 0,
-        nodes: "list[NodeView] | None" = None,
+        is_plain: bool = False,
     ) -> None:
         self.key = key
         self.value = value
         self.dir = is_dir
         self.expiration = expiration
         self.ttl = ttl
-        self.nodes = nodes
+        self.is_plain = is_plain
+        self.nodes: list[NodeView] | None = None
         self.modified_index = modified_index
         self.created_index = created_index
 
@@ -82,9 +93,16 @@ class NodeView:
         return "".join(parts)
 
     def _leaf_json(self, trim: str) -> str:
-        if self.value is not None and not self.expiration:  # the most common case
+        value = self.value
+        if value is not None:
+            key, expiry = self.key.removeprefix(trim), ""
+            if not self.is_plain:
+                key, value = json_string(key)[1:-1], json_string(value)[1:-1]
+            if self.expiration:
+                expiry = f',"expiration":"{format_time(self.expiration)}"'
+                expiry += f',"ttl":{self.ttl}' if self.ttl else ""
             return (
-                f'{{"key":{json_string(self.key.removeprefix(trim))},"value":{json_string(self.value)},'
+                f'{{"key":"{key}","value":"{value}"{expiry},'
                 f'"modifiedIndex":{self.modified_index},"createdIndex":{self.created_index}}}'
             )
         return "{" + ",".join(self._members_before(trim) + self._members_after()) + "}"
@@ -149,7 +167,7 @@ class V2Event:
     ``refresh`` are in the history, but don't wake watchers.
     """
 
-    __slots__ = ("action", "etcd_index", "node", "prev_node", "refresh")
+    __slots__ = ("action", "etcd_index", "index", "node", "prev_node", "refresh", "value_size")
 
     def __init__(
         self,
@@ -164,11 +182,10 @@ class V2Event:
         self.prev_node = prev_node
         self.etcd_index = etcd_index
         self.refresh = refresh
-
-    @property
-    def index(self) -> int:
+        self.index = node.modified_index
         """The index of the change."""
-        return self.node.modified_index
+        self.value_size = len(node.value or "") + (0 if prev_node is None else len(prev_node.value or ""))
+        """The number of characters of both values."""
 
     @property
     def is_created(self) -> bool:
@@ -180,12 +197,6 @@ class V2Event:
         """Whether the response has no nodes if the client asked for ``noValueOnSuccess``."""
         return self.action in _WRITING
 
-    @property
-    def value_size(self) -> int:
-        """The number of characters of both values."""
-        value = self.node.value or ""
-        return len(value) if self.prev_node is None else len(value) + len(self.prev_node.value or "")
-
     def in_pieces(self, trim: str = "") -> Iterator[str]:
         """Yield the text of ``to_json`` in pieces."""
         yield f'{{"action":"{self.action}","node":'
@@ -195,11 +206,11 @@ class V2Event:
             yield from self.prev_node.in_pieces(trim)
         yield "}"
 
-    def to_json(self, trim: str = "") -> bytes:
-        """Return the response's body without the line end.
+    def to_json(self, trim: str = "", end: str = "") -> bytes:
+        """Return the response's body, followed by ``end``.
 
         ``trim`` (the store's prefix, "/1") is removed from keys.
         """
         prev_node = self.prev_node
         prev = "" if prev_node is None else f',"prevNode":{prev_node.to_json(trim)}'
-        return f'{{"action":"{self.action}","node":{self.node.to_json(trim)}{prev}}}'.encode()
+        return f'{{"action":"{self.action}","node":{self.node.to_json(trim)}{prev}}}{end}'.encode()

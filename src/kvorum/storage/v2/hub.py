@@ -55,7 +55,7 @@ class EventHistory:
         Returns the events that were dropped for their size. The new event is never among them.
         """
         events = self.events
-        assert not events or event.index == self.last_index + 1, "indices follow each other"
+        assert not events or event.index == events[-1].index + 1, "indices follow each other"
         if len(events) == limits.V2_HISTORY_EVENTS:
             self._characters -= _characters_of(events.popleft())
         self._characters += _characters_of(event)
@@ -241,8 +241,6 @@ class WatcherHub:
 
     def notify(self, event: V2Event) -> None:
         """Add an event to the watchers of its key and of all directories above."""
-        if not self._watchers:
-            return
         self.notify_at("/", event, False)
         key = event.node.key
         end = 0

@@ -12,24 +12,31 @@ from typing import Final, final
 
 from kvorum.storage.v2.errors import NOT_FILE, TEST_FAILED, V2Error
 from kvorum.storage.v2.event import NodeView
-from kvorum.storage.v2.paths import join, name_of
+from kvorum.storage.v2.paths import join
 from kvorum.storage.v2.times import NANOSECONDS
 
 _FIELDS_BYTES: Final = 168
 """A node's JSON in a snapshot without name, path and value, at most."""
 _PLAIN: Final = bytes(code for code in range(0x20, 0x80) if code not in b'"\\<>&?')
 """Characters that take one byte in JSON. The question mark stands for all characters beyond ASCII."""
+_ESCAPED: Final = 0xFF
+_MARK_ESCAPED: Final = bytes(code if code in _PLAIN else _ESCAPED for code in range(256))
+_UNIQUE_NAME_BYTES: Final = 1 + 2 * 20
+"""What a POST adds: a slash and 20 digits in the path, and those digits as the name."""
 
 
-def json_bytes_of(path: str, value: str) -> int:
-    """Return how many bytes a node takes in a snapshot's JSON, at most. An escaped character takes six."""
-    return _FIELDS_BYTES + _measure(path + name_of(path) + value)
+def growth_of(path: str, value: str) -> int:
+    """Return how many bytes a write adds to a snapshot's JSON, at most. It may create all its directories."""
+    path_bytes = _measure(path)
+    directories = path.count("/") * (_FIELDS_BYTES + 2 * path_bytes)
+    return directories + _FIELDS_BYTES + path_bytes + _UNIQUE_NAME_BYTES + _measure(value)
 
 
 def _measure(text: str) -> int:
-    """Return how many bytes a text takes in JSON, at most."""
+    """Return how many bytes a text takes in JSON, at most. An escaped character takes six."""
     raw = text.encode("ascii", "replace")
-    return len(raw) + 5 * len(raw.translate(None, _PLAIN))
+    marked = raw.translate(_MARK_ESCAPED)
+    return len(raw) if marked == raw else len(raw) + 5 * marked.count(_ESCAPED)
 
 
 def seconds_until(expires: int, now: int) -> int:
@@ -106,6 +113,7 @@ class TreeNode:
             is_dir,
             expires,
             seconds_until(expires, now) if expires else 0,
+            self.is_plain,
         )
 
     def listing(self, path: str, now: int, recursive: bool, ordered: bool) -> NodeView:

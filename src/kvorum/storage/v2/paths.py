@@ -15,11 +15,6 @@ def clean(path: str) -> str:
     return "/" + "/".join(parts)
 
 
-def name_of(path: str) -> str:
-    """Return the last part of a path."""
-    return path[path.rfind("/") + 1 :]
-
-
 def join(parent: str, name: str) -> str:
     """Return the path of a child."""
     return parent + name if parent == "/" else f"{parent}/{name}"

@@ -75,18 +75,14 @@ class V2Request:
 
     def encode(self) -> bytes:
         """Return the encoded request. Zero values are left out."""
-        parts: list[bytes] = []
-        if self.id:
-            parts.append(b"\x08" + varint(self.id))
-        for tag, text in ((b"\x12", self.method), (b"\x1a", self.path), (b"\x22", self.val)):
-            if text:
-                raw = text.encode("utf-8", "surrogateescape")
-                parts += (tag, varint(len(raw)), raw)
+        parts = [b"\x08" + varint(self.id)] if self.id else []
+        _add_text(parts, b"\x12", self.method)
+        _add_text(parts, b"\x1a", self.path)
+        _add_text(parts, b"\x22", self.val)
         if self.dir:
             parts.append(b"\x28\x01")
         if self.prev_value:
-            raw = self.prev_value.encode("utf-8", "surrogateescape")
-            parts += (b"\x32", varint(len(raw)), raw)
+            _add_text(parts, b"\x32", self.prev_value)
         if self.prev_index:
             parts.append(b"\x38" + varint(self.prev_index))
         if self.prev_exist is not None:
@@ -133,6 +129,12 @@ class V2Request:
         except IndexError:
             raise MalformedRequestError("the data ends inside a number") from None
         return request
+
+
+def _add_text(parts: list[bytes], tag: bytes, text: str) -> None:
+    if text:
+        raw = text.encode("utf-8", "surrogateescape")
+        parts.append(tag + varint(len(raw)) + raw)
 
 
 def _unsigned(value: int) -> int:

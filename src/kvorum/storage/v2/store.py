@@ -17,10 +17,11 @@ counted twice. Source: etcd 3.4.23 ``v2store/store.go``.
 """
 
 from collections.abc import Callable, Collection, Sequence
+from itertools import repeat
 from typing import Final, final
 
 from kvorum.base import limits
-from kvorum.base.steps import Steps, finish
+from kvorum.base.steps import Steps, finish, interruptible
 from kvorum.base.tables import BackendTables
 from kvorum.storage.v2 import event as actions
 from kvorum.storage.v2 import stats as counters
@@ -44,8 +45,9 @@ from kvorum.storage.v2.tables import Records, StoredTree
 from kvorum.storage.v2.times import NANOSECONDS
 from kvorum.storage.v2.ttl import TtlQueue
 
-V2_EXPIRIES_PER_ENTRY: Final = 500
-"""Expired keys that one log entry removes, in some 10 ms, for which other writes wait (etcd: no bound)."""
+V2_EXPIRIES_PER_ENTRY = 500
+"""Expired keys that one log entry removes, in some 10 ms, for which other writes wait (etcd: no bound).
+It is not final, so that tests can change it in compiled code."""
 
 NAMESPACES: Final = ("/0", "/1")
 _EARLIEST_EXPIRY: Final = 946_684_800 * NANOSECONDS
@@ -141,18 +143,29 @@ class V2Store:
         view = node.view(path, now) if node.children is None else node.listing(path, now, recursive, ordered)
         return V2Event(actions.GET, view, None, self.index)
 
+    def get_if_short(self, path: str, recursive: bool, ordered: bool) -> V2Event | None:
+        """Read like ``get``, but return None if the read takes several steps (``listing.py``)."""
+        path = clean(path)
+        node = self._node_or_none(path)
+        if node is None or node.children is not None:
+            return None if is_long(self, path, recursive) else self.get(path, recursive, ordered)
+        self._count_read(counters.GET_SUCCESS, recursive)
+        return V2Event(actions.GET, node.view(path, self._now() if node.expires else 0), None, self.index)
+
     def read(self, path: str, recursive: bool) -> tuple[TreeNode, int]:
         """Return a node, and the time for its TTL. Counts as a read. Raises the same errors as ``get``."""
-        counts = self.stats.counts
-        if recursive:
-            self.stats.recursive_reads += 1
         try:
             node = self.find(clean(path))
         except V2Error:
-            counts[counters.GET_FAIL] += 1
+            self._count_read(counters.GET_FAIL, recursive)
             raise
-        counts[counters.GET_SUCCESS] += 1
+        self._count_read(counters.GET_SUCCESS, recursive)
         return node, self._now() if node.expires or node.children is not None else 0
+
+    def _count_read(self, counter: int, recursive: bool) -> None:
+        self.stats.counts[counter] += 1
+        if recursive:
+            self.stats.recursive_reads += 1
 
     def peek(self, path: str) -> str | None:
         """Return the value at a clean path, or None. Doesn't count as a read."""
@@ -392,7 +405,8 @@ class V2Store:
         at = path.rindex("/")
         name = path[at + 1 :]
         directory = self._directory_at(path[:at], replace)
-        old = (directory.children or {}).get(name)
+        assert directory.children is not None
+        old = directory.children.get(name)
         if old is not None:
             if not replace:
                 raise V2Error(NODE_EXIST, path, self.index)
@@ -404,7 +418,8 @@ class V2Store:
         prev = None
         if old is not None:
             prev = old.view(path, now)
-            self._ttl.discard(old)
+            if old.expires:
+                self._ttl.discard(old)
         self.index += 1
         # A node that replaces another one keeps its ID and record.
         node = TreeNode(
@@ -452,8 +467,9 @@ class V2Store:
         children = directory.children
         assert children is not None
         old = children.get(name)
-        for listing in self.listings:
-            listing.save(directory, name, old)
+        if self.listings:
+            for listing in self.listings:
+                listing.save(directory, name, old)
         if node is None:
             del children[name]
         else:
@@ -474,7 +490,7 @@ class V2Store:
         self._put(directory, node.name, node)
         if expires:
             self._ttl.put(node, path)
-        else:
+        elif old.expires:
             self._ttl.discard(node)
         self._records.put_node(node)
         view = node.view(path, now)
@@ -536,7 +552,7 @@ class V2Store:
         self._records.put_event(event)
         for dropped in self.hub.history.add(event):
             self._records.delete_event(dropped)
-        if not refresh:
+        if self.hub.count and not refresh:
             self.hub.notify(event)
         return event
 
@@ -670,7 +686,7 @@ class LoadedTree:
         self.next_id = tree.next_id
         self.json_bytes = tree.root.json_bytes
         self.ttl = TtlQueue()
-        for node in tree.nodes:
+        for node in interruptible(tree.nodes):
             self.json_bytes += node.json_bytes
             if node.expires:
                 self.ttl.put(node, tree.path_of(node))
@@ -688,5 +704,7 @@ class LoadedTree:
         """
         self.ttl.clear_gradually()
         waiting, self.root = [self.root], new_root()
-        while waiting:
+        for _ in interruptible(repeat(None)):
+            if not waiting:
+                break
             waiting.extend((waiting.pop().children or {}).values())

@@ -22,6 +22,7 @@ from hashlib import sha256
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.base.steps import interruptible
 from kvorum.base.tables import BackendTables
 from kvorum.storage.v2 import event as events
 from kvorum.storage.v2.event import NodeView, V2Event
@@ -33,8 +34,10 @@ NODE_TABLE: Final = b"v2_node"
 EVENT_TABLE: Final = b"v2_event"
 STATE_KEY: Final = b"state"
 LACKS_KEY: Final = b"lacksAfter"
+_ID_BYTES: Final = 8
 _NODE_KEY: Final = struct.Struct(">Q")
 _NODE: Final = struct.Struct(">QQqBI")
+_NODE_AND_PARENT: Final = struct.Struct(">QQqBIQ")
 _EVENT_KEY: Final = struct.Struct(">H")
 _EVENT: Final = struct.Struct(">BB")
 _VIEW: Final = struct.Struct(">QQqBII")
@@ -65,16 +68,18 @@ _MEMBERS: Final = "0"
 class Records:
     """The store's records in the backend."""
 
-    __slots__ = ("_event", "_node", "_state")
+    __slots__ = ("_event", "_last_id", "_node", "_state")
 
     def __init__(self, tables: BackendTables) -> None:
         self._state: Final = tables.table(STATE_TABLE)
         self._node: Final = tables.table(NODE_TABLE)
         self._event: Final = tables.table(EVENT_TABLE)
+        self._last_id = -2
+        """The ID of the node that was stored last."""
 
     def put_state(self, index: int, stats: Stats) -> None:
         """Store the index and the counts."""
-        self._state.put(STATE_KEY, stats.pack(index))
+        self._state.put(STATE_KEY, stats.pack(index), True)
 
     def load_state(self, stats: Stats) -> int:
         """Load the counts into ``stats``. Returns the index, or 0 if nothing is stored."""
@@ -93,10 +98,19 @@ class Records:
 
     def put_node(self, node: TreeNode) -> None:
         """Store a node."""
-        place = _NODE_KEY.pack(node.parent_id) + node.name.encode("utf-8", "surrogateescape")
+        name = node.name.encode("utf-8", "surrogateescape")
         flags = _HAS_PARENT if node.children is None else _HAS_PARENT | _DIR
-        head = _NODE.pack(node.created_index, node.modified_index, node.expires, flags, len(place))
-        self._node.put(_NODE_KEY.pack(node.id), head + place + node.value.encode("utf-8", "surrogateescape"))
+        head = _NODE_AND_PARENT.pack(
+            node.created_index,
+            node.modified_index,
+            node.expires,
+            flags,
+            _ID_BYTES + len(name),
+            node.parent_id,
+        )
+        is_adjacent, self._last_id = 0 <= node.id - self._last_id <= 1, node.id
+        record = head + name + node.value.encode("utf-8", "surrogateescape")
+        self._node.put(_NODE_KEY.pack(node.id), record, is_adjacent)
 
     def delete_node(self, node: TreeNode) -> None:
         """Delete a node."""
@@ -113,7 +127,7 @@ class Records:
         record = _EVENT.pack(_ACTION_NUMBERS[event.action], flags) + _pack_view(event.node)
         if prev is not None:
             record += _pack_view(prev)
-        self._event.put(_EVENT_KEY.pack(event.index % limits.V2_HISTORY_EVENTS), record)
+        self._event.put(_EVENT_KEY.pack(event.index % limits.V2_HISTORY_EVENTS), record, True)
 
     def delete_event(self, event: V2Event) -> None:
         """Delete an event that no newer one has replaced."""
@@ -157,7 +171,7 @@ class StoredTree:
         self._directories: Final = {0: self.root}
         self._paths: Final[dict[int, str]] = {}
         """The paths of the directories that ``path_of`` has needed, by ID."""
-        for key, record in records:
+        for key, record in interruptible(records):
             self._add(self._unpack_node(key, record))
 
     def add_missing(self, namespaces: Iterable[str]) -> list[TreeNode]:
@@ -186,7 +200,7 @@ class StoredTree:
     def fingerprints(self) -> list[bytes]:
         """Return a checksum of each node, sorted. It leaves out the IDs, which differ between members."""
         checksums = {0: b""}
-        for node in self.nodes:
+        for node in interruptible(self.nodes):
             fields = (node.name, node.value, node.created_index, node.modified_index, node.expires)
             text = repr((*fields, node.children is None))
             checksums[node.id] = sha256(checksums[node.parent_id] + text.encode()).digest()
@@ -230,7 +244,7 @@ def _place_in(record: bytes) -> tuple[int, str]:
 def select_nodes(records: Iterable[tuple[bytes, bytes]], *, members: bool) -> Iterator[tuple[bytes, bytes]]:
     """Yield the record of ``/0``, and either those below it (``members``) or all others."""
     inside: set[int] = set()
-    for key, record in records:
+    for key, record in interruptible(records):
         parent_id, path = _place_in(record)
         is_top = not parent_id and path == _MEMBERS
         is_below = parent_id in inside or (not parent_id and path.startswith(f"{_MEMBERS}/"))
@@ -249,7 +263,7 @@ def cluster_directories(tables: BackendTables) -> dict[str, dict[str, TreeNode]]
 
 def sorted_events(records: Iterable[bytes]) -> list[V2Event]:
     """Parse the table of events. Returns them oldest first, without TTLs."""
-    found = [_unpack_event(record) for record in records]
+    found = [_unpack_event(record) for record in interruptible(records)]
     found.sort(key=_index_of)
     return found
 
