@@ -11,7 +11,7 @@ from kvorum.raft.types import MSG_APP, MSG_SNAP, Message
 from kvorum.server import requests
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.member import SimulatedMember
-from kvorum.sim.peers import MessagePeers
+from kvorum.sim.peers import MessagePeers, is_direct
 from kvorum.sim.raft_invariants import raft_of
 from tests.support.simulated import leader_of, propose, simulate
 
@@ -29,10 +29,13 @@ async def install_snapshot(leader: SimulatedMember, follower: SimulatedMember) -
     """Give the leader's snapshot to a follower that is cut off."""
     leading, following = leader.require(), follower.require()
     term = leading.parts.raft.term
-    sent = await leading.process.result_of(leading.peers.peering.source.open_for_member)
+    message = Message(MSG_SNAP, to=follower.id, from_=leader.id, term=term)
+    sent = await leading.process.result_of(
+        lambda: leading.peers.peering.open_snapshot(follower.id, is_direct(message))
+    )
     database = [piece async for piece in sent.pieces()]
     sent.close()
-    message = Message(MSG_SNAP, to=follower.id, from_=leader.id, term=term, snapshot=sent.snapshot)
+    message.snapshot = sent.snapshot
     peers = following.peers
     assert isinstance(peers, MessagePeers)
     assert await following.process.result_of(

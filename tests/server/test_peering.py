@@ -33,7 +33,7 @@ async def send(inside: Inside, message: Message) -> None:
         async for piece in outgoing.pieces():
             yield piece
 
-    await callbacks.receive_snapshot(message, pieces())
+    await callbacks.receive_snapshot(message, pieces(), outgoing.is_direct)
     outgoing.close()
 
 

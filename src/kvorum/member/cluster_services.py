@@ -92,25 +92,27 @@ class PeerCallbacks:
         """Handle another member's report that this one was removed from the cluster."""
         self.node.stop_after_removal()
 
-    async def open_snapshot(self, member_id: int) -> SnapshotToSend:
+    async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Open this member's current state to send it to another one. Raises OSError.
 
         A member of etcd 3.6 ends if it gets v2 keys, and one of 3.7 accepts only small v2 trees.
         """
-        return await self.source.open_for_member(v2_keys=self.applies_v2(member_id) is not False)
+        v2_keys = direct or self.applies_v2(member_id) is not False
+        return await self.source.open_for_member(v2_keys=v2_keys, direct=direct)
 
-    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes]) -> None:
+    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes], direct: bool) -> None:
         """Receive a database, then process the message that describes it. Raises OSError, ValueError.
 
         Raft may ignore the message, for example if another leader has been elected. Then the database is
         deleted. Otherwise this member could not receive the database that it needs, because the number of
         waiting ones is limited.
         """
-        keep_v2 = self.applies_v2(message.from_) is False or lacks_after(message.snapshot.data) is not None
+        has_no_v2 = not direct and self.applies_v2(message.from_) is False
+        keep_v2 = has_no_v2 or lacks_after(message.snapshot.data) is not None
         while keep_v2 and self.node.applied_index < self.node.committed_index:
             # The snapshot replaces the log, but lacks its v2 requests.
             await pause(self.node.timers, _POLL_SECONDS)
-        is_new = await self.sink.receive(message, pieces, keep_v2=keep_v2)
+        is_new = await self.sink.receive(message, pieces, keep_v2=keep_v2, direct=direct)
         self.receive(message)
         index = message.snapshot.metadata.index
         if is_new and not self._is_restoring(index):

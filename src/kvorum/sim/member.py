@@ -336,9 +336,9 @@ class SimulatedMember:
         """Return how long a thread or another process needs for a job."""
         return self.machine.work_seconds()
 
-    def run_program(self, arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
+    def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
         """Run a program that the member started."""
-        return programs.run(arguments)
+        return programs.run(arguments, given)
 
     async def dial(
         self, process: Process, factory: Callable[[], asyncio.Protocol], host: str

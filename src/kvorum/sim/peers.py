@@ -209,7 +209,7 @@ class MessagePeers:
         """Send a current snapshot, and report the result to Raft (``cluster/peer/snapshots.py``)."""
         node, network = self.peering.node, self._network
         try:
-            snapshot = await self.peering.open_snapshot(message.to)
+            snapshot = await self.peering.open_snapshot(message.to, is_direct(message))
             pieces = [piece async for piece in snapshot.pieces()]
             snapshot.close()
             whole = encode_message(with_snapshot(message, snapshot.snapshot))
@@ -223,7 +223,8 @@ class MessagePeers:
     async def receive_snapshot(self, whole: bytes, pieces: Sequence[bytes]) -> bool:
         """Receive a snapshot. Returns whether the member accepted it."""
         try:
-            await self.peering.receive_snapshot(decode_message(whole), _each(pieces))
+            message = decode_message(whole)
+            await self.peering.receive_snapshot(message, _each(pieces), is_direct(message))
         except (OSError, ValueError):
             return False
         return True
@@ -245,6 +246,11 @@ class MessagePeers:
 
     def remove_all(self) -> None:
         """Do nothing."""
+
+
+def is_direct(message: Message) -> bool:
+    """Return whether a snapshot has the direct form. The term decides, so that runs have both forms."""
+    return message.term % 2 == 0
 
 
 async def _each(pieces: Sequence[bytes]) -> AsyncIterator[bytes]:

@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol, TypeVar, TypeVarTuple, final
 from kvorum.runtime.out_of_memory import has_ended_callback
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.memory import Memory, is_injected
+from kvorum.storage.snapshot.child import STANDARD_INPUT
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -47,7 +48,7 @@ class Environment(Protocol):
     def work_seconds(self) -> float:
         """Return how long a thread or another process needs for the next job."""
 
-    def run_program(self, arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
+    def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
         """Run a program to its end. Returns its exit code, its output and its errors."""
 
 
@@ -266,14 +267,21 @@ class Process(asyncio.BaseEventLoop):
     async def subprocess_exec(
         self, protocol_factory: Callable[[], Any], program: Any, *args: Any, **_: Any
     ) -> tuple[Any, Any]:
-        """Start a program. All its work happens in one moment."""
+        """Start a program. All its work happens in one moment, after the end of its input if it reads any."""
         protocol = protocol_factory()
         transport = Program(self, protocol)
         protocol.connection_made(transport)
-        self.call_later(
-            self._environment.work_seconds(),
-            lambda: transport.run(lambda: self._environment.run_program((program, *args))),
-        )
+
+        def start(given: bytes) -> None:
+            self.call_later(
+                self._environment.work_seconds(),
+                lambda: transport.run(lambda: self._environment.run_program((program, *args), given)),
+            )
+
+        if STANDARD_INPUT in args:
+            transport.pipe.on_end = start
+        else:
+            start(b"")
         return transport, protocol
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
@@ -303,7 +311,20 @@ def _do_work(done: asyncio.Future[T], work: Callable[..., T], arguments: Sequenc
 
 @final
 class _Pipe(asyncio.Transport):
-    """A pipe between the member and a program. The member writes nothing to it."""
+    """A pipe between the member and a program. ``on_end`` gets all that the member has written to it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._written: Final = bytearray()
+        self.on_end: Callable[[bytes], None] = lambda _written: None
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Keep the bytes for the program."""
+        self._written.extend(data)
+
+    def write_eof(self) -> None:
+        """End the program's input."""
+        self.on_end(bytes(self._written))
 
     def is_closing(self) -> bool:
         """Return True: there is nothing to close."""
@@ -320,7 +341,7 @@ class Program(asyncio.SubprocessTransport):
     def __init__(self, process: Process, protocol: asyncio.SubprocessProtocol) -> None:
         super().__init__()
         self._protocol: Final = protocol
-        self._pipe: Final = _Pipe()
+        self.pipe: Final = _Pipe()
         self._code: int | None = None
         self._exited: Final[asyncio.Future[int]] = process.create_future()
 
@@ -337,7 +358,7 @@ class Program(asyncio.SubprocessTransport):
 
     def kill(self) -> None:
         """Kill the program before it has done anything."""
-        self._exit(-signal.SIGKILL)
+        self.run(lambda: (-signal.SIGKILL, b"", b""))
 
     def _exit(self, code: int) -> None:
         self._code = code
@@ -355,7 +376,7 @@ class Program(asyncio.SubprocessTransport):
 
     def get_pipe_transport(self, fd: int) -> asyncio.BaseTransport | None:
         """Return the member's end of a pipe."""
-        return self._pipe
+        return self.pipe
 
     def is_closing(self) -> bool:
         """Return whether the program has ended."""

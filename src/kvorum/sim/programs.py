@@ -7,34 +7,47 @@ holds what is committed at this moment, as another process would see it.
 import io
 import os
 import shutil
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from functools import partial
 from typing import Final
 
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.lmdb_files import FileIdentity
-from kvorum.storage.snapshot import child, compact_copy, export_bbolt, import_bbolt
+from kvorum.storage.snapshot import (
+    child,
+    compact_copy,
+    export_bbolt,
+    export_records,
+    import_bbolt,
+    import_records,
+)
 
 
-def run(arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
-    """Run ``python -m MODULE ...`` to its end. Returns the exit code, the output and the errors."""
+def run(arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
+    """Run ``python -m MODULE ...`` with the input ``given``. Returns the exit code, output and errors."""
     module, *rest = arguments[arguments.index("-m") + 1 :]
     output, errors = io.BytesIO(), io.BytesIO()
     with (
         io.TextIOWrapper(output, write_through=True) as output_text,
         io.TextIOWrapper(errors, write_through=True) as errors_text,
     ):
-        with redirect_stdout(output_text), redirect_stderr(errors_text):
-            code = _PROGRAMS[module](rest)
+        own_input, sys.stdin = sys.stdin, io.TextIOWrapper(io.BytesIO(given))
+        try:
+            with redirect_stdout(output_text), redirect_stderr(errors_text):
+                code = _PROGRAMS[module](rest)
+        finally:
+            sys.stdin = own_input
         return code, output.getvalue(), errors.getvalue()
 
 
-def _export(arguments: Sequence[str]) -> int:
-    v2_form, path, map_bytes, data, lock, descriptor = arguments
+def _export(main: Callable[[Sequence[str]], int], arguments: Sequence[str]) -> int:
+    v2_form, path, map_bytes, data, lock, *descriptors = arguments
     if not os.path.exists(path) or FileIdentity.of(path) != (int(data), int(lock)):
         return child.DATABASE_REPLACED
     with _readable(path) as (copy, identity):
-        return export_bbolt.main((v2_form, copy, map_bytes, *identity, str(os.dup(int(descriptor)))))
+        return main((v2_form, copy, map_bytes, *identity, *(str(os.dup(int(one))) for one in descriptors)))
 
 
 def _compact(arguments: Sequence[str]) -> int:
@@ -58,7 +71,9 @@ def _readable(path: str) -> Iterator[tuple[str, tuple[str, ...]]]:
 
 
 _PROGRAMS: Final[dict[str, Callable[[Sequence[str]], int]]] = {
-    "kvorum.storage.snapshot.export_bbolt": _export,
+    "kvorum.storage.snapshot.export_bbolt": partial(_export, export_bbolt.main),
+    "kvorum.storage.snapshot.export_records": partial(_export, export_records.main),
     "kvorum.storage.snapshot.compact_copy": _compact,
     "kvorum.storage.snapshot.import_bbolt": import_bbolt.main,
+    "kvorum.storage.snapshot.import_records": import_records.main,
 }

@@ -62,6 +62,7 @@ class Pieces:
         self.snapshot = snapshot
         self.size = sum(map(len, pieces)) if size < 0 else size
         self.closed = 0
+        self.is_direct = False
         self._pieces: Final = pieces
         self._fault: Final = fault
 
@@ -188,13 +189,13 @@ class FakeMember:
         self.removal_reports += 1
         self.changed.set()
 
-    async def open_snapshot(self, member_id: int) -> SnapshotToSend:
+    async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Return the snapshot that the test has prepared."""
         if self.outgoing is None:
             raise OSError("no snapshot")
         return self.outgoing
 
-    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes]) -> None:
+    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes], direct: bool) -> None:
         """Record a database, or the error that ended it."""
         whole = b""
         try:

@@ -17,6 +17,7 @@ from websockets.exceptions import ConnectionClosed
 
 from kvorum import errors
 from kvorum.api.json.handlers import ROUTES
+from kvorum.cluster.peer.snapshots import DIRECT_PATH
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
 from tests.state.auth.test_gate import LEASE, REQUESTS
@@ -101,6 +102,7 @@ HTTP: Final = {
     # Members have no users: --peer-client-cert-auth and the network decide who reaches this port.
     "peers": {
         "* /raft": OPEN,
+        f"* {DIRECT_PATH}": OPEN,
         "* /raft/probing": OPEN,
         "* /raft/snapshot": OPEN,
         "* /raft/stream/": OPEN,

@@ -15,8 +15,10 @@ from typing import Any, Final
 
 import psutil
 import pytest
+import uvloop
 
 from kvorum.base.keyset import name_of
+from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from kvorum.raft.codec import encode_conf_state
 from kvorum.raft.types import MSG_SNAP, ConfState, Message, Snapshot, SnapshotMetadata
 from kvorum.runtime import failpoint
@@ -30,7 +32,9 @@ from kvorum.server.snapshots.transfer import (
 from kvorum.state.lease import codec
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.backend import BackendError, lock_path
+from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.pending_install import (
     InterruptedInstallError,
@@ -51,6 +55,7 @@ open_store = partial(Store.open, clock=time.monotonic, map_bytes=1 << 28, headro
 open_aside = partial(open_store, beside_loop=True)
 CONF_STATE: Final = ConfState((1, 2, 3), (4,))
 OWN: Final = "db"
+both_forms = pytest.mark.parametrize("direct", [False, True], ids=["bbolt", "direct"])
 ETCDS: Final = "0000000000000007.snap.db"
 
 
@@ -125,8 +130,8 @@ async def pieces_of(content: bytes, size: int = 10_000, cut: bool = False) -> As
         raise ConnectionError("the rest did not come")
 
 
-async def sent(member: SnapshotMember) -> tuple[Message, bytes]:
-    outgoing = await member.source.open_for_member()
+async def sent(member: SnapshotMember, direct: bool = False) -> tuple[Message, bytes]:
+    outgoing = await member.source.open_for_member(direct=direct)
     content = await content_of(outgoing)
     outgoing.close()
     return message_of(outgoing), content
@@ -240,15 +245,16 @@ def test_a_snapshot_for_a_client_has_no_v2_tree(members: Callable[[], SnapshotMe
     run(test())
 
 
-def test_a_snapshot_is_transferred_and_installed(members: Callable[[], SnapshotMember]) -> None:
+@both_forms
+def test_a_snapshot_is_transferred_and_installed(members: Callable[[], SnapshotMember], direct: bool) -> None:
     leader, follower = members(), members()
     leader.fill(2000)
     follower.fill(5)
     table = follower.store.table(b"lease")
 
     async def test() -> None:
-        message, content = await sent(leader)
-        await follower.sink.receive(message, pieces_of(content))
+        message, content = await sent(leader, direct)
+        await follower.sink.receive(message, pieces_of(content), direct=direct)
         assert follower.others() == received(2009)
         # The store changes only after Raft has accepted the snapshot.
         assert follower.store.revision == 6
@@ -261,8 +267,8 @@ def test_a_snapshot_is_transferred_and_installed(members: Callable[[], SnapshotM
         follower.fill(3, 2010)
         follower.store.commit()
         # and back again
-        message, content = await sent(follower)
-        await leader.sink.receive(message, pieces_of(content))
+        message, content = await sent(follower, direct)
+        await leader.sink.receive(message, pieces_of(content), direct=direct)
         leader.sink.install(2012)
         assert leader.store.hash_kv() == follower.store.hash_kv()
         leader.store.check_invariants()
@@ -275,8 +281,13 @@ def test_a_snapshot_is_transferred_and_installed(members: Callable[[], SnapshotM
     [(None, None, "own"), (None, 50, "own"), (5, 50, "own"), (90, 50, "sent")],
     ids=["etcd", "etcd again", "older", "newer"],
 )
+@both_forms
 def test_without_a_complete_v2_tree_the_newer_one_is_kept(
-    members: Callable[[], SnapshotMember], sent_up_to: int | None, kept_up_to: int | None, value: str
+    members: Callable[[], SnapshotMember],
+    direct: bool,
+    sent_up_to: int | None,
+    kept_up_to: int | None,
+    value: str,
 ) -> None:
     """The database records up to which log index the tree has all writes. ``None`` means: up to its own."""
     leader, follower = members(), members()
@@ -286,8 +297,8 @@ def test_without_a_complete_v2_tree_the_newer_one_is_kept(
         Records(member.store).put_lacks_after(up_to)
 
     async def test() -> None:
-        message, content = await sent(leader)
-        await follower.sink.receive(message, pieces_of(content), keep_v2=True)
+        message, content = await sent(leader, direct)
+        await follower.sink.receive(message, pieces_of(content), direct=direct, keep_v2=True)
         follower.sink.install(109)
         tree = V2Store(follower.store, time.time_ns)
         assert tree.peek("/1/key") == value
@@ -344,6 +355,80 @@ def test_interrupted_and_damaged_transfers_leave_no_files(members: Callable[[], 
     run(test())
 
 
+def test_both_forms_give_the_same_database(members: Callable[[], SnapshotMember]) -> None:
+    leader, followers = members(), [members(), members()]
+    leader.fill(100)
+    V2Store(leader.store, time.time_ns).set("/1/key", value="sent")
+    leader.store.table(b"lease").put(name_of(7), codec.encode(7, 60, 0))
+    leader.store.table(CLUSTER_TABLE).put(V2_MEMBERS_KEY, b"[1]")
+    leader.store.table(CLUSTER_TABLE).put(b"clusterVersion", b"3.6.0")
+    leader.store.compact(50)
+    with leader.store.write() as txn:  # a part of an unfinished revision must not arrive
+        txn.put(b"unfinished", b"")
+    leader.store.table(b"meta").put(UNFINISHED_REVISION, pack_revision(leader.store.revision, 0))
+
+    async def test() -> None:
+        for follower, direct in zip(followers, (False, True), strict=True):
+            message, content = await sent(leader, direct)
+            await follower.sink.receive(message, pieces_of(content), direct=direct)
+            follower.sink.install(109)
+
+    run(test())
+    converted, streamed = (
+        {name: list(one.store.table(name).iterate()) for name in one.store.backend.table_names()}
+        for one in followers
+    )
+    assert streamed == converted
+    assert len(streamed[b"key"]) == 100
+
+
+@pytest.mark.parametrize("run_loop", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_damaged_stream_is_refused(members: Callable[[], SnapshotMember], run_loop: Any) -> None:
+    """The database is larger than the pipes, so each process has to wait for the other side."""
+    leader, follower = members(), members()
+    leader.fill(4000)
+
+    async def test() -> None:
+        message, content = await sent(leader, direct=True)
+        with pytest.raises(ConnectionError):
+            await follower.sink.receive(message, pieces_of(content[:3_000_000], cut=True), direct=True)
+        assert follower.others() == []
+        changed = content[:500_000] + bytes([content[500_000] ^ 1]) + content[500_001:]
+        for broken, reason in ((changed, "wrong checksum"), (content[:-1], "incomplete")):
+            with pytest.raises(TransferError, match=reason):
+                await follower.sink.receive(message, pieces_of(broken), direct=True)
+            assert follower.others() == []
+            assert not follower.sink.has(4009)
+        await follower.sink.receive(message, pieces_of(content), direct=True)
+        follower.sink.install(4009)
+        assert follower.store.hash_kv() == leader.store.hash_kv()
+
+        unread = await leader.source.open_for_member(direct=True)
+        await anext(unread.pieces())
+        (exporting,) = exports("export_records")
+        unread.close()
+        while exporting.is_running():  # noqa: ASYNC110 - the process has no event
+            await asyncio.sleep(0.01)
+
+    run_loop(asyncio.wait_for(test(), 60))
+
+
+def test_a_stream_begins_again_if_the_database_is_replaced(members: Callable[[], SnapshotMember]) -> None:
+    leader, follower = members(), members()
+    leader.fill(20)
+
+    async def test() -> None:
+        message, content = await sent(leader, direct=True)
+        await follower.sink.receive(message, pieces_of(content), direct=True)
+        sending = asyncio.create_task(sent(follower, direct=True))
+        await asyncio.sleep(0)
+        follower.sink.install(29)
+        assert (await sending)[0].snapshot.metadata.index == 29
+        assert not follower.store.backend.restarted_readers
+
+    run(test())
+
+
 @pytest.mark.parametrize(
     ("table", "key", "value"),
     [
@@ -378,21 +463,22 @@ def test_a_database_with_an_invalid_record_is_rejected(
 
 
 @pytest.mark.parametrize("step", ["received_before_rename", "received_after_rename"])
+@both_forms
 def test_a_disk_failure_leaves_no_files(
-    members: Callable[[], SnapshotMember], request: pytest.FixtureRequest, step: str
+    members: Callable[[], SnapshotMember], direct: bool, request: pytest.FixtureRequest, step: str
 ) -> None:
     leader, follower = members(), members()
     leader.fill(20)
     request.addfinalizer(lambda: failpoint.configure(""))
 
     async def test() -> None:
-        message, content = await sent(leader)
+        message, content = await sent(leader, direct)
         failpoint.configure(f"{step}=enospc")
         with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
-            await follower.sink.receive(message, pieces_of(content))
+            await follower.sink.receive(message, pieces_of(content), direct=direct)
         assert follower.others() == []
         failpoint.configure("")
-        await follower.sink.receive(message, pieces_of(content))
+        await follower.sink.receive(message, pieces_of(content), direct=direct)
         follower.sink.install(29)
         assert follower.store.hash_kv() == leader.store.hash_kv()
 
@@ -525,12 +611,12 @@ def test_a_cancelled_export_leaves_no_process_and_no_reader(members: Callable[[]
     run(test())
 
 
-def exports() -> list[psutil.Process]:
+def exports(module: str = "export_bbolt") -> list[psutil.Process]:
     """Return the export processes of this process."""
     return [
         child
         for child in psutil.Process().children()
-        if "kvorum.storage.snapshot.export_bbolt" in child.cmdline()
+        if f"kvorum.storage.snapshot.{module}" in child.cmdline()
     ]
 
 

@@ -21,12 +21,13 @@ from kvorum.cluster.peer.peer import LOCAL_TYPES, MESSAGE_PATH, MSGAPP_PATH, Pee
 from kvorum.cluster.peer.peer_context import Tasks
 from kvorum.cluster.peer.pipeline import RAFT_PATH
 from kvorum.cluster.peer.probing import PROBING_PATH, health
-from kvorum.cluster.peer.snapshots import SNAPSHOT_PATH, human_bytes
+from kvorum.cluster.peer.snapshots import DIRECT_PATH, SNAPSHOT_PATH, human_bytes
 from kvorum.cluster.peer.writer import OutgoingStream
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.raft.codec import CodecError, decode_addresses, decode_message
 from kvorum.raft.types import MESSAGE_NAMES, MSG_SNAP, Message
+from kvorum.storage.snapshot.record_stream import DIRECT_FORM
 from kvorum.telemetry.logging import Logger, hex_id
 
 PEER_SNAPSHOT_UPLOADS: Final = 4
@@ -89,9 +90,10 @@ class RaftHandlers:
         self._server = server
         server.route("*", RAFT_PATH, self._message, max_body_bytes=limits.PEER_MESSAGE_BYTES)
         server.route("*", "/raft/stream/", self._stream, long_poll=True)
-        server.route(
-            "*", SNAPSHOT_PATH, self._snapshot, max_body_bytes=limits.PEER_SNAPSHOT_BYTES, stream_body=True
-        )
+        for path in (SNAPSHOT_PATH, DIRECT_PATH):
+            server.route(
+                "*", path, self._snapshot, max_body_bytes=limits.PEER_SNAPSHOT_BYTES, stream_body=True
+            )
         server.route("*", PROBING_PATH, self._probing)
 
     async def stop(self) -> None:
@@ -198,6 +200,8 @@ class RaftHandlers:
     # --- snapshots ------------------------------------------------------------------------------------------
 
     async def _snapshot(self, request: HttpRequest) -> HttpResponse:
+        if request.method == "GET" and request.path == DIRECT_PATH:
+            return HttpResponse(200, DIRECT_FORM.encode())
         if request.method != "POST":
             self._metrics.snapshot_receive_failures[_UNKNOWN_SENDER] += 1
             return _method_not_allowed("POST")
@@ -244,9 +248,9 @@ class RaftHandlers:
             return self._snapshot_failed("failed to decode Raft message", 0, error,
                                          400, f"failed to decode raft message ({error})")  # fmt: skip
         else:
-            return await self._receive(message, size, _Pieces(rest, body.read))
+            return await self._receive(message, size, _Pieces(rest, body.read), request.path == DIRECT_PATH)
 
-    async def _receive(self, message: Message, size: int, pieces: "_Pieces") -> HttpResponse:
+    async def _receive(self, message: Message, size: int, pieces: "_Pieces", direct: bool) -> HttpResponse:
         metrics = self._metrics
         sender = metrics.label(hex_id(message.from_))
         metrics.received_bytes[sender] += size
@@ -270,7 +274,7 @@ class RaftHandlers:
         metrics.snapshots_receiving[sender] += 1
         started = time.monotonic()
         try:
-            await self._member.receive_snapshot(message, pieces)
+            await self._member.receive_snapshot(message, pieces, direct)
         except Exception as error:
             text = f"failed to save KV snapshot ({error})"
             return self._snapshot_failed("failed to save incoming database snapshot", message.from_, error,

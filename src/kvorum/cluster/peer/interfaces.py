@@ -15,7 +15,11 @@ class SnapshotToSend(Protocol):
 
     @property
     def size(self) -> int:
-        """The exact number of bytes that ``pieces`` returns."""
+        """The exact number of bytes that ``pieces`` returns; an estimate for the direct form."""
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether the database has the direct form, and not that of bbolt."""
 
     def pieces(self) -> AsyncIterator[bytes]:
         """Return the database, piece by piece. Called once."""
@@ -45,14 +49,16 @@ class LocalMember(Protocol):
     def removed_from_cluster(self) -> None:
         """Stop this member, because a peer reports its removal. May be called repeatedly."""
 
-    async def open_snapshot(self, member_id: int) -> SnapshotToSend:
+    async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Return a snapshot for a member, at least as new as the MsgSnap that asked for it.
 
-        May raise OSError.
+        ``direct`` says whether that member reads the direct form. May raise OSError.
         """
 
-    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes]) -> None:
+    async def receive_snapshot(self, message: Message, pieces: AsyncIterator[bytes], direct: bool) -> None:
         """Store the database that comes with a MsgSnap, then handle the message.
+
+        ``direct`` says whether the database has the direct form.
 
         Returns when Raft has the message. If the rest of the database does not come, ``pieces`` raises
         ConnectionError, and everything stored must be removed. The text of an exception is sent to the

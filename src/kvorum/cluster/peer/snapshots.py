@@ -3,10 +3,15 @@
 Raft asks for one snapshot at a time. The database is opened when sending starts, so that it is as new as
 possible, and is read as fast as the peer receives it. Source of behaviour: etcd
 ``rafthttp/snapshot_sender.go``.
+
+The direct form (``storage/snapshot/record_stream.py``) has a path of its own, which names the form and the
+database format. Before each snapshot, a GET of that path asks whether the peer has it. If the peer is
+restarted with another program after its answer, the POST finds no such path and fails. So no member ever
+reads a form that it does not know.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Final, final
 
 from kvorum.base import limits
@@ -18,11 +23,13 @@ from kvorum.cluster.peer.peer_context import Link, MemberRemovedError
 from kvorum.cluster.peer.pipeline import check_post
 from kvorum.net.http1.client import ClientResponse
 from kvorum.raft.types import Message, Snapshot
+from kvorum.storage.snapshot.record_stream import DIRECT_FORM
 
 PEER_SNAPSHOT_ANSWER_SECONDS: Final = 300.0
 """Longest time from an upload's last byte to its response. The peer syncs the file (etcd: TCP's timeout)."""
 
 SNAPSHOT_PATH: Final = "/raft/snapshot"
+DIRECT_PATH: Final = f"/raft/kvorum-snapshot/{DIRECT_FORM}"
 SOURCE: Final = "sendMsgSnap"
 
 
@@ -54,38 +61,58 @@ class SnapshotSender:
         link.metrics.snapshots_sending[link.name] += 1
         started = asyncio.get_running_loop().time()
         try:
-            snapshot = await link.member.open_snapshot(link.peer_id)
+            snapshot = await link.member.open_snapshot(link.peer_id, await self._reads_direct_form(url))
             fields |= {"snapshot-index": snapshot.snapshot.metadata.index, "bytes": snapshot.size,
                        "size": human_bytes(snapshot.size)}  # fmt: skip
+            fields["form"] = DIRECT_FORM if snapshot.is_direct else "bbolt"
             link.log.info("sending database snapshot", fields)
-            await self._post(url, message, snapshot)
+            size = await self._post(url, message, snapshot)
         except Exception as error:
             link.log.warn("failed to send database snapshot", {**fields, "error": error})
             self._failed(url, error)
         else:
-            link.log.info("sent database snapshot", fields)
-            self._succeeded(snapshot.size, asyncio.get_running_loop().time() - started)
+            link.log.info("sent database snapshot", {**fields, "bytes": size, "size": human_bytes(size)})
+            self._succeeded(size, asyncio.get_running_loop().time() - started)
         finally:
             link.metrics.snapshots_sending[link.name] -= 1
             if snapshot is not None:
                 snapshot.close()
 
-    async def _post(self, url: Url, message: Message, snapshot: SnapshotToSend) -> None:
-        """Upload the snapshot. Raises OSError, MemberRemovedError, or any error from reading the snapshot."""
-        link = self._link
+    async def _reads_direct_form(self, url: Url) -> bool:
+        """Ask the peer whether it reads this member's direct form. Raises OSError."""
+        response = await self._link.posts.get(url, DIRECT_PATH, timeout_seconds=limits.PEER_READ_SECONDS)
+        return response.status == 200 and response.body == DIRECT_FORM.encode()
+
+    async def _post(self, url: Url, message: Message, snapshot: SnapshotToSend) -> int:
+        """Upload the snapshot, and return the size of its database.
+
+        Raises OSError, MemberRemovedError, or any error from reading the snapshot.
+        """
+        link, path = self._link, DIRECT_PATH if snapshot.is_direct else SNAPSHOT_PATH
         head = frame_parts(with_snapshot(message, snapshot.snapshot))
+        size = 0
+
+        async def body() -> AsyncIterator[bytes]:
+            nonlocal size
+            for piece in _in_pieces(head):
+                yield piece
+            async for piece in snapshot.pieces():
+                size += len(piece)
+                yield piece
+
         async with await link.posts.open(
             "POST",
             url,
-            SNAPSHOT_PATH,
+            path,
             headers=(("Content-Type", "application/octet-stream"), *link.identity.headers),
-            body=_body(head, snapshot),
-            size=sum(map(len, head)) + snapshot.size,
+            body=body(),
+            size=None if snapshot.is_direct else sum(map(len, head)) + snapshot.size,
             answer_seconds=PEER_SNAPSHOT_ANSWER_SECONDS,
         ) as response:
             async with asyncio.timeout(limits.PEER_READ_SECONDS):
-                body = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
-            check_post(link, ClientResponse(response.head, body), f"{url}{SNAPSHOT_PATH}")
+                text = await response.read_all(limits.PEER_RESPONSE_HEADER_BYTES)
+            check_post(link, ClientResponse(response.head, text), f"{url}{path}")
+        return size
 
     def _failed(self, url: Url, error: Exception) -> None:
         link = self._link
@@ -107,8 +134,8 @@ class SnapshotSender:
         link.member.snapshot_sent(link.peer_id, True)
 
 
-async def _body(head: list[bytes], snapshot: SnapshotToSend) -> AsyncIterator[bytes]:
-    """Yield the parts of the message, joined or cut to the size of a piece, and then the database."""
+def _in_pieces(head: list[bytes]) -> Iterator[bytes]:
+    """Yield the parts of the message, joined or cut to the size of a piece."""
     size = limits.SNAPSHOT_PIECE_BYTES
     waiting = b""
     for part in head:
@@ -118,8 +145,6 @@ async def _body(head: list[bytes], snapshot: SnapshotToSend) -> AsyncIterator[by
                 yield waiting
                 waiting = b""
     yield waiting
-    async for piece in snapshot.pieces():
-        yield piece
 
 
 def with_snapshot(message: Message, snapshot: Snapshot) -> Message:

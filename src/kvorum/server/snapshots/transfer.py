@@ -1,13 +1,15 @@
 """Sends the database as a snapshot to a member or client, and receives a snapshot from the leader.
 
-Sending: the database is committed, and another process copies it into an unnamed bbolt file
-(``storage/snapshot/export_bbolt.py``), so that a crash leaves nothing behind. The copy may be slightly newer
-than requested. The message therefore carries the index, term and configuration of the copy. It also carries
-the v2 tree. A receiver without the v2 API gets only the part of the tree that lists the members.
+Sending: the database is committed, and another process reads it. For a client or a member of etcd, that
+process writes an unnamed bbolt file (``storage/snapshot/export_bbolt.py``), so that a crash leaves nothing
+behind. For a member that reads the direct form, it streams the records (``export_records.py``). The copy may
+be slightly newer than requested. The message therefore carries the index, term and configuration of the copy.
+It also carries the v2 tree. A receiver without the v2 API gets only the part that lists the members.
 
-Receiving: the data is written to a file. Another process checks it and converts it to a database
-(``storage/snapshot/import_bbolt.py``). A thread then builds the index, the leases and the v2 tree. Only then
-does Raft get the message, so installing the database takes only a moment (``storage/mvcc/install.py``).
+Receiving: another process checks the data and writes a database. It gets bbolt as a complete file
+(``storage/snapshot/import_bbolt.py``), and the direct form as it arrives (``import_records.py``). A thread
+then builds the index, the leases and the v2 tree. Only then does Raft get the message, so installing the
+database takes only a moment (``storage/mvcc/install.py``).
 ``storage/snapshot/pending_install.py`` describes what a crash leaves behind.
 
 Source: etcd ``server/etcdserver/snapshot_merge.go``, ``api/snap/db.go``, ``server.go`` (applySnapshot).
@@ -18,9 +20,11 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from io import FileIO
 from typing import IO, Final, TypeVar, final
 
@@ -36,7 +40,7 @@ from kvorum.storage.mvcc.install import PreparedStore, prepare
 from kvorum.storage.mvcc.lmdb_files import FileIdentity
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot import process
-from kvorum.storage.snapshot.child import DATABASE_REPLACED
+from kvorum.storage.snapshot.child import DATABASE_REPLACED, STANDARD_INPUT
 from kvorum.storage.snapshot.export_bbolt import ExportResult
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX, received_path
 from kvorum.storage.snapshot.room import room_for_copy
@@ -47,14 +51,14 @@ from kvorum.telemetry.metrics import Metrics, histogram
 
 MAX_OUTGOING_SNAPSHOTS: Final = 8
 """Snapshots being sent to members at once, and also those being downloaded by clients. Each needs a file as
-large as the database (etcd: no bound; each one prevents the reuse of free database pages instead)."""
+large as the database, or prevents the reuse of its free pages (etcd: no bound)."""
 SNAPSHOT_RELEASE_DELAY_SECONDS: Final = 30.0
 """How long the log is kept after a snapshot was sent to a member, so that the member can catch up from there
 (etcd ``etcdserver/server.go``: ``releaseDelayAfterSnapshot``)."""
 SNAPSHOT_READ_AHEAD_BYTES: Final = 4 * 1024 * 1024
 """How far the kernel is asked to read ahead in a snapshot file."""
 SNAPSHOT_WRITE_BYTES: Final = 1024 * 1024
-"""Bytes of a received snapshot gathered before a thread writes them."""
+"""Bytes of a received snapshot gathered before they are written."""
 MAX_PREPARED_SNAPSHOTS: Final = 2
 """Received databases that wait for Raft to accept them, each with its keys in memory. The leader sends one; a
 former leader may have sent another."""
@@ -92,6 +96,29 @@ async def commit_applied(store: Store) -> None:
     raise TransferError("a log entry with very many keys is being applied")
 
 
+async def _committed(store: Store) -> list[str]:
+    """Commit everything applied so far. Returns the arguments by which a program finds the database."""
+    await commit_applied(store)
+    backend = store.backend
+    return [backend.path, *map(str, (backend.map_bytes, *FileIdentity.of(backend.path)))]
+
+
+@contextmanager
+def _reader_attempts(store: Store) -> Iterator[Iterator[None]]:
+    """Give an iterator over the attempts to start a reader. After the first, defragmentations wait."""
+    restarted, reader = store.backend.restarted_readers, object()
+
+    def attempts() -> Iterator[None]:
+        for _ in range(_READER_ATTEMPTS):
+            yield
+            restarted.add(reader)
+
+    try:
+        yield attempts()
+    finally:
+        restarted.discard(reader)
+
+
 async def _run_reader(
     store: Store, module: str, arguments: Sequence[str], files: Sequence[int] = ()
 ) -> process.ProcessResult:
@@ -99,54 +126,78 @@ async def _run_reader(
 
     After its ``arguments``, the program gets the database's path, map size and identity, and then ``files``.
     """
-    backend, reader = store.backend, object()
-    try:
-        for _ in range(_READER_ATTEMPTS):
-            await commit_applied(store)
-            numbers = (backend.map_bytes, *FileIdentity.of(backend.path), *files)
-            done = await process.run(module, [*arguments, backend.path, *map(str, numbers)], files)
+    with _reader_attempts(store) as attempts:
+        for _ in attempts:
+            done = await process.run(module, [*arguments, *await _committed(store), *map(str, files)], files)
             if done.code != DATABASE_REPLACED:
                 break
-            backend.restarted_readers.add(reader)
-    finally:
-        backend.restarted_readers.discard(reader)
     return done
 
 
 @final
 class ExportedSnapshot:
-    """A snapshot to send: Raft's part, and a file with the database. Always call ``close``."""
+    """A snapshot to send: Raft's part, and the database. Always call ``close``.
 
-    def __init__(self, snapshot: Snapshot, size: int, file: IO[bytes], closed: Callable[[], None]) -> None:
-        self.snapshot: Final = snapshot
-        self.size: Final = size
-        self._file: Final = file
-        self._closed: Final = [closed]
-        self._open = True
+    ``pieces`` returns the database in pieces. ``size`` is their size, which for the direct form is only an
+    estimate. ``release`` frees the file or the process from which they come.
+    """
+
+    def __init__(
+        self,
+        exported: ExportResult,
+        v2: bytes,
+        pieces: Callable[[], AsyncIterator[bytes]],
+        release: Callable[[], object],
+        *,
+        is_direct: bool = False,
+    ) -> None:
+        position = exported.position
+        metadata = SnapshotMetadata(position.conf_state, position.index, position.term)
+        self.snapshot: Final = Snapshot(v2, metadata)
+        self.size: Final = exported.size
+        self.is_direct: Final = is_direct
+        self.pieces: Final = pieces
+        self._closed: Final = [release]
 
     def when_closed(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` when the snapshot is closed."""
         self._closed.append(callback)
 
-    async def pieces(self) -> AsyncIterator[bytes]:
-        """Yield the database in pieces."""
-        handle = self._file.fileno()
-        ahead = 0
-        for at in range(0, self.size, limits.SNAPSHOT_PIECE_BYTES):
-            if at >= ahead:
-                ahead = at + SNAPSHOT_READ_AHEAD_BYTES
-                if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
-                    os.posix_fadvise(handle, ahead, SNAPSHOT_READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
-            yield os.pread(handle, min(limits.SNAPSHOT_PIECE_BYTES, self.size - at), at)
-
     def close(self) -> None:
-        """Close the file; later calls do nothing."""
-        if self._open:
-            self._open = False
-            for callback in self._closed:
-                callback()
-            # Freeing the blocks of a large file takes a while.
-            asyncio.get_running_loop().run_in_executor(None, self._file.close)
+        """Free the snapshot; later calls do nothing."""
+        while self._closed:
+            self._closed.pop()()
+
+
+async def _pieces_of_file(handle: int, size: int) -> AsyncIterator[bytes]:
+    ahead = 0
+    for at in range(0, size, limits.SNAPSHOT_PIECE_BYTES):
+        if at >= ahead:
+            ahead = at + SNAPSHOT_READ_AHEAD_BYTES
+            if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
+                os.posix_fadvise(handle, ahead, SNAPSHOT_READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
+        yield os.pread(handle, min(limits.SNAPSHOT_PIECE_BYTES, size - at), at)
+
+
+async def _pieces_of_process(child: process.ChildProcess) -> AsyncIterator[bytes]:
+    while piece := await child.stdout.read(limits.SNAPSHOT_PIECE_BYTES):
+        yield piece
+    _check_export(await process.result_of(child))
+
+
+def _check_export(done: process.ProcessResult) -> None:
+    if done.code:
+        raise OSError(f"cannot export the database: {done.error}")
+
+
+def _check_tree(exported: ExportResult, v2: bytes) -> None:
+    if len(v2) != exported.v2_bytes:
+        raise OSError("cannot export the database: the output of the process is incomplete")
+
+
+def _close_in_thread(file: IO[bytes]) -> None:
+    """Close an unnamed file. The system takes up to a second to free a gigabyte."""
+    asyncio.get_running_loop().run_in_executor(None, file.close)
 
 
 @final
@@ -175,6 +226,7 @@ class SnapshotSource:
         self._clients: Final = _Receivers()
         self._seconds: Final = histogram("etcd_disk_backend_snapshot_duration_seconds")
         self._held_until = 0.0
+        self._ending: Final[set[asyncio.Task[None]]] = set()
 
     def bind(self, metrics: Metrics) -> None:
         """Connect the metric to its source."""
@@ -189,14 +241,16 @@ class SnapshotSource:
         """Whether ``open`` would refuse another snapshot."""
         return self._clients.outgoing >= MAX_OUTGOING_SNAPSHOTS
 
-    async def open_for_member(self, *, v2_keys: bool = True) -> ExportedSnapshot:
+    async def open_for_member(self, *, v2_keys: bool = True, direct: bool = False) -> ExportedSnapshot:
         """Export a snapshot with the v2 tree, for a member that will also need the log after it.
 
-        Without ``v2_keys``, the tree has only the cluster's members.
+        Without ``v2_keys``, the tree has only the cluster's members. With ``direct``, the database has the
+        direct form, and not that of bbolt.
 
         Raises: as ``open``.
         """
-        snapshot = await self._open(self._members, "json" if v2_keys else "members")
+        export = self._export_records if direct else self._export_to_file
+        snapshot = await self._open(self._members, partial(export, "json" if v2_keys else "members"))
         snapshot.when_closed(self._member_served)
         return snapshot
 
@@ -213,40 +267,63 @@ class SnapshotSource:
             TransferError: too many snapshots are being sent.
             BackendError: the database failed.
         """
-        return await self._open(self._clients, "none")
+        return await self._open(self._clients, partial(self._export_to_file, "none"))
 
-    async def _open(self, receivers: _Receivers, v2_form: str) -> ExportedSnapshot:
+    async def _open(
+        self, receivers: _Receivers, export: Callable[[], Awaitable[ExportedSnapshot]]
+    ) -> ExportedSnapshot:
         if receivers.outgoing >= MAX_OUTGOING_SNAPSHOTS:
             raise TransferError("too many snapshots are being sent")
         receivers.outgoing += 1
         started = asyncio.get_running_loop().time()
         try:
             async with receivers.export_lock:
-                with room_for_copy(self._directory, self._export_bytes()):
-                    file, exported, v2 = await self._export_to_file(v2_form)
+                snapshot = await export()
         except BaseException:
             receivers.outgoing -= 1
             raise
-        position = exported.position
-        metadata = SnapshotMetadata(position.conf_state, position.index, position.term)
-        return ExportedSnapshot(
-            Snapshot(v2, metadata), exported.size, file, lambda: self._sent(receivers, started)
-        )
+        snapshot.when_closed(lambda: self._sent(receivers, started))
+        return snapshot
 
     def _export_bytes(self) -> int:
         """Estimate the size of an export."""
         backend = self._store.backend
         return backend.size_in_use + _MORE_BYTES_PER_RECORD * backend.count_records()
 
-    async def _export_to_file(self, v2_form: str) -> tuple[IO[bytes], ExportResult, bytes]:
-        # The file has no name. Where that is not supported, it is deleted right after its creation.
-        file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
-        try:
-            return file, *await self._export(v2_form, file)
-        except (Exception, asyncio.CancelledError):
-            # The system takes up to a second to free a gigabyte.
-            asyncio.get_running_loop().run_in_executor(None, file.close)
-            raise
+    async def _export_to_file(self, v2_form: str) -> ExportedSnapshot:
+        with room_for_copy(self._directory, self._export_bytes()):
+            # The file has no name. Where that is not supported, it is deleted right after its creation.
+            file = tempfile.TemporaryFile(dir=self._directory, prefix=TEMPORARY_PREFIX)  # noqa: SIM115
+            try:
+                exported, v2 = await self._export(v2_form, file)
+            except (Exception, asyncio.CancelledError):
+                _close_in_thread(file)
+                raise
+        pieces = partial(_pieces_of_file, file.fileno(), exported.size)
+        return ExportedSnapshot(exported, v2, pieces, partial(_close_in_thread, file))
+
+    async def _export_records(self, v2_form: str) -> ExportedSnapshot:
+        """Start the process that streams the records, and read what it writes before them."""
+        module = "kvorum.storage.snapshot.export_records"
+        async with AsyncExitStack() as running:
+            with _reader_attempts(self._store) as attempts:
+                for _ in attempts:
+                    starting = process.start(module, [v2_form, *await _committed(self._store)], ())
+                    child = await running.enter_async_context(starting)
+                    if (line := await child.stdout.readline()) or await child.wait() != DATABASE_REPLACED:
+                        break
+            if not line:
+                _check_export(await process.result_of(child))
+            exported = ExportResult.from_line(line)
+            v2 = await process.read_up_to(child.stdout, exported.v2_bytes)
+            _check_tree(exported, v2)
+            end = partial(self._end_export, running.pop_all())
+        return ExportedSnapshot(exported, v2, partial(_pieces_of_process, child), end, is_direct=True)
+
+    def _end_export(self, running: AsyncExitStack) -> None:
+        task = asyncio.get_running_loop().create_task(running.aclose())
+        self._ending.add(task)
+        task.add_done_callback(self._ending.discard)
 
     def _sent(self, receivers: _Receivers, started: float) -> None:
         receivers.outgoing -= 1
@@ -262,11 +339,9 @@ class SnapshotSource:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.V2_FORMS``)."""
         files = [] if file is None else [file.fileno()]
         done = await _run_reader(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)
-        if done.code:
-            raise OSError(f"cannot export the database: {done.error}")
+        _check_export(done)
         exported, v2 = ExportResult.from_line(done.first_line), done.rest
-        if len(v2) != exported.v2_bytes:
-            raise OSError("cannot export the database: the output of the process is incomplete")
+        _check_tree(exported, v2)
         return exported, v2
 
 
@@ -308,11 +383,13 @@ class SnapshotSink:
         metrics.bind("etcd_snap_db_save_total_duration_seconds", self._save_seconds)
         metrics.bind("etcd_snap_db_fsync_duration_seconds", self._sync_seconds)
 
-    async def receive(self, message: Message, pieces: AsyncIterator[bytes], *, keep_v2: bool = False) -> bool:
+    async def receive(
+        self, message: Message, pieces: AsyncIterator[bytes], *, keep_v2: bool = False, direct: bool = False
+    ) -> bool:
         """Store, check and prepare the database that comes with a MsgSnap, so that it can be installed.
 
         With ``keep_v2`` it gets the v2 tree of the store, unless that of the message is newer: the sender has
-        no complete one.
+        no complete one. With ``direct`` it has the direct form, and not that of bbolt.
 
         Returns False if a database of the same index is ready already; then the new data is read and
         discarded.
@@ -335,7 +412,7 @@ class SnapshotSink:
         self._receiving.add(index)
         started = asyncio.get_running_loop().time()
         try:
-            self._prepared[index] = await self._receive(message.snapshot, pieces, keep_v2)
+            self._prepared[index] = await self._receive(message.snapshot, pieces, keep_v2, direct)
         finally:
             self._receiving.discard(index)
         self._save_seconds.observe(asyncio.get_running_loop().time() - started)
@@ -411,17 +488,26 @@ class SnapshotSink:
     # --- one snapshot ---------------------------------------------------------------------------------------
 
     async def _receive(
-        self, snapshot: Snapshot, pieces: AsyncIterator[bytes], keep_v2: bool
+        self, snapshot: Snapshot, pieces: AsyncIterator[bytes], keep_v2: bool, direct: bool
     ) -> "_ReceivedStore":
         directory = await self._in_thread(tempfile.mkdtemp, "", TEMPORARY_PREFIX, self._directory)
         source, message, target = (os.path.join(directory, name) for name in ("db", "message", "lmdb"))
         path = received_path(self._directory, snapshot.metadata.index)
+        module = "kvorum.storage.snapshot." + ("import_records" if direct else "import_bbolt")
+        # A process that keeps the v2 tree may have to begin again, so it needs the data in a file.
+        is_streamed = direct and not keep_v2
         try:
-            size = await self._write(source, pieces)
-            self._log.info("saved database snapshot to disk", path=source, bytes=size)
             await self._in_thread(_write_snap_file, message, snapshot)
+            if is_streamed:
+                done = await process.run(module, [STANDARD_INPUT, target, message], (), _gathered(pieces))
+                await self._check_import(done, source)
+            else:
+                size = await self._write(source, pieces)
+                self._log.info("saved database snapshot to disk", path=source, bytes=size)
             async with self._turn:
-                await self._convert(source, target, message, keep_v2)
+                if not is_streamed:
+                    run = partial(_run_reader, self._store) if keep_v2 else process.run
+                    await self._check_import(await run(module, [source, target, message]), source)
                 await self._in_thread(_rename, target, path)
                 return await self._in_thread(self._open, path)
         except BaseException as error:
@@ -452,23 +538,12 @@ class SnapshotSink:
         """Write the pieces to a file, and return the total number of bytes."""
         total = 0
         with await self._in_thread(FileIO, path, "w") as file:
-            waiting: list[bytes] = []
-            size = 0
-            async for piece in pieces:
-                waiting.append(piece)
-                size += len(piece)
-                if size >= SNAPSHOT_WRITE_BYTES:
-                    await self._in_thread(_write_all, file, b"".join(waiting))
-                    total += size
-                    waiting, size = [], 0
-            await self._in_thread(_write_all, file, b"".join(waiting))
-        return total + size
+            async for piece in _gathered(pieces):
+                await self._in_thread(_write_all, file, piece)
+                total += len(piece)
+        return total
 
-    async def _convert(self, source: str, target: str, message: str, keep_v2: bool) -> None:
-        module, arguments = "kvorum.storage.snapshot.import_bbolt", [source, target, message]
-        done = await (
-            _run_reader(self._store, module, arguments) if keep_v2 else process.run(module, arguments)
-        )
+    async def _check_import(self, done: process.ProcessResult, source: str) -> None:
         if done.code:
             raise TransferError(f"{await self._in_thread(_why_not_converted, source)}: {done.error}")
         records, seconds = done.first_line.split()
@@ -521,6 +596,19 @@ def _load_tree(store: Store) -> LoadedTree:
     return tree
 
 
+async def _gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the same bytes in pieces of about SNAPSHOT_WRITE_BYTES."""
+    waiting: list[bytes] = []
+    size = 0
+    async for piece in pieces:
+        waiting.append(piece)
+        size += len(piece)
+        if size >= SNAPSHOT_WRITE_BYTES:
+            yield b"".join(waiting)
+            waiting, size = [], 0
+    yield b"".join(waiting)
+
+
 def _write_all(file: FileIO, data: bytes) -> None:
     view = memoryview(data)
     while view:
@@ -550,9 +638,9 @@ def _remove(*paths: str) -> None:
 
 
 def _why_not_converted(source: str) -> str:
-    """Return why a received file could not be converted. LMDB reports a full disk as an I/O error."""
-    free = shutil.disk_usage(source).free
-    if free < os.path.getsize(source):
+    """Return why received data could not be converted. LMDB reports a full disk as an I/O error."""
+    free = shutil.disk_usage(os.path.dirname(source)).free
+    if free < (os.path.getsize(source) if os.path.exists(source) else limits.MAX_COMMIT_BYTES):
         return f"the disk has only {human_bytes(free)} left to convert the received snapshot"
     return "the received snapshot is invalid"
 

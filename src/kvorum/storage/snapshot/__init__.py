@@ -6,6 +6,8 @@
 | ``bbolt_format.py``, ``bbolt_writer.py``, ``bbolt_reader.py`` | bbolt files, etcd's database format |
 | ``schema.py`` | the buckets and records of etcd's database, and their form in Kvorum's |
 | ``export_bbolt.py``, ``import_bbolt.py`` | convert a database to a bbolt file and back, as processes |
+| ``record_stream.py`` | the direct form of a snapshot, between two members of Kvorum |
+| ``export_records.py``, ``import_records.py`` | write and read that form, as processes |
 | ``import_members.py`` | the member list of an etcd snapshot |
 | ``process.py`` | runs such a process beside the member |
 | ``room.py`` | checks that a copy of the database fits on the disk |

@@ -1,8 +1,8 @@
 """The beginning of a separate process that ``process.run`` has started.
 
-Its standard input is a pipe to which nothing is written. However the member ends, the pipe is closed, and the
-process exits. It runs at a lower priority than the member. This module has few imports, because they would
-delay every snapshot.
+Its standard input is a pipe, to which usually nothing is written. However the member ends, the pipe is
+closed, and the process exits. It runs at a lower priority than the member. This module has few imports,
+because they would delay every snapshot.
 """
 
 import os
@@ -12,12 +12,19 @@ from typing import Final
 
 DATABASE_REPLACED: Final = 3
 """The exit code of a process that was to read the member's database, but has found another file."""
+STANDARD_INPUT: Final = "-"
+"""The name of a file that the member writes to the process's standard input."""
 _NICENESS: Final = 10
+
+
+def lower_priority() -> None:
+    """Lower this process's priority."""
+    os.nice(_NICENESS)
 
 
 def end_with_member(clean_up: Callable[[], None] = lambda: None) -> None:
     """Lower this process's priority. When the member ends, call ``clean_up`` and exit."""
-    os.nice(_NICENESS)
+    lower_priority()
     threading.Thread(target=_exit_at_end_of_input, args=(clean_up,), daemon=True).start()
 
 

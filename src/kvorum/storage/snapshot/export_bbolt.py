@@ -51,7 +51,7 @@ class ExportResult:
     """The size of an exported file, and the log position of its contents."""
 
     size: int
-    """Size of the bbolt file in bytes."""
+    """Size of the bbolt file in bytes; for the direct form, that of the database."""
     index: int
     term: int
     conf_state: str
@@ -100,22 +100,35 @@ def main(argv: Sequence[str]) -> int:
     lock> <descriptor to write to>``. Without the last one, only the v2 tree is exported. The inodes are 0
     for a file that no process has open.
     """
-    v2_form, path, *numbers = argv
-    map_bytes, data, lock, *descriptors = map(int, numbers)
+
+    def write(view: CommittedReader, v2: bytes) -> None:
+        size = 0
+        for descriptor in argv[5:]:
+            with os.fdopen(int(descriptor), "wb", 1 << 20) as file:
+                size = export(view, file)
+        report(view, size, v2)
+
+    return run_export(argv, write)
+
+
+def report(view: CommittedReader, size: int, v2: bytes) -> SnapshotPosition:
+    """Write the result and the v2 tree to standard output. Returns the log position in the result."""
+    position = own_position(lambda key: view.get(META, key))
+    conf_state = encode_conf_state(position.conf_state).hex()
+    sys.stdout.buffer.write(ExportResult(size, position.index, position.term, conf_state, len(v2)).to_line())
+    sys.stdout.buffer.write(v2)
+    return position
+
+
+def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], None]) -> int:
+    """Call ``write`` with the database and the v2 tree that the arguments name. Returns the exit code."""
+    v2_form, path = argv[:2]
+    map_bytes, data, lock = map(int, argv[2:5])
     try:
         with CommittedReader(path, map_bytes, FileIdentity(data, lock) if data else None) as view:
             v2 = V2_FORMS[v2_form](view)
             check_size(len(v2))
-            size = 0
-            for descriptor in descriptors:
-                with os.fdopen(descriptor, "wb", 1 << 20) as file:
-                    size = export(view, file)
-            position = own_position(lambda key: view.get(META, key))
-        conf_state = encode_conf_state(position.conf_state).hex()
-        sys.stdout.buffer.write(
-            ExportResult(size, position.index, position.term, conf_state, len(v2)).to_line()
-        )
-        sys.stdout.buffer.write(v2)
+            write(view, v2)
         sys.stdout.buffer.flush()
     except FileReplacedError:
         return DATABASE_REPLACED

@@ -17,7 +17,7 @@ the message, would lack the entries in between. The file may be at an earlier po
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
@@ -28,6 +28,7 @@ from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.child import DATABASE_REPLACED, end_with_member
 from kvorum.storage.snapshot.import_members import adopt_members
+from kvorum.storage.snapshot.record_stream import RecordStreamError
 from kvorum.storage.snapshot.schema import (
     BUCKETS,
     META,
@@ -80,28 +81,37 @@ def import_database(
         found = etcds_position(meta.get)
         if position is not None and found.index > position.index:
             raise SchemaError(f"{source} is at index {found.index}, its message at {position.index}")
-        writer = BulkWriter(target, reader.size_bytes)
-        try:
-            records = sum(
-                writer.append(bucket, from_etcd(bucket, _counted(reader.records(bucket), count)))
-                for bucket in BUCKETS
-            )
-            if position is not None:
-                _write_position(writer, position)
-            if isinstance(v2, bytes):
-                load_v2(v2, writer)
-            else:
-                copy_v2(v2, writer, _complete_up_to(v2))
-            if position is None or not isinstance(v2, bytes):
-                writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd does not keep it up to date
-            _import_members(writer, position)
-            started = time.perf_counter()
-            writer.finish()
-            seconds = time.perf_counter() - started
-        except BaseException:
-            writer.abandon()
-            raise
-        return ImportResult(records, tuple(name for name in reader.buckets if name not in BUCKETS), seconds)
+        tables = ((name, from_etcd(name, _counted(reader.records(name), count))) for name in BUCKETS)
+        written = write_database(target, reader.size_bytes, tables, position, v2)
+        return replace(written, unknown_buckets=tuple(name for name in reader.buckets if name not in BUCKETS))
+
+
+def write_database(
+    target: str,
+    expected_bytes: int,
+    tables: Iterable[tuple[bytes, Iterable[tuple[bytes, bytes]]]],
+    position: SnapshotPosition | None,
+    v2: bytes | CommittedReader,
+) -> ImportResult:
+    """Create a database from the names and records of tables. The rest is as in ``import_database``."""
+    writer = BulkWriter(target, expected_bytes)
+    try:
+        count = sum(writer.append(name, records) for name, records in tables)
+        if position is not None:
+            _write_position(writer, position)
+        if isinstance(v2, bytes):
+            load_v2(v2, writer)
+        else:
+            copy_v2(v2, writer, _complete_up_to(v2))
+        if position is None or not isinstance(v2, bytes):
+            writer.delete(CLUSTER_TABLE, V2_MEMBERS_KEY)  # etcd does not keep it up to date
+        _import_members(writer, position)
+        started = time.perf_counter()
+        writer.finish()
+    except BaseException:
+        writer.abandon()
+        raise
+    return ImportResult(count, (), time.perf_counter() - started)
 
 
 def _counted(
@@ -145,7 +155,14 @@ def main(argv: Sequence[str]) -> int:
     complete v2 tree, they continue with the member's present database: ``<database> <map bytes> <inode of the
     database> <inode of its lock>``.
     """
-    source, target, message, *present = argv
+    return run_import(argv, lambda position, _sent_v2, v2: import_database(argv[0], argv[1], position, v2))
+
+
+def run_import(
+    argv: Sequence[str], create: Callable[[SnapshotPosition, bytes, bytes | CommittedReader], ImportResult]
+) -> int:
+    """Call ``create`` with the message's position, its v2 tree and the tree to use. Returns the exit code."""
+    message, *present = argv[2:]
     try:
         snapshot = read_snap_file(message)
         metadata = snapshot.metadata
@@ -155,12 +172,12 @@ def main(argv: Sequence[str]) -> int:
             with CommittedReader(path, map_bytes, FileIdentity(data, lock)) as own:
                 sent = lacks_after(snapshot.data)
                 is_newer = sent is not None and sent > _complete_up_to(own)
-                taken = import_database(source, target, position, snapshot.data if is_newer else own)
+                taken = create(position, snapshot.data, snapshot.data if is_newer else own)
         else:
-            taken = import_database(source, target, position, snapshot.data)
+            taken = create(position, snapshot.data, snapshot.data)
     except FileReplacedError:
         return DATABASE_REPLACED
-    except (*IMPORT_ERRORS, SnapFileError) as error:
+    except (*IMPORT_ERRORS, SnapFileError, RecordStreamError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
     sys.stdout.write(f"{taken.records} {taken.sync_seconds}\n")

@@ -1,16 +1,21 @@
 """Runs long conversions, and the console, in separate processes beside the member (``child.py``)."""
 
 import asyncio
+import fcntl
 import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, Any, Final, NamedTuple, final
 
 import kvorum
 from kvorum.base import limits
+
+_PIPE_BYTES: Final = 1024 * 1024
+"""The buffer of a pipe, where the system lets us choose. With 64 KiB, both sides would mostly wait."""
 
 
 class ProcessResult(NamedTuple):
@@ -31,17 +36,39 @@ class ChildProcess(NamedTuple):
     stdout: asyncio.StreamReader
     stderr: asyncio.StreamReader
     wait: Callable[[], Awaitable[int]]
+    write: Callable[[bytes], Awaitable[None]]
+    """Writes to standard input, as fast as the process reads. Raises ConnectionError if it has ended."""
+    end_input: Callable[[], None]
 
 
-async def run(module: str, arguments: Sequence[str], pass_fds: Sequence[int] = ()) -> ProcessResult:
+async def run(
+    module: str,
+    arguments: Sequence[str],
+    pass_fds: Sequence[int] = (),
+    pieces: AsyncIterator[bytes] | None = None,
+) -> ProcessResult:
     """Run a module of this package to its end. Cancelling the call kills the process.
 
+    ``pieces`` is its standard input. It must write little before it has read them all.
+
     Raises:
-        OSError: the process cannot be started.
+        OSError: the process cannot be started. An error of ``pieces`` kills the process, and is passed on.
     """
     async with start(module, arguments, pass_fds) as process:
-        (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
-        code = await process.wait()
+        if pieces is not None:
+            async for piece in pieces:
+                try:
+                    await process.write(piece)
+                except ConnectionError:
+                    break  # the result says why the process has ended
+            process.end_input()
+        return await result_of(process)
+
+
+async def result_of(process: ChildProcess) -> ProcessResult:
+    """Read the rest of a process's output, and wait for its end."""
+    (line, rest), error = await asyncio.gather(_read_output(process.stdout), process.stderr.read())
+    code = await process.wait()
     lines = error.decode("utf-8", "backslashreplace").strip().splitlines()
     return ProcessResult(code, line, rest, lines[-1] if lines else f"the process ended with {code}")
 
@@ -70,12 +97,20 @@ async def _start_by_loop(command: Sequence[str], options: dict[str, Any]) -> Asy
     assert process.stdin is not None
     assert process.stdout is not None
     assert process.stderr is not None
+    stdin = process.stdin
+
+    async def write(data: bytes) -> None:
+        stdin.write(data)
+        await stdin.drain()
+
     try:
-        yield ChildProcess(process.stdout, process.stderr, process.wait)
+        yield ChildProcess(process.stdout, process.stderr, process.wait, write, stdin.write_eof)
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):
                 process.kill()
+            while await process.stdout.read(limits.SNAPSHOT_PIECE_BYTES):
+                pass  # asyncio waits for the end of the output, too
             await process.wait()
         process.stdin.close()
 
@@ -93,11 +128,61 @@ async def _start_without_fork(command: Sequence[str], options: dict[str, Any]) -
 
     try:
         with process.stdin, _reading(process.stdout) as output, _reading(process.stderr) as errors:
-            yield ChildProcess(output, errors, wait)
+            _prepare(process.stdin)
+            yield ChildProcess(output, errors, wait, partial(_write, process.stdin), process.stdin.close)
     finally:
         if process.returncode is None:
             process.kill()
             await wait()
+
+
+def _prepare(pipe: IO[bytes]) -> None:
+    """Make a pipe non-blocking and large."""
+    os.set_blocking(pipe.fileno(), False)
+    if sys.platform == "linux":
+        with suppress(OSError):  # the user has too many large pipes
+            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+
+
+async def _write(pipe: IO[bytes], data: bytes) -> None:
+    loop, descriptor, rest = asyncio.get_running_loop(), pipe.fileno(), memoryview(data)
+    while rest:
+        try:
+            rest = rest[os.write(descriptor, rest) :]
+        except BlockingIOError:
+            has_room = asyncio.Event()
+            loop.add_writer(descriptor, has_room.set)
+            try:
+                await has_room.wait()
+            finally:
+                loop.remove_writer(descriptor)
+
+
+@final
+class _ReadPipe(asyncio.ReadTransport):
+    """Passes the bytes of a pipe to ``reader``, which pauses it while it has enough."""
+
+    def __init__(self, pipe: IO[bytes]) -> None:
+        super().__init__()
+        self._pipe: Final = pipe
+        self._loop: Final = asyncio.get_running_loop()
+        self.reader: Final = asyncio.StreamReader(limits.SNAPSHOT_PIECE_BYTES)
+        self.reader.set_transport(self)
+
+    def pause_reading(self) -> None:
+        self._loop.remove_reader(self._pipe.fileno())
+
+    def resume_reading(self) -> None:
+        if not self._pipe.closed:
+            self._loop.add_reader(self._pipe.fileno(), self._read)
+
+    def _read(self) -> None:
+        with suppress(BlockingIOError):
+            if data := os.read(self._pipe.fileno(), limits.SNAPSHOT_PIECE_BYTES):
+                self.reader.feed_data(data)
+            else:
+                self.pause_reading()
+                self.reader.feed_eof()
 
 
 @contextmanager
@@ -106,33 +191,29 @@ def _reading(pipe: IO[bytes]) -> Iterator[asyncio.StreamReader]:
 
     uvloop's ``connect_read_pipe`` would close the descriptor a second time, when another file may have it.
     """
-    loop, reader, descriptor = asyncio.get_running_loop(), asyncio.StreamReader(), pipe.fileno()
-
-    def read() -> None:
-        with suppress(BlockingIOError):
-            if data := os.read(descriptor, limits.SNAPSHOT_PIECE_BYTES):
-                reader.feed_data(data)
-            else:
-                loop.remove_reader(descriptor)
-                reader.feed_eof()
-
     with pipe:
-        os.set_blocking(descriptor, False)
-        loop.add_reader(descriptor, read)
+        _prepare(pipe)
+        transport = _ReadPipe(pipe)
+        transport.resume_reading()
         try:
-            yield reader
+            yield transport.reader
         finally:
-            loop.remove_reader(descriptor)
+            transport.pause_reading()
 
 
 async def _read_output(output: asyncio.StreamReader) -> tuple[bytes, bytes]:
-    """Return the first line and the rest. A large rest is copied only by a thread."""
-    line = await output.readline()
-    pieces = []
-    while piece := await output.read(limits.SNAPSHOT_PIECE_BYTES):
+    """Return the first line and the rest."""
+    return await output.readline(), await read_up_to(output, sys.maxsize)
+
+
+async def read_up_to(output: asyncio.StreamReader, size: int) -> bytes:
+    """Return the next ``size`` bytes, or fewer at the end. Many bytes are copied only by a thread."""
+    pieces, left = [], size
+    while piece := await output.read(min(left, limits.SNAPSHOT_PIECE_BYTES)):
         pieces.append(piece)
-    is_large = sum(map(len, pieces)) > limits.SNAPSHOT_COPY_BYTES
-    return line, await asyncio.to_thread(b"".join, pieces) if is_large else b"".join(pieces)
+        left -= len(piece)
+    is_large = size - left > limits.SNAPSHOT_COPY_BYTES
+    return await asyncio.to_thread(b"".join, pieces) if is_large else b"".join(pieces)
 
 
 def _environment() -> dict[str, str]:
