@@ -226,7 +226,7 @@ class SnapshotSource:
         self._clients: Final = _Receivers()
         self._seconds: Final = histogram("etcd_disk_backend_snapshot_duration_seconds")
         self._held_until = 0.0
-        self._ending: Final[set[asyncio.Task[None]]] = set()
+        self._ending: Final[dict[asyncio.Task[None], None]] = {}
 
     def bind(self, metrics: Metrics) -> None:
         """Connect the metric to its source."""
@@ -322,8 +322,8 @@ class SnapshotSource:
 
     def _end_export(self, running: AsyncExitStack) -> None:
         task = asyncio.get_running_loop().create_task(running.aclose())
-        self._ending.add(task)
-        task.add_done_callback(self._ending.discard)
+        self._ending[task] = None
+        task.add_done_callback(self._ending.pop)
 
     def _sent(self, receivers: _Receivers, started: float) -> None:
         receivers.outgoing -= 1
