@@ -34,6 +34,11 @@ dist/compiled: $(SOURCE) requirements-compile.lock | $(VENV)/.run
 	HATCH_BUILD_HOOK_ENABLE_CUSTOM=1 $(PIP) wheel --no-deps --no-build-isolation -w $@.new .
 	mv $@.new $@
 
+dist/unpacked: dist/compiled
+	rm -rf $@ $@.new
+	$(BIN)/python -m zipfile -e dist/compiled/*.whl $@.new
+	mv $@.new $@
+
 wheels: dist/compiled $(VENV)/.dev ## write the packages of a release to dist: for any machine, and compiled for this kind
 	rm -f dist/*.whl
 	$(PIP) wheel --no-deps --no-build-isolation -w dist .
@@ -61,9 +66,7 @@ test-compiled: TESTS := $(addprefix tests/, raft storage/wal storage/mvcc state/
 	net/grpc net/http1 net/http2 net/test_listener.py api/http api/json member server \
 	state/watch system/cluster/test_failures.py console/test_served.py \
 	system/docs/test_pages.py::test_the_simulator_as_a_teacher)
-test-compiled: dist/compiled $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
-	rm -rf dist/unpacked
-	$(BIN)/python -m zipfile -e dist/compiled/*.whl dist/unpacked
+test-compiled: dist/unpacked $(VENV)/.dev ## compile, and run the tests of the compiled modules and of the packages
 	PYTHONPATH=$(CURDIR)/dist/unpacked $(PYTEST) $(TESTS)
 	$(BIN)/python -m pytest -m slow tests/system/docs/test_wheels.py -k 'both_packages or compiles or a_minute'
 
@@ -136,8 +139,11 @@ check: $(VENV)/.run $(VENV)/.dev ## formatter, linter, type checker and tidy tes
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 src/kvorum/client src/kvorum/console src/kvorum/tools/ctl
 	$(BIN)/python -m pytest tests/test_tidy.py
 
-bench: $(VENV)/.run $(VENV)/.dev ## compare the speed of Kvorum and etcd (needs h2load)
-	$(BIN)/python -m bench
+# Without a C compiler, the benchmark leaves out the compiled build.
+bench: $(VENV)/.run $(VENV)/.dev ## compare etcd 3.7 and both builds of Kvorum (needs make peers); ARGS=--help shows the options
+	scripts/peers.sh bench
+	$(MAKE) dist/unpacked || rm -rf dist/unpacked
+	$(BIN)/python -m bench $(ARGS)
 
 bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a million keys, and their cost (needs chromium and h2load)
 	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m bench.console

@@ -3,6 +3,7 @@
 import argparse
 import json
 import sys
+import time
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -11,73 +12,124 @@ from typing import Final
 
 from rich.console import Console
 
-from bench import h2load, report
-from bench.model import FULL, QUICK, Row
-from bench.rows import PARTS, ROWS
-from bench.run import SERVERS, run
+from bench import report, servers
+from bench.model import FULL, QUICK, Part
+from bench.rows import PARTS, ROWS, USUAL
+from bench.run import Samples, missing, run
+from bench.servers import COMPILED, ETCD, FOLDERS, INTERPRETED, Server
 
 OUT: Final = Path(__file__).parent / "out"
-ROUNDS: Final = 3
+ROUNDS: Final = 2
+_TABLE_COLUMNS: Final = 150
+
+
+def _say(text: str) -> None:
+    print(text, file=sys.stderr)
 
 
 def _names(text: str) -> list[str]:
     return [name for name in text.split(",") if name]
 
 
+def _added(text: str) -> tuple[str, Path]:
+    name, _, folder = text.partition("=")
+    if name in ("", ETCD) or not folder or not (Path(folder) / "kvorum").is_dir():
+        raise argparse.ArgumentTypeError(f"{text} is not a new name and a folder with the package kvorum")
+    return name, Path(folder)
+
+
 def _arguments() -> argparse.Namespace:
+    listed = (f"{part.name}: {' '.join(row.name for row in part.rows)}" for part in PARTS)
     parser = argparse.ArgumentParser(
-        prog="python -m bench", description="Kvorum and etcd 3.5.1 side by side."
+        prog="python -m bench",
+        description="Measure etcd 3.7 and both builds of Kvorum in turn.",
+        epilog="The parts and their rows:\n  " + "\n  ".join(listed),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--quick", action="store_true", help="fewer requests, 100,000 keys, one round")
+    parser.add_argument("--quick", action="store_true", help="short loads, 20,000 keys, one round")
+    usual = [part.name for part in USUAL]
+    parser.add_argument("--only", type=_names, default=usual, help=f"parts or rows ({','.join(usual)})")
+    parser.add_argument("--rounds", type=int, help=f"how often each row is measured ({ROUNDS})")
+    parser.add_argument("--keys", type=int, help="keys in the large store (1,000,000)")
+    parser.add_argument("--servers", type=_names, help=f"some of {ETCD},{','.join(FOLDERS)} and added ones")
     parser.add_argument(
-        "--only",
-        type=_names,
+        "--add",
+        type=_added,
+        action="append",
         default=[],
-        help=f"parts: {', '.join(PARTS)}; or rows: {', '.join(row.name for row in ROWS)}",
+        metavar="NAME=FOLDER",
+        help="a further Kvorum, such as old=../kvorum-old/src",
     )
-    parser.add_argument("--rounds", type=int, help=f"how often each row is measured (default {ROUNDS})")
-    parser.add_argument("--keys", type=int, help="keys in the large store (default 1,000,000)")
-    parser.add_argument("--servers", type=_names, default=list(SERVERS), help="etcd,kvorum, or one of them")
     arguments = parser.parse_args()
-    known = {row.name for row in ROWS} | set(PARTS)
-    unknown = {*arguments.only} - known | {*arguments.servers} - set(SERVERS)
+    arguments.folders = FOLDERS | dict(arguments.add)
+    arguments.servers = arguments.servers or [ETCD, *arguments.folders]
+    unknown = {*arguments.only} - {*ROWS, *(part.name for part in PARTS)}
+    unknown |= {*arguments.servers} - {ETCD, *arguments.folders}
     if unknown:
         parser.error(f"no such row or server: {', '.join(sorted(unknown))}")
     return arguments
 
 
-def _chosen(names: Sequence[str]) -> list[Row]:
-    """Return the rows with these names, or in the parts with these names."""
-    wanted = {row.name for name in names for row in PARTS.get(name, ())} | {*names}
-    return [row for row in ROWS if not names or row.name in wanted]
+def _servers(names: Sequence[str], folders: dict[str, Path]) -> list[Server]:
+    found = []
+    for name in names:
+        if name == ETCD:
+            found.append(servers.etcd())
+        elif name == COMPILED and not any(folders[name].glob("kvorum/raft/*.so")):
+            _say("bench: the compiled build is left out. `make bench` builds it, with a C compiler.")
+        else:
+            found.append(servers.kvorum(name, folders[name]))
+    return found
+
+
+def chosen(names: Sequence[str], measured: Sequence[Server]) -> list[Part]:
+    """Return the parts with only the rows that are named, or whose part is, and that this machine can run."""
+    parts, lacking = [], {}
+    for part in PARTS:
+        rows = []
+        for row in part.rows:
+            if part.name in names or row.name in names:
+                if programs := missing(part, row, measured):
+                    lacking.setdefault(programs[0], []).append(row.name)
+                else:
+                    rows.append(row)
+        if rows:
+            parts.append(replace(part, rows=rows))
+    for program, left_out in lacking.items():
+        _say(f"bench: without {program} (see `make peers`), these rows are left out: {' '.join(left_out)}")
+    return parts
 
 
 def main() -> int:
-    """Run the benchmark, print the table and write the results. Returns the exit status."""
+    """Run the benchmark, save each sample and print the table. Returns the exit status."""
     arguments = _arguments()
-    if not h2load.available():
-        print(h2load.MISSING, file=sys.stderr)
-        return 1
     sizes = QUICK if arguments.quick else FULL
-    if arguments.keys:
-        sizes = replace(sizes, keys=arguments.keys)
+    sizes = replace(sizes, keys=arguments.keys or sizes.keys)
     rounds = arguments.rounds or (1 if arguments.quick else ROUNDS)
-    rows = _chosen(arguments.only)
-    now = datetime.now(UTC)
-    about = report.about("bench", f"rounds: {rounds}", report.first_line("h2load", "--version"))
-    console = Console()
-    samples = run(
-        rows, arguments.servers, rounds, sizes, OUT / "work", lambda text: print(text, file=sys.stderr)
+    measured = _servers(arguments.servers, arguments.folders)
+    parts = chosen(arguments.only, measured)
+    releases = (
+        report.first_line(server.program.command[0], "--version")
+        for server in measured
+        if server.name == ETCD
     )
-    lines = report.lines(rows, samples)
-    console.print(report.table(lines))
-    print(about["conditions"], file=sys.stderr)
-    name = now.strftime("%Y%m%d-%H%M%S")
-    (OUT / f"{name}.json").write_text(json.dumps(report.as_json(lines, samples, about), indent=1))
-    print(f"written to bench/out/{name}.json", file=sys.stderr)
-    if sizes == FULL:  # the titles of the rows name these sizes
-        report.record(lines, about)
-    return 0
+    about = report.about("bench", f"rounds: {rounds}", *releases, build=f"{INTERPRETED} and {COMPILED}")
+    file, began = OUT / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json", time.monotonic()
+    samples: Samples = {}
+    failures: list[str] = []
+    for row, server, sample in run(parts, measured, rounds, sizes, OUT, failures.append):
+        _say(f"{time.monotonic() - began:4.0f} s  {server.name:12} {row.name:18} {report.cell(row, sample)}")
+        samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
+        file.write_text(json.dumps(report.as_json(samples, about), indent=1))
+        if sizes == FULL:  # the titles of the rows name these sizes
+            report.record(report.lines({row.name: samples[row.name]}), about)
+    if samples:
+        console = Console(width=None if sys.stdout.isatty() else _TABLE_COLUMNS)
+        console.print(report.table(report.lines(samples), [server.name for server in measured]))
+        _say(f"{about['conditions']}\nAll samples are in bench/out/{file.name}")
+    for failure in failures:
+        _say(f"bench: {failure}")
+    return 0 if samples and not failures else 1
 
 
 if __name__ == "__main__":

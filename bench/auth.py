@@ -151,7 +151,7 @@ def main() -> int:
     if not h2load.available():
         sys.stderr.write(h2load.MISSING + "\n")
         return 1
-    programs = {"etcd": process.etcd, "kvorum": process.kvorum}
+    programs = {"etcd": process.etcd37, "kvorum": process.kvorum}
     for name in arguments.servers.split(","):
         with tempfile.TemporaryDirectory(prefix="kvorum-bench-auth-") as folder:
             sys.stdout.write(f"{name}\n")

@@ -1,7 +1,11 @@
 """Run h2load and check that the server did what was asked."""
 
+from collections.abc import Callable
+from dataclasses import replace
+
 from google.protobuf import json_format
 from google.protobuf.message import Message
+from tests.support.client import Client
 
 from bench import h2load, messages
 from bench.h2load import Load, LoadError, Report
@@ -9,10 +13,11 @@ from bench.model import Bench, Sample
 from kvorum.proto import rpc_pb2 as pb
 
 
-def read(bench: Bench, load: Load, body: bytes) -> Report:
-    """Send range requests, and check that each got the complete response."""
-    size = bench.answer(messages.RANGE_PATH, body)
-    report = h2load.run(load, bench.member.url, messages.RANGE_PATH, body, bench.scratch)
+def read(bench: Bench, load: Load, body: bytes, url: str = "") -> Report:
+    """Send range requests to the member or to ``url``, and check that each got the complete response."""
+    with Client((url or bench.member.url).removeprefix("http://"), h2load.RUN_SECONDS) as client:
+        size = replace(bench, client=client).answer(messages.RANGE_PATH, body)
+    report = h2load.run(load, url or bench.member.url, messages.RANGE_PATH, body, bench.scratch)
     if report.data_bytes != size * load.requests:
         raise LoadError(f"{report.data_bytes} bytes came, {size} x {load.requests} were expected")
     return report
@@ -54,7 +59,19 @@ def single(bench: Bench) -> Load:
     return Load(bench.sizes.single, clients=1, streams=1)
 
 
-# --- measurements of several parts -------------------------------------------------------------------------
+def for_seconds(bench: Bench, first: int, send: Callable[[int], Sample]) -> Sample:
+    """Return the rate of a load that takes the bench's seconds. ``send`` gets the number of requests.
+
+    A run with ``first`` requests warms the server up, and shows how many it needs.
+    """
+    return send(max(first, int(send(first).value * bench.sizes.seconds)))
+
+
+def _saturated(bench: Bench, send: Callable[[Load], Report]) -> Sample:
+    return for_seconds(bench, bench.sizes.many // 6, lambda count: rate(send(Load(count, 16, 64))))
+
+
+# --- measurements ------------------------------------------------------------------------------------------
 
 
 def put_one(bench: Bench) -> Sample:
@@ -62,7 +79,7 @@ def put_one(bench: Bench) -> Sample:
 
 
 def put_many(bench: Bench) -> Sample:
-    return rate(write(bench, many(bench), messages.PUT_PATH, messages.put(0)))
+    return _saturated(bench, lambda load: write(bench, load, messages.PUT_PATH, messages.put(0)))
 
 
 def get_one(bench: Bench) -> Sample:
@@ -70,15 +87,16 @@ def get_one(bench: Bench) -> Sample:
 
 
 def get_many(bench: Bench) -> Sample:
-    return rate(read(bench, many(bench), messages.get(0)))
+    return _saturated(bench, lambda load: read(bench, load, messages.get(0)))
 
 
-def get_one_serializable(bench: Bench) -> Sample:
-    return latency(read(bench, single(bench), messages.get(0, serializable=True)))
+def get_serializable(bench: Bench) -> Sample:
+    return _saturated(bench, lambda load: read(bench, load, messages.get(0, serializable=True)))
 
 
-def get_many_serializable(bench: Bench) -> Sample:
-    return rate(read(bench, many(bench), messages.get(0, serializable=True)))
+def txn_many(bench: Bench) -> Sample:
+    load = Load(bench.sizes.many // 50, clients=8, streams=4)
+    return rate(write(bench, load, messages.TXN_PATH, messages.txn(0)), messages.KEYS_IN_TXN)
 
 
 def put_json(bench: Bench) -> Sample:

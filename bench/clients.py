@@ -5,7 +5,6 @@ the others how many calls a client can make.
 """
 
 import asyncio
-import shutil
 import statistics
 import subprocess
 import sys
@@ -129,9 +128,7 @@ def _etcd3_many(name: str, bench: Bench) -> Sample:
 
 
 def _go(method: str, in_flight: int, bench: Bench) -> tuple[float, float]:
-    """Run etcd's client. Returns calls per second and the median in ms, or NaN without Go."""
-    if shutil.which("go") is None:
-        return float("nan"), float("nan")
+    """Run etcd's client. Returns calls per second and the median in ms."""
     program = bench.scratch / "speed"
     if not program.exists():
         command = ["go", "build", "-o", str(program), "./speed"]
@@ -155,14 +152,14 @@ CLIENTS: Final = (
     Row("client-put", "put, 256 in flight: kvorum.client", RATE, "/s", None, partial(_ours_many, "put")),
     Row("grpcio-put", "put, 256 in flight: grpcio", RATE, "/s", None, partial(_grpcio_many, "put")),
     Row("etcd3-put", "put, 64 threads: etcd3 0.12", RATE, "/s", None, partial(_etcd3_many, "put")),
-    Row("go-put", "put, 256 in flight: Go clientv3", RATE, "/s", None, partial(_go_many, "put")),
+    Row("go-put", "put, 256 in flight: Go clientv3", RATE, "/s", None, partial(_go_many, "put"), ("go",)),
     Row("client-get", "get, 256 in flight: kvorum.client", RATE, "/s", None, partial(_ours_many, "get")),
     Row("grpcio-get", "get, 256 in flight: grpcio", RATE, "/s", None, partial(_grpcio_many, "get")),
     Row("etcd3-get", "get, 64 threads: etcd3 0.12", RATE, "/s", None, partial(_etcd3_many, "get")),
-    Row("go-get", "get, 256 in flight: Go clientv3", RATE, "/s", None, partial(_go_many, "get")),
+    Row("go-get", "get, 256 in flight: Go clientv3", RATE, "/s", None, partial(_go_many, "get"), ("go",)),
     Row("client-get-1", "get, 1 in flight: kvorum.client, asyncio", COST, "ms", None, _ours_single),
     Row("blocking-get-1", "get, 1 in flight: kvorum.client, blocking", COST, "ms", None, _blocking_single),
     Row("grpcio-get-1", "get, 1 in flight: grpcio, asyncio", COST, "ms", None, _grpcio_single),
-    Row("go-get-1", "get, 1 in flight: Go clientv3", COST, "ms", None, _go_single),
+    Row("go-get-1", "get, 1 in flight: Go clientv3", COST, "ms", None, _go_single, ("go",)),
 )
 """Rows on a fresh store in every round."""

@@ -1,52 +1,41 @@
-"""Rows with three members on this machine: load through the leader and through a follower, and failover.
+"""Rows with three members on this machine: the share of each member, a slow disk, and failover.
 
-Three servers and the load generator share the machine's cores, so only the ratios count, even more than in
-other rows. Failover is the time from ``kill -9`` of the leader to the first acknowledged put. Puts are sent
-every few milliseconds through both survivors. Waiting for one put would not work, because a put that was
-forwarded to the dead leader is lost.
+Failover is the time from ``kill -9`` of the leader to the first acknowledged put. Puts are sent every few
+milliseconds through both survivors. Waiting for one put would not work, because a put that was forwarded to
+the dead leader is lost.
 """
 
 import statistics
+import subprocess
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import replace
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from tests.support.client import Client
-from tests.support.cluster import Cluster
 from tests.support.failover import first_acknowledged
-from tests.support.process import Member
+from tests.support.ports import free_port
+from tests.support.process import clean_environment
 
-from bench import checked, messages
-from bench.h2load import percentiles
-from bench.model import COST, RATE, Bench, Row, Sample
-
-
-def through_leader(measure: Callable[[Bench], Sample]) -> Callable[[Bench], Sample]:
-    """Measure at the leader of the cluster."""
-    return lambda bench: _at(bench, _cluster(bench).wait_leader(), measure)
+from bench import checked, go_load, messages
+from bench.h2load import Load, percentiles
+from bench.model import COST, Bench, Row, Sample, one_of
+from bench.servers import ProcessorTime
 
 
-def through_follower(measure: Callable[[Bench], Sample]) -> Callable[[Bench], Sample]:
-    """Measure at a follower."""
-    return lambda bench: _at(bench, _cluster(bench).followers()[0], measure)
+def put_through_first(bench: Bench) -> Sample:
+    """Measure puts while the first member leads."""
+    return go_load.put_through(bench.cluster.members[0], bench)
 
 
-def _at(bench: Bench, member: Member, measure: Callable[[Bench], Sample]) -> Sample:
-    _cluster(bench).wait_level()
-    sizes = replace(bench.sizes, many=bench.sizes.cluster_many, single=bench.sizes.cluster_single)
-    with Client(member.endpoint, bench.client.timeout_seconds) as client:
-        return measure(replace(bench, member=member, client=client, sizes=sizes))
-
-
-def _cluster(bench: Bench) -> Cluster:
-    assert bench.cluster is not None, "a row of a cluster"
-    return bench.cluster
+def put_through_last(bench: Bench) -> Sample:
+    """Measure puts while the last member leads."""
+    return go_load.put_through(bench.cluster.members[-1], bench)
 
 
 def failover(bench: Bench) -> Sample:
     """Kill one leader after another. Returns the median time until a put is acknowledged again, in ms."""
-    cluster = _cluster(bench)
+    cluster = bench.cluster
     took = []
     for _ in range(bench.sizes.failovers):
         leader = cluster.wait_leader()
@@ -66,38 +55,72 @@ def failover(bench: Bench) -> Sample:
     return Sample(statistics.median(took), p50, p99, max(took))
 
 
-_PLACES: Final = (
-    ("leader", "through the leader", through_leader),
-    ("follower", "through a follower", through_follower),
+@contextmanager
+def _proxy(bench: Bench) -> Iterator[tuple[str, int]]:
+    """Run the server's gRPC proxy in front of the leader. Yields its URL and its process ID."""
+    endpoint = f"127.0.0.1:{free_port()}"
+    flags = f"--endpoints={bench.member.endpoint}", f"--listen-addr={endpoint}"
+    command = (*bench.server.program.command, "grpc-proxy", "start", *flags)
+    with subprocess.Popen(
+        command, cwd=bench.scratch, env=clean_environment(), stderr=subprocess.DEVNULL
+    ) as proxy:
+        try:
+            with Client(endpoint) as client:
+                client.get(b"none")  # waits until the proxy serves
+            yield f"http://{endpoint}", proxy.pid
+        finally:
+            proxy.kill()
+
+
+def _load(bench: Bench, divisor: int) -> Load:
+    return Load(bench.sizes.many // divisor, clients=16, streams=64)
+
+
+def _member_shares(bench: Bench) -> dict[str, Sample]:
+    leader, follower, load = bench.member, bench.cluster.followers()[0], _load(bench, 3)
+    used = ProcessorTime(leader.pid, follower.pid)
+    checked.write(bench, load, messages.PUT_PATH, messages.put(0))
+    bench.cluster.wait_level()
+    shares = {
+        "leader-put": used.per_request(load.requests, leader.pid),
+        "follower-put": used.per_request(load.requests, follower.pid),
+    }
+    used = ProcessorTime(leader.pid)
+    checked.read(bench, load, messages.get(0))
+    shares["leader-get"] = used.per_request(load.requests)
+    used = ProcessorTime(leader.pid, follower.pid)
+    checked.read(bench, load, messages.get(0), follower.url)
+    shares["follower-get"] = used.per_request(load.requests, follower.pid)
+    shares["leader-confirm"] = used.per_request(load.requests, leader.pid)
+    return {name: Sample(value) for name, value in shares.items()}
+
+
+def _proxy_shares(bench: Bench) -> dict[str, Sample]:
+    load = _load(bench, 8)
+    with _proxy(bench) as (url, pid):
+        used = ProcessorTime(pid, bench.member.pid)
+        checked.read(bench, load, messages.get(0), url)
+        shares = {
+            "proxy-get": used.per_request(load.requests, pid),
+            "leader-proxied": used.per_request(load.requests, bench.member.pid),
+        }
+        used = ProcessorTime(pid)
+        checked.read(bench, load, messages.get(0, serializable=True), url)
+        shares["proxy-cached"] = used.per_request(load.requests)
+    return {name: Sample(value) for name, value in shares.items()}
+
+
+SHARES: Final = tuple(
+    Row(name, title, COST, "µs", None, one_of(measure, name), ("h2load",))
+    for name, title, measure in (
+        ("leader-put", "leader: a put", _member_shares),
+        ("follower-put", "follower: a put that the leader has received", _member_shares),
+        ("leader-get", "leader: a linearizable get", _member_shares),
+        ("follower-get", "follower: a linearizable get", _member_shares),
+        ("leader-confirm", "leader: a linearizable get that a follower answers", _member_shares),
+        ("proxy-get", "gRPC proxy: a linearizable get", _proxy_shares),
+        ("leader-proxied", "leader: a linearizable get from a proxy", _proxy_shares),
+        ("proxy-cached", "gRPC proxy: a serializable get from its cache", _proxy_shares),
+    )
 )
-_LOADS: Final = (
-    ("put", "put", checked.put_many, checked.put_one),
-    ("get", "linearizable get", checked.get_many, checked.get_one),
-    ("get-serializable", "serializable get", checked.get_many_serializable, checked.get_one_serializable),
-)
-
-
-def _loads() -> Iterator[Row]:
-    for place, where, through in _PLACES:
-        for name, what, many, one in _LOADS:
-            title = f"three members, {where}: {what}"
-            yield Row(
-                f"cluster-{name}-1024-{place}", f"{title}, 1,024 in flight", RATE, "/s", 1.0, through(many)
-            )
-            yield Row(
-                f"cluster-{name}-1-{place}", f"{title}, 1 in flight: p50", COST, "ms", 1.0, through(one)
-            )
-
-
-CLUSTER: Final = (
-    *_loads(),
-    Row(
-        "cluster-failover",
-        "three members: kill -9 of the leader to the first acknowledged put: median",
-        COST,
-        "ms",
-        1.0,
-        failover,
-    ),
-)
-"""Rows on three fresh members in every round. The leaders are killed last."""
+"""The processor time of one process for a request, with 1,024 requests in flight."""

@@ -25,6 +25,7 @@ from tests.support.cluster import forming
 from tests.support.memory import pool_metric
 
 from bench import report, results
+from bench.large import anonymous_bytes
 from kvorum.proto import rpc_pb2 as pb
 
 MIB: Final = 1 << 20
@@ -37,11 +38,6 @@ RANGE_KEYS: Final = 10_000
 """Keys of 4 KiB in the large range."""
 MOST_PUTS: Final = 4000
 """The load ends early after so many acknowledged puts, to spare the disk."""
-
-
-def anonymous_bytes(member: process.Member) -> int:
-    """Return the resident memory that no file backs."""
-    return int(Path(f"/proc/{member.pid}/status").read_text().partition("RssAnon:")[2].split()[0]) * 1024
 
 
 def value_of(key: bytes) -> bytes:

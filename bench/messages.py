@@ -65,13 +65,13 @@ def scattered(count: int) -> Sequence[int]:
     return [number * _STRIDE % count for number in range(count)]
 
 
-def txns(numbers: Sequence[int], value: bytes = VALUE) -> Iterator[bytes]:
-    """Yield transactions that put these keys in this order, 128 in each. The last one may be shorter."""
+def txns(numbers: Sequence[int], value: bytes = VALUE, each: int = KEYS_IN_TXN) -> Iterator[bytes]:
+    """Yield transactions that put these keys in this order, ``each`` in one. The last one may be shorter."""
     one = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=_MARK, value=value))])
     before, after = one.SerializeToString().split(_MARK)
     between = after + before
-    for start in range(0, len(numbers), KEYS_IN_TXN):
-        keys = [key(number) for number in numbers[start : start + KEYS_IN_TXN]]
+    for start in range(0, len(numbers), each):
+        keys = [key(number) for number in numbers[start : start + each]]
         raw = before + between.join(keys) + after
         yield b"\0" + len(raw).to_bytes(4, "big") + raw
 

@@ -1,7 +1,7 @@
-"""The types of the benchmark: sizes, samples, rows, and what a row needs to run."""
+"""The types of the benchmark: sizes, samples, rows, parts, and what a row needs to run."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -10,74 +10,55 @@ from tests.support.client import Client
 from tests.support.cluster import Cluster
 from tests.support.process import Member
 
+from bench.servers import Server
+
 RATE: Final = "rate"
-"""A throughput: more is better. The ratio is Kvorum / etcd."""
+"""A throughput: more is better."""
 COST: Final = "cost"
-"""A cost: less is better. The ratio is Kvorum / etcd."""
-SPEED: Final = "speed"
-"""A duration, shown as how many times faster Kvorum is. The ratio is etcd / Kvorum."""
+"""A cost: less is better."""
+BOUND: Final = "bound"
+"""A cost whose target is a value in the row's unit, not a ratio."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sizes:
-    """How much is sent: the number of requests for each row, and of keys in the large store.
+    """How much is sent. The defaults are the sizes that the titles of the rows name.
 
+    - A load for a rate takes about ``seconds``. A load for processor time has ``many`` requests, or a fixed
+      part of that. ``single`` requests are sent one after the other.
+    - The large store has ``keys``, and gets ``queries`` for a page.
     - ``watchers`` receive ``paced_puts`` at a fixed rate, and ``watched_puts`` as fast as they are delivered.
     - ``idle`` is the number of watchers without events.
     - ``leases`` are renewed ``keepalives`` times in total, and ``expiring`` leases expire together.
-    - ``cluster_many`` and ``cluster_single`` are requests to three members; ``failovers`` is how often their
-      leader is killed.
+    - ``failovers`` is how often the leader of three members is killed.
     """
 
-    many: int
-    single: int
-    txns: int
-    queries: int
-    keys: int
-    watchers: int
-    paced_puts: int
-    watched_puts: int
-    idle: int
-    leases: int
-    keepalives: int
-    expiring: int
-    cluster_many: int
-    cluster_single: int
-    failovers: int
+    seconds: float = 2.0
+    many: int = 60_000
+    single: int = 1_000
+    keys: int = 1_000_000
+    queries: int = 5
+    watchers: int = 1_000
+    paced_puts: int = 150
+    watched_puts: int = 1_000
+    idle: int = 100_000
+    leases: int = 1_000
+    keepalives: int = 150_000
+    expiring: int = 10_000
+    failovers: int = 5
 
 
-FULL: Final = Sizes(
-    many=100_000,
-    single=3_000,
-    txns=1_200,
-    queries=15,
-    keys=1_000_000,
-    watchers=1_000,
-    paced_puts=150,
-    watched_puts=1_000,
-    idle=100_000,
-    leases=1_000,
-    keepalives=150_000,
-    expiring=10_000,
-    cluster_many=30_000,
-    cluster_single=1_000,
-    failovers=5,
-)
+FULL: Final = Sizes()
 QUICK: Final = Sizes(
-    many=20_000,
-    single=500,
-    txns=200,
-    queries=5,
-    keys=100_000,
-    watchers=1_000,
+    seconds=0.5,
+    many=12_000,
+    single=200,
+    keys=20_000,
     paced_puts=50,
     watched_puts=200,
     idle=10_000,
-    leases=1_000,
     keepalives=20_000,
     expiring=1_000,
-    cluster_many=5_000,
-    cluster_single=200,
     failovers=2,
 )
 
@@ -99,18 +80,20 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Bench:
-    """What a row needs to run: a running member, a client of it, and a directory for h2load's files.
+    """What a row needs to run: a running member, a client of it, and a directory for files.
 
-    ``kept`` holds samples that one row has measured for another, by name. ``cluster`` holds all members in
-    rows with a cluster; ``member`` is one of them.
+    ``member`` belongs to ``cluster``, and has led it at the start. ``tls_flags`` are the flags that etcd's
+    tools need for it. ``kept`` holds samples that one row has measured for another, by name.
     """
 
+    server: Server
+    cluster: Cluster
     member: Member
     client: Client
     sizes: Sizes
     scratch: Path
+    tls_flags: Sequence[str] = ()
     kept: dict[str, Sample] = field(default_factory=dict)
-    cluster: Cluster | None = None
 
     @property
     def address(self) -> tuple[str, int]:
@@ -118,8 +101,8 @@ class Bench:
         return "127.0.0.1", self.member.client_port
 
     def revision(self) -> int:
-        """Return the store's revision."""
-        return self.client.status().header.revision
+        """Return the revision of the cluster's last write."""
+        return self.client.range(b"none").header.revision
 
     def answer(self, path: str, body: bytes) -> int:
         """Send a body through grpcio. Returns the size of the response. Raises grpc.RpcError on an error."""
@@ -131,8 +114,8 @@ class Bench:
 class Row:
     """A row of the table.
 
-    ``target`` is the ratio to reach: the minimum, or the maximum for COST. None means that the row has no
-    target.
+    ``target`` is the ratio to etcd that the compiled build should reach: the minimum for RATE, and otherwise
+    the maximum. ``needs`` are the programs that the row runs.
     """
 
     name: str
@@ -141,3 +124,34 @@ class Row:
     unit: str
     target: float | None
     measure: Callable[[Bench], Sample]
+    needs: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """Rows that run one after the other on the same new members, and their section of the results.
+
+    ``sync_ms`` has one number for each member: how much longer each of its syncs takes. ``prepare`` runs
+    before the first row. A part that ``is_long`` has only one round.
+    """
+
+    name: str
+    section: str
+    rows: Sequence[Row]
+    sync_ms: Sequence[int] = (0,)
+    flags: Sequence[str] = ()
+    prepare: Callable[[Bench], None] | None = None
+    has_tls: bool = False
+    is_v2: bool = False
+    is_long: bool = False
+
+
+def one_of(measure: Callable[[Bench], Mapping[str, Sample]], name: str) -> Callable[[Bench], Sample]:
+    """Return the ``measure`` of a row whose load gives the samples of several rows. The load runs once."""
+
+    def take(bench: Bench) -> Sample:
+        if name not in bench.kept:
+            bench.kept.update(measure(bench))
+        return bench.kept[name]
+
+    return take

@@ -1,4 +1,4 @@
-"""Turn samples into a table with medians, ratios and targets: for the terminal, as Markdown and as JSON."""
+"""Turn samples into tables with medians, ratios and targets: for the terminal and for the documents."""
 
 import importlib.util
 import math
@@ -17,82 +17,64 @@ from typing import Any, Final
 from rich.table import Table
 
 from bench import results
-from bench.model import COST, RATE, SPEED, Row, Sample
-from bench.rows import PARTS
+from bench.model import BOUND, RATE, Row, Sample
+from bench.rows import PARTS, ROWS
+from bench.run import Samples
+from bench.servers import COMPILED, ETCD, INTERPRETED
 
-_HEADINGS: Final = ("", "etcd 3.5.1", "Kvorum", "ratio", "target", "reached", "of the best rounds")
-
-_USUAL_PYTHON: Final = "CPython 3.11, interpreted"
+_RECORDED: Final = (ETCD, INTERPRETED, COMPILED)
 _BUSY_LOAD: Final = 0.7
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A line of the table: each server's medians (None: not run) and best values (NaN: not run)."""
+    """A line of the table: the medians of each server that was measured."""
 
     row: Row
-    etcd: Sample | None
-    kvorum: Sample | None
-    etcd_best: float = math.nan
-    kvorum_best: float = math.nan
+    medians: Mapping[str, Sample]
 
-    @property
-    def ratio(self) -> float:
-        """The ratio of the medians: Kvorum / etcd, or etcd / Kvorum for SPEED. NaN if not comparable."""
-        if self.etcd is None or self.kvorum is None:
+    def ratio(self, server: str) -> float:
+        """Return a server's value divided by etcd's, or NaN without both."""
+        if server not in self.medians or ETCD not in self.medians or not self.medians[ETCD].value:
             return math.nan
-        return self._ratio(self.etcd.value, self.kvorum.value)
-
-    @property
-    def best_ratio(self) -> float:
-        """The ratio of each server's best round."""
-        return self._ratio(self.etcd_best, self.kvorum_best)
-
-    def _ratio(self, etcd: float, kvorum: float) -> float:
-        if not etcd or not kvorum:
-            return math.nan
-        return etcd / kvorum if self.row.kind == SPEED else kvorum / etcd
+        return self.medians[server].value / self.medians[ETCD].value
 
     @property
     def reached(self) -> bool | None:
-        """Whether the target was reached, or None without a target or a ratio."""
-        if self.row.target is None or math.isnan(self.ratio):
+        """Whether the compiled build has reached the target, or None if that is not known."""
+        if self.row.target is None or COMPILED not in self.medians:
             return None
-        return self.ratio <= self.row.target if self.row.kind == COST else self.ratio >= self.row.target
+        value = self.medians[COMPILED].value if self.row.kind == BOUND else self.ratio(COMPILED)
+        if math.isnan(value):
+            return None
+        return value >= self.row.target if self.row.kind == RATE else value <= self.row.target
 
-    def cells(self) -> tuple[str, ...]:
+    def cells(self, servers: Sequence[str]) -> list[str]:
         """Return the texts of the line's cells."""
-        return (
-            self.row.title,
-            cell(self.row, self.etcd),
-            cell(self.row, self.kvorum),
-            ratio_text(self.row, self.ratio),
-            target_text(self.row),
-            {None: "", True: "yes", False: "**no**"}[self.reached],
-            ratio_text(self.row, self.best_ratio),
-        )
+        cells = [self.row.title]
+        for server in servers:
+            cells.append(cell(self.row, self.medians.get(server)))
+            if server != ETCD:
+                cells.append(ratio_text(self.ratio(server)))
+        return [*cells, target_text(self.row), {None: "", True: "yes", False: "**no**"}[self.reached]]
 
 
-def median(samples: Sequence[Sample]) -> Sample | None:
-    """Return the median of each value, or None without samples."""
-    if not samples:
-        return None
+def _headings(servers: Sequence[str]) -> list[str]:
+    columns = (["etcd 3.7"] if server == ETCD else [server, "ratio"] for server in servers)
+    return ["", *(heading for headings in columns for heading in headings), "target", "reached"]
+
+
+def median(samples: Sequence[Sample]) -> Sample:
+    """Return the median of each value."""
     return Sample(*(statistics.median(values) for values in zip(*map(astuple, samples), strict=True)))
 
 
-def best(row: Row, samples: Sequence[Sample]) -> float:
-    """Return the value of the best round, or NaN without samples."""
-    values = [sample.value for sample in samples] or [math.nan]
-    return max(values) if row.kind == RATE else min(values)
-
-
-def lines(rows: Sequence[Row], samples: Mapping[str, Mapping[str, Sequence[Sample]]]) -> list[Line]:
+def lines(samples: Samples) -> list[Line]:
     """Return the table's lines."""
-    made = []
-    for row in rows:
-        etcd, kvorum = samples[row.name].get("etcd", ()), samples[row.name].get("kvorum", ())
-        made.append(Line(row, median(etcd), median(kvorum), best(row, etcd), best(row, kvorum)))
-    return made
+    return [
+        Line(ROWS[name], {server: median(rounds) for server, rounds in servers.items()})
+        for name, servers in samples.items()
+    ]
 
 
 def cell(row: Row, sample: Sample | None) -> str:
@@ -121,73 +103,54 @@ def _figure(value: float) -> str:
     return f"{value:.1f}" if value >= 10 else f"{value:.2f}"
 
 
-def ratio_text(row: Row, ratio: float) -> str:
-    """Return ``1.23x``, or ``22x faster`` (``slower``) for SPEED."""
+def ratio_text(ratio: float) -> str:
+    """Return a ratio with two decimals, or with two significant digits if it is small."""
     if math.isnan(ratio):
         return "-"
-    if row.kind != SPEED:
-        return f"{ratio:.2f}x"
-    return f"{_figure(ratio)}x faster" if ratio >= 1 else f"{_figure(1 / ratio)}x slower"
+    return f"{ratio:.2f}x" if ratio >= 0.1 else f"{ratio:.2g}x"
 
 
 def target_text(row: Row) -> str:
-    """Return the target of the ratio."""
+    """Return the target of a row."""
     if row.target is None:
         return ""
-    return f"{'≤' if row.kind == COST else '≥'} {row.target:g}x{' faster' if row.kind == SPEED else ''}"
+    return f"{'≥' if row.kind == RATE else '≤'} {row.target:g}{f' {row.unit}' if row.kind == BOUND else 'x'}"
 
 
-def table(all_lines: Sequence[Line]) -> Table:
-    """Return the table for a terminal."""
-    made = Table(*_HEADINGS)
-    for column in (*made.columns[1:4], made.columns[6]):
-        column.justify = "right"
+def table(all_lines: Sequence[Line], servers: Sequence[str]) -> Table:
+    """Return the table for a terminal. It is narrow, so it leaves out the latencies."""
+    made = Table(*_headings(servers))
+    for column in made.columns[1:]:
+        column.justify, column.no_wrap = "right", True
     for line in all_lines:
-        cells = [text.strip("*") for text in line.cells()]
-        made.add_row(*cells, style="" if line.reached is not False else "yellow")
+        title, *cells = line.cells(servers)
+        cells = [results.bare(text).strip("*") for text in cells]
+        made.add_row(title, *cells, style="yellow" if line.reached is False else "")
     return made
 
 
 def record(all_lines: Sequence[Line], about: Mapping[str, str], root: Path = results.ROOT) -> None:
-    """Write the lines with both servers to ``bench/RESULTS.md``. Each other Python has its own section."""
-    for part, rows in PARTS.items():
-        section = results.SECTIONS[part] if about["Python"] == _USUAL_PYTHON else about["Python"]
-        if cells := [line.cells() for line in all_lines if line.row in rows and not math.isnan(line.ratio)]:
-            results.record(section, _HEADINGS, cells, about, root)
+    """Write the lines that have etcd and both builds to ``bench/RESULTS.md``."""
+    whole = [line for line in all_lines if {*_RECORDED} <= {*line.medians}]
+    for part in PARTS:
+        if cells := [line.cells(_RECORDED) for line in whole if line.row in part.rows]:
+            results.record(part.section, _headings(_RECORDED), cells, about, root)
 
 
-def as_json(
-    all_lines: Sequence[Line],
-    samples: Mapping[str, Mapping[str, Sequence[Sample]]],
-    about: Mapping[str, Any],
-) -> dict[str, Any]:
-    """Return all measurements for JSON, with NaN as null."""
+def as_json(samples: Samples, about: Mapping[str, str]) -> dict[str, Any]:
+    """Return all samples for JSON, by row and server, without the values that were not measured."""
 
-    def clean(sample: Sample) -> dict[str, float | None]:
-        return {name: None if math.isnan(value) else value for name, value in asdict(sample).items()}
+    def clean(sample: Sample) -> dict[str, float]:
+        return {name: value for name, value in asdict(sample).items() if not math.isnan(value)}
 
-    return {
-        "about": dict(about),
-        "rows": [
-            {
-                "name": line.row.name,
-                "title": line.row.title,
-                "unit": line.row.unit,
-                "ratio": None if math.isnan(line.ratio) else line.ratio,
-                "best_ratio": None if math.isnan(line.best_ratio) else line.best_ratio,
-                "target": line.row.target,
-                "reached": line.reached,
-                "samples": {
-                    server: [clean(sample) for sample in each]
-                    for server, each in samples[line.row.name].items()
-                },
-            }
-            for line in all_lines
-        ],
+    rows = {
+        name: {server: [*map(clean, rounds)] for server, rounds in servers.items()}
+        for name, servers in samples.items()
     }
+    return {"about": dict(about), "rows": rows}
 
 
-def about(module: str, *conditions: str) -> dict[str, str]:
+def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
     """Return what the results of ``python -m module`` depend on. Nothing identifies the machine's owner."""
     cpu = [line for line in _read("/proc/cpuinfo").splitlines() if line.startswith("model name")]
     memory = _read("/proc/meminfo").split()
@@ -208,7 +171,7 @@ def about(module: str, *conditions: str) -> dict[str, str]:
         + (" with changes" if changed else ""),
         "command": " ".join(["python -m", module, *sys.argv[1:]]),
         "machine": ", ".join(machine),
-        "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {_form()}",
+        "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {build or _form()}",
         "conditions": ", ".join(conditions),
     }
 

@@ -1,4 +1,4 @@
-"""Rewrite the tables of ``bench/RESULTS.md``, and the README's copy of some rows.
+"""Rewrite the tables of ``bench/RESULTS.md``, and those of the README and the sizing page.
 
 Each section has one table. A row's first cell is its name, and its last cell names a row of the section
 "Runs". The text around the tables stays as it is.
@@ -13,16 +13,9 @@ ROOT: Final = Path(__file__).parent.parent
 RUNS: Final = "Runs"
 HEADLINES: Final = "Speed"
 """The section of the README."""
-SECTIONS: Final = {
-    "small": "Small requests",
-    "standing": "Watches and leases",
-    "cluster": "Three members",
-    "large": "A million keys",
-    "waits": "Large requests",
-    "v2": "The v2 API",
-    "clients": "Clients",
-}
-"""The section of each part of ``python -m bench``."""
+SIZING: Final = "Cores, followers and proxies"
+"""The section of the sizing page."""
+SIZING_PAGE: Final = "docs/reference/limits.md"
 _RUN_COLUMNS: Final = ("date", "commit", "command", "machine", "Python", "conditions")
 
 
@@ -63,18 +56,53 @@ def updated(
     return _replace(text, RUNS, ("run", *_RUN_COLUMNS), (row for row in runs.values() if row[0] in used))
 
 
+def bare(cell: str) -> str:
+    """Return a value without the latencies behind it."""
+    return cell.partition(" (")[0]
+
+
+def _recorded(page: str, section: str, results: str) -> dict[str, list[str] | None]:
+    """Return the recorded cells of each row that a page's table names, or None if it was not measured."""
+    sections = re.findall(r"^## (.*)", results, re.M)
+    known = {name: row for section in sections for name, row in read(results, section).items()}
+    return {name: known.get(name) for name in read(page, section)}
+
+
+def _with_conditions(page: str, rows: Iterable[list[str] | None], results: str) -> str:
+    runs = [dict(zip(_RUN_COLUMNS, read(results, RUNS)[row[-1]][1:], strict=True)) for row in rows if row]
+    used = {
+        f"{run['date']}, on {run['machine'].partition(',')[0]} with {run['Python'].partition(',')[0]}"
+        for run in runs
+    }
+    return re.sub(r"^Measured: .*", f"Measured: {'; '.join(sorted(used)) or 'not yet'}.", page, flags=re.M)
+
+
 def with_headlines(readme: str, results: str) -> str:
     """Return the README with the current values of the rows that it names, and with their conditions."""
-    known = {name: row for section in SECTIONS.values() for name, row in read(results, section).items()}
-    rows = [known[name] for name in read(readme, HEADLINES)]
-    runs = [dict(zip(_RUN_COLUMNS, read(results, RUNS)[row[-1]][1:], strict=True)) for row in rows]
+    rows = _recorded(readme, HEADLINES, results)
     cells = [
-        [row[0], *(cell.partition(" (")[0] for cell in row[1:3]), run["date"]]
-        for row, run in zip(rows, runs, strict=True)
+        [name, bare(row[1]), f"{bare(row[2])} ({row[3]})", f"{bare(row[4])} ({row[5]})"]
+        if row
+        else [name, *"---"]
+        for name, row in rows.items()
     ]
-    used = sorted({f"{run['machine'].partition(',')[0]} with {run['Python']}" for run in runs})
-    readme = re.sub(r"^Measured on .*", f"Measured on {'; '.join(used)}.", readme, flags=re.M)
-    return _replace(readme, HEADLINES, ("", "etcd 3.5.1", "Kvorum", "date"), cells)
+    readme = _with_conditions(readme, rows.values(), results)
+    return _replace(readme, HEADLINES, ("", "etcd 3.7", "Kvorum, interpreted", "Kvorum, compiled"), cells)
+
+
+def _capacity(row: Sequence[str]) -> list[str]:
+    """Return the times of etcd and of the compiled build, the rate that fills a core, and etcd's cores."""
+    etcd, ours = (float(cell.split()[0].replace(",", "")) for cell in (row[1], row[4]))
+    rate = float(f"{1e6 / ours:.2g}")
+    return [bare(row[1]), bare(row[4]), f"{rate:,.0f}/s", f"{etcd / ours:.1f}"]
+
+
+def with_sizing(page: str, results: str) -> str:
+    """Return the sizing page with the numbers that follow from the processor times of the rows it names."""
+    rows = _recorded(page, SIZING, results)
+    cells = [[name, *(_capacity(row) if row else "----")] for name, row in rows.items()]
+    headings = ("", "etcd 3.7", "Kvorum, compiled", "Kvorum's limit", "etcd's cores at that rate")
+    return _replace(_with_conditions(page, rows.values(), results), SIZING, headings, cells)
 
 
 def record(
@@ -85,7 +113,8 @@ def record(
     root: Path = ROOT,
 ) -> None:
     """Write rows into their section, which may be new. Get ``about`` from ``report.about`` before the run."""
-    results, readme = root / "bench" / "RESULTS.md", root / "README.md"
+    results = root / "bench" / "RESULTS.md"
     text = updated(results.read_text("utf-8"), section, headings, rows, about)
     results.write_text(text, "utf-8")
-    readme.write_text(with_headlines(readme.read_text("utf-8"), text), "utf-8")
+    for page, rewrite in ((root / "README.md", with_headlines), (root / SIZING_PAGE, with_sizing)):
+        page.write_text(rewrite(page.read_text("utf-8"), text), "utf-8")

@@ -1,140 +1,88 @@
-"""The rows of the table.
+"""The parts of the benchmark, and their rows."""
 
-A row's ``measure`` gets a ``Bench`` (a running member and its client) and returns a Sample.
-"""
-
-import http.client
-import time
+from collections.abc import Callable
 from typing import Final
 
-from tests.support.process import Member
-
-from bench import checked, generator, leases, messages, watches
+from bench import checked, cluster, go_load, large, leases, messages, v2, waits, watches
 from bench.clients import CLIENTS
-from bench.cluster import CLUSTER
-from bench.h2load import Load, LoadError
-from bench.model import COST, RATE, SPEED, Bench, Row, Sample
-from bench.v2 import V2
-from bench.waits import WAITS
+from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
 
-HEALTHY_SECONDS: Final = 300.0
-_POLL_SECONDS: Final = 0.005
+_H2LOAD: Final = ("h2load",)
+_BENCHMARK: Final = (go_load.BENCHMARK,)
+_OWN_LOAD: Final = (go_load.OWN_LOAD,)
 
-
-def _queries(bench: Bench) -> Load:
-    return Load(bench.sizes.queries, clients=1, streams=1)
+Measure = Callable[[Bench], Sample]
 
 
-def _put_keys(bench: Bench) -> Sample:
-    before, count = bench.revision(), bench.sizes.many
-    bodies = messages.puts(0, count)
-    seconds = generator.run(bench.member.endpoint, messages.PUT_PATH, bodies, connections=16, in_flight=64)
-    checked.check_revision(bench, before, count)
-    return Sample(count / seconds)
+def _write_key(bench: Bench) -> None:
+    """Write the key that the gets read."""
+    bench.client.put(messages.key(0), messages.VALUE)
 
 
-def _txn(bench: Bench) -> Sample:
-    load = Load(bench.sizes.txns, clients=8, streams=4)
-    return checked.rate(checked.write(bench, load, messages.TXN_PATH, messages.txn(0)), messages.KEYS_IN_TXN)
+def _rate(name: str, title: str, target: float | None, measure: Measure, needs=_BENCHMARK) -> Row:
+    return Row(name, title, RATE, "/s", target, measure, needs)
 
 
-def _span(bench: Bench) -> Sample:
-    first = bench.sizes.keys // 2
-    return checked.latency(checked.read(bench, _queries(bench), messages.span(first, first + 10_000)))
+def _processor(name: str, title: str, target: float, measure: Measure, needs=_BENCHMARK) -> Row:
+    return Row(name, f"processor time: {title}", COST, "µs", target, measure, needs)
 
 
-def _page(bench: Bench) -> Sample:
-    return checked.latency(checked.read(bench, _queries(bench), messages.page(500)))
-
-
-def _count(bench: Bench) -> Sample:
-    return checked.latency(checked.read(bench, _queries(bench), messages.count()))
-
-
-def _load(bench: Bench) -> Sample:
-    keys = bench.sizes.keys
-    bodies = messages.txns(messages.scattered(keys))
-    seconds = generator.run(bench.member.endpoint, messages.TXN_PATH, bodies, connections=8, in_flight=4)
-    found = bench.client.range(b"bench/", b"bench0", count_only=True).count
-    if found != keys:
-        raise LoadError(f"{keys} keys were written, {found} are there")
-    return Sample(keys / seconds)
-
-
-def _rss(bench: Bench) -> Sample:
-    return Sample(bench.member.rss_bytes() / 2**20)
-
-
-def start_until_healthy(member: Member) -> Sample:
-    """Start a member. Returns the seconds until ``/health`` reports true."""
-    started = time.perf_counter()
-    member.start(wait=False)
-    while not _healthy(member):
-        if not member.running or time.perf_counter() - started > HEALTHY_SECONDS:
-            raise LoadError(f"{member.program.name} did not become healthy:\n{member.log_tail()}")
-        time.sleep(_POLL_SECONDS)
-    seconds = time.perf_counter() - started
-    member.wait_ready()
-    return Sample(seconds)
-
-
-def _healthy(member: Member) -> bool:
-    connection = http.client.HTTPConnection("127.0.0.1", member.client_port, timeout=5)
-    try:
-        connection.request("GET", "/health")
-        return b'"true"' in connection.getresponse().read()
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
-
-
-def _start(bench: Bench) -> Sample:
-    return start_until_healthy(bench.member)
-
-
-SMALL: Final = (
-    Row("put-1024", "put, one key, 1,024 in flight", RATE, "/s", 1.0, checked.put_many),
-    Row("put-keys-1024", "put, distinct keys, 1,024 in flight (own generator)", RATE, "/s", 1.0, _put_keys),
-    Row("put-1", "put, 1 in flight: p50", COST, "ms", 1.3, checked.put_one),
-    Row("get-1024", "linearizable get, 1,024 in flight", RATE, "/s", 1.0, checked.get_many),
+_SMALL: Final = (
+    _rate("put-1024", "puts, 1,024 in flight", 3.0, checked.put_many, _H2LOAD),
+    _rate("get-1024", "linearizable gets, 1,024 in flight", 4.0, checked.get_many, _H2LOAD),
+    Row("put-1", "a put, 1 in flight", COST, "ms", None, checked.put_one, _H2LOAD),
+    Row("get-1", "a linearizable get, 1 in flight", COST, "ms", None, checked.get_one, _H2LOAD),
+    _processor("stm", "a small reading transaction", 0.4, go_load.stm_cost),
+    _processor("txn-put", "a small writing transaction", 0.4, go_load.txn_put_cost),
     Row(
-        "get-serializable-1024",
-        "serializable get, 1,024 in flight",
-        RATE,
-        "/s",
+        "watch-delay",
+        "longest delay of a watch event beside ten readers of 5 MB",
+        BOUND,
+        "ms",
+        150,
+        go_load.watch_delay,
+        _OWN_LOAD,
+    ),
+)
+_TLS: Final = (
+    _rate("tls-put", "puts over mutual TLS, 1,000 clients", 2.7, go_load.put_many),
+    _processor(
+        "kubernetes", "a request of Kubernetes", 0.4, one_of(go_load.kubernetes, "kubernetes"), _OWN_LOAD
+    ),
+    Row(
+        "kubernetes-p99",
+        "p99 of the requests of Kubernetes",
+        COST,
+        "ms",
         1.0,
-        checked.get_many_serializable,
+        one_of(go_load.kubernetes, "kubernetes-p99"),
+        _OWN_LOAD,
     ),
-    Row("get-1", "linearizable get, 1 in flight: p50", COST, "ms", None, checked.get_one),
-    Row("txn-128", "transactions of 128 puts, 32 in flight: keys", RATE, "/s", 1.0, _txn),
-    Row("json-put", "put as JSON, 64 clients", RATE, "/s", 1.0, checked.put_json),
-    Row("json-get", "linearizable get as JSON, 64 clients", RATE, "/s", 1.0, checked.get_json),
 )
-"""Rows on a fresh store in every round, in this order: the gets read what the puts wrote."""
-
-LOADING: Final = (
-    Row(
-        "load",
-        "load keys in scattered order, 128-put transactions (own generator): keys",
-        RATE,
-        "/s",
-        None,
-        _load,
+_CLUSTER: Final = (
+    _processor("cluster-put", "a put to three members, 1,000 clients", 0.33, go_load.put_cost),
+    _processor("cluster-get", "a get from three members, 16 clients", 0.5, go_load.get_cost),
+    _rate("cluster-put-16", "puts to three members, 16 clients", None, cluster.put_through_first),
+)
+_SLOW_DISKS: Final = (
+    _rate("slow-put-1", "syncs of 5 ms: puts, one client", 1.0, go_load.put_one),
+    _rate("slow-get", "syncs of 5 ms: gets beside writers", 3.0, go_load.get_beside_writers),
+)
+_SLOW_MEMBER: Final = (
+    _rate(
+        "slow-follower", "a follower with syncs of 50 ms: puts, 16 clients", 1.0, cluster.put_through_first
     ),
-    Row("rss", "RSS with all keys, after loading", COST, "MiB", 0.6, _rss),
+    _rate("slow-leader", "a leader with syncs of 50 ms: puts, 16 clients", 1.0, cluster.put_through_last),
 )
-"""Rows that are measured once for each server, while its large store is loaded."""
-
-LARGE: Final = (
-    Row("start", "start to healthy with all keys", COST, "s", 1.0, _start),
-    Row("range-10k", "range of 10,000 keys: p50", SPEED, "ms", 1.0, _span),
-    Row("page-500", "limit=500 page over all keys: p50", SPEED, "ms", 20.0, _page),
-    Row("count", "count_only over all keys: p50", SPEED, "ms", 20.0, _count),
-    Row("rss-restarted", "RSS with all keys, after a restart and reads", COST, "MiB", 0.6, _rss),
+_OTHER: Final = (
+    _rate("get-serializable", "serializable gets, 1,024 in flight", None, checked.get_serializable, _H2LOAD),
+    _rate("txn-128", "keys in transactions of 128 puts, 32 in flight", None, checked.txn_many, _H2LOAD),
+    _rate("json-put", "puts as JSON, 64 clients", None, checked.put_json, _H2LOAD),
+    _rate("json-get", "linearizable gets as JSON, 64 clients", None, checked.get_json, _H2LOAD),
 )
-"""Rows on the large store in every round. The first one starts the member."""
-
+_FAILOVER: Final = (
+    Row("kill-leader", "kill -9 of the leader until a put succeeds", COST, "ms", 1.0, cluster.failover),
+)
 STANDING: Final = (
     Row(
         "watch-idle-rss",
@@ -143,6 +91,7 @@ STANDING: Final = (
         "MiB",
         1.0,
         watches.idle_rss,
+        _H2LOAD,
     ),
     Row(
         "watch-idle-put",
@@ -151,6 +100,7 @@ STANDING: Final = (
         "/s",
         1.0,
         watches.idle_puts,
+        _H2LOAD,
     ),
     Row(
         "watch-paced",
@@ -178,17 +128,27 @@ STANDING: Final = (
         leases.expiring,
     ),
 )
-"""Rows with long-lived streams, on their own fresh store in every round. The memory row must come first."""
+"""Rows with long-lived streams. The memory row must come first."""
 
-PARTS: Final = {
-    "small": SMALL,
-    "standing": STANDING,
-    "clients": CLIENTS,
-    "cluster": CLUSTER,
-    "v2": V2,
-    "waits": WAITS,
-    "large": (*LOADING, *LARGE),
-}
-"""The parts, by their names for ``--only``."""
-
-ROWS: Final = tuple(row for part in PARTS.values() for row in part)
+_THREE: Final = (0, 0, 0)
+USUAL: Final = (
+    Part("small", "One member", _SMALL, prepare=_write_key),
+    Part("tls", "One member", _TLS, has_tls=True),
+    Part("v2", "The v2 API", v2.MANY, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
+    Part("cluster", "Three members", _CLUSTER, _THREE, prepare=_write_key),
+    Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key),
+    Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50)),
+    Part("shares", "Processor time of each process", cluster.SHARES, _THREE, prepare=_write_key),
+    Part("large", "A million values", large.LARGE, flags=large.FLAGS, prepare=large.load, is_long=True),
+)
+"""The parts that run without ``--only``."""
+PARTS: Final = (
+    *USUAL,
+    Part("other", "Other requests", _OTHER, prepare=_write_key),
+    Part("v2-single", "The v2 API", v2.SINGLE, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
+    Part("failover", "Three members", _FAILOVER, _THREE),
+    Part("standing", "Watches and leases", STANDING),
+    Part("clients", "Clients", CLIENTS),
+    Part("waits", "Large requests", waits.WAITS, flags=waits.FLAGS, prepare=waits.load),
+)
+ROWS: Final = {row.name: row for part in PARTS for row in part.rows}

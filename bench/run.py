@@ -1,205 +1,86 @@
-"""Run the parts of the benchmark in rounds, alternating between the servers."""
+"""Run the parts of the benchmark in rounds, with the servers in turn."""
 
+import os
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final, TypeAlias
 
-from tests.support import process
+import grpc
+from tests.support.certificates import Authority
 from tests.support.client import Client
 from tests.support.cluster import forming
-from tests.support.process import Member, Program
 
-from bench import v2, waits
-from bench.clients import CLIENTS
-from bench.cluster import CLUSTER
-from bench.model import Bench, Row, Sample, Sizes
-from bench.rows import LARGE, LOADING, SMALL, STANDING
-
-SERVERS: Final[Mapping[str, Callable[[], Program]]] = {"etcd": process.etcd, "kvorum": process.kvorum}
+from bench.h2load import RUN_SECONDS, LoadError
+from bench.model import Bench, Part, Row, Sample, Sizes
+from bench.servers import Server, with_slow_syncs
 
 Samples: TypeAlias = dict[str, dict[str, list[Sample]]]
 """The samples by row name, then by server: one for each round."""
-Say: TypeAlias = Callable[[str], None]
 
-_CALL_SECONDS: Final = 120.0
-
-
-def run(
-    rows: Sequence[Row], servers: Sequence[str], rounds: int, sizes: Sizes, work: Path, say: Say
-) -> Samples:
-    """Measure the rows. ``work`` holds the data of both servers, and is removed at the end."""
-    samples: Samples = {row.name: {server: [] for server in servers} for row in rows}
-    work.mkdir(parents=True, exist_ok=True)
-    try:
-        small = [row for row in SMALL if row in rows]
-        if small:
-            _run_small(small, servers, rounds, sizes, work, samples, say)
-        standing = [row for row in STANDING if row in rows]
-        if standing:
-            _run_fresh("watches and leases", standing, servers, rounds, sizes, work, samples, say)
-        clients = [row for row in CLIENTS if row in rows]
-        if clients:
-            _run_fresh("clients", clients, servers, rounds, sizes, work, samples, say)
-        cluster = [row for row in CLUSTER if row in rows]
-        if cluster:
-            _run_cluster(cluster, servers, rounds, sizes, work, samples, say)
-        old = [row for row in v2.V2 if row in rows]
-        if old:
-            _run_v2(old, servers, rounds, sizes, work, samples, say)
-        beside = [row for row in waits.WAITS if row in rows]
-        if beside:
-            _run_waits(beside, servers, rounds, sizes, work, samples, say)
-        if any(row in rows for row in (*LOADING, *LARGE)):
-            _run_large(rows, servers, rounds, sizes, work, samples, say)
-    finally:
-        shutil.rmtree(work)
-    return samples
+_FAILURES: Final = (LoadError, AssertionError, OSError, grpc.RpcError, subprocess.SubprocessError)
+"""A member that does not start, or a wait that does not end, raises AssertionError."""
 
 
-def turns(servers: Sequence[str], rounds: int) -> Iterator[tuple[int, str]]:
-    """Yield each round and server. The server that goes first alternates."""
+def turns(servers: Sequence[Server], rounds: int) -> Iterator[Server]:
+    """Yield the servers of each round. Every second round has the opposite order."""
     for number in range(rounds):
-        for server in servers if number % 2 == 0 else reversed(servers):
-            yield number, server
+        yield from reversed(servers) if number % 2 else servers
+
+
+def missing(part: Part, row: Row, servers: Sequence[Server]) -> list[str]:
+    """Return the programs that a row needs and that this machine lacks."""
+    programs = [(server.v2_program if part.is_v2 else server.program).command[0] for server in servers]
+    needs = (*row.needs, *programs, *(["strace"] if any(part.sync_ms) else []))
+    return [Path(name).name for name in needs if shutil.which(name) is None]
 
 
 @contextmanager
-def _bench(member: Member, sizes: Sizes, scratch: Path, *, start: bool = True) -> Iterator[Bench]:
-    """Yield a bench, and close its member afterwards. The member runs, unless a row has to start it."""
-    with closing(member), Client(member.endpoint, _CALL_SECONDS) as client:
-        if start:
-            member.start()
-        yield Bench(member, client, sizes, scratch)
+def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[Bench]:
+    """Start the members of a part in a folder, and kill them after the block."""
+    flags, credentials, tls_flags = [*part.flags], None, ()
+    if part.has_tls:
+        authority = Authority(folder / "certificates")
+        own, clients = authority.issue("member"), authority.issue("client")
+        credentials, tls_flags = authority.credentials(clients), authority.ctl_flags(clients)
+        files = f"cert-file={own.cert}", f"key-file={own.key}", f"trusted-ca-file={authority.path}"
+        flags += [f"--{port}{flag}" for port in ("", "peer-") for flag in (*files, "client-cert-auth")]
+    program = server.v2_program if part.is_v2 else server.program
+    programs = [with_slow_syncs(program, sync_ms) for sync_ms in part.sync_ms]
+    os.sync()  # so that the writes of the previous server do not delay this one
+    with forming(folder, programs, flags, credentials=credentials) as cluster:
+        leader = cluster.wait_leader()
+        with Client(leader.endpoint, RUN_SECONDS, credentials=credentials) as client:
+            bench = Bench(server, cluster, leader, client, sizes, folder, tls_flags)
+            if part.prepare is not None:
+                part.prepare(bench)
+            yield bench
 
 
-def _measure(rows: Sequence[Row], bench: Bench, server: str, samples: Samples, say: Say) -> None:
-    for row in rows:
-        sample = row.measure(bench)
-        samples[row.name][server].append(sample)
-        say(f"  {server:7} {row.name:22} {sample.value:12,.2f} {row.unit}")
-
-
-def _run_small(
-    rows: Sequence[Row],
-    servers: Sequence[str],
+def run(
+    parts: Sequence[Part],
+    servers: Sequence[Server],
     rounds: int,
     sizes: Sizes,
     work: Path,
-    samples: Samples,
-    say: Say,
-) -> None:
-    for number, server in turns(servers, rounds):
-        say(f"small store, round {number + 1}: {server}")
-        data = work / f"{server}-small"
-        with _bench(Member(SERVERS[server](), data), sizes, work) as bench:
-            SMALL[0].measure(bench)  # warms up, and writes the key for the gets
-            _measure(rows, bench, server, samples, say)
-        shutil.rmtree(data)
+    failed: Callable[[str], None],
+) -> Iterator[tuple[Row, Server, Sample]]:
+    """Yield each sample when it is measured. The data of the members is below ``work`` while they run.
 
-
-def _run_fresh(
-    title: str,
-    rows: Sequence[Row],
-    servers: Sequence[str],
-    rounds: int,
-    sizes: Sizes,
-    work: Path,
-    samples: Samples,
-    say: Say,
-) -> None:
-    """Measure rows on a fresh store in every round."""
-    for number, server in turns(servers, rounds):
-        say(f"{title}, round {number + 1}: {server}")
-        data = work / f"{server}-fresh"
-        with _bench(Member(SERVERS[server](), data), sizes, work) as bench:
-            _measure(rows, bench, server, samples, say)
-        shutil.rmtree(data)
-
-
-def _run_cluster(
-    rows: Sequence[Row],
-    servers: Sequence[str],
-    rounds: int,
-    sizes: Sizes,
-    work: Path,
-    samples: Samples,
-    say: Say,
-) -> None:
-    for number, server in turns(servers, rounds):
-        say(f"three members, round {number + 1}: {server}")
-        data = work / f"{server}-cluster"
-        data.mkdir()
-        with forming(data, [SERVERS[server]()] * 3) as cluster:
-            leader = cluster.wait_leader()
-            with Client(leader.endpoint, _CALL_SECONDS) as client:
-                bench = Bench(leader, client, sizes, work, cluster=cluster)
-                CLUSTER[0].measure(bench)  # warms up, and writes the key for the gets
-                _measure(rows, bench, server, samples, say)
-        shutil.rmtree(data)
-
-
-def _run_v2(
-    rows: Sequence[Row],
-    servers: Sequence[str],
-    rounds: int,
-    sizes: Sizes,
-    work: Path,
-    samples: Samples,
-    say: Say,
-) -> None:
-    if not v2.available():
-        say(v2.MISSING)
-        return
-    programs = {**SERVERS, "etcd": process.etcd34}
-    for number, server in turns(servers, rounds):
-        say(f"v2, round {number + 1}: {server}")
-        data = work / f"{server}-v2"
-        with _bench(Member(programs[server](), data, flags=v2.FLAGS), sizes, work) as bench:
-            v2.V2[0].measure(bench)  # warms up, and writes the key for the gets
-            _measure(rows, bench, server, samples, say)
-        shutil.rmtree(data)
-
-
-def _run_waits(
-    rows: Sequence[Row],
-    servers: Sequence[str],
-    rounds: int,
-    sizes: Sizes,
-    work: Path,
-    samples: Samples,
-    say: Say,
-) -> None:
-    for number, server in turns(servers, rounds):
-        say(f"big requests, round {number + 1}: {server}")
-        data = work / f"{server}-waits"
-        with _bench(Member(SERVERS[server](), data, flags=waits.FLAGS), sizes, work) as bench:
-            waits.load(bench)
-            _measure(rows, bench, server, samples, say)
-        shutil.rmtree(data)
-
-
-def _run_large(
-    rows: Sequence[Row],
-    servers: Sequence[str],
-    rounds: int,
-    sizes: Sizes,
-    work: Path,
-    samples: Samples,
-    say: Say,
-) -> None:
-    members = {server: Member(SERVERS[server](), work / f"{server}-large") for server in servers}
-    for server, member in members.items():
-        say(f"loading {sizes.keys:,} keys: {server}")
-        with _bench(member, sizes, work) as bench:
-            for row in LOADING:  # the large store is always loaded, even if these rows were not selected
-                sample = row.measure(bench)
-                say(f"  {server:7} {row.name:22} {sample.value:12,.2f} {row.unit}")
-                if row in rows:
-                    samples[row.name][server].append(sample)
-    large = [row for row in LARGE if row in rows]
-    for number, server in turns(servers, rounds if large else 0):
-        say(f"large store, round {number + 1}: {server}")
-        with _bench(members[server], sizes, work, start=LARGE[0] not in large) as bench:
-            _measure(large, bench, server, samples, say)
+    After a failure, ``failed`` gets its text, and the run continues with the next server.
+    """
+    work.mkdir(parents=True, exist_ok=True)
+    for part in parts:
+        for server in turns(servers, 1 if part.is_long else rounds):
+            try:
+                with (
+                    TemporaryDirectory(dir=work) as folder,
+                    started(part, server, sizes, Path(folder)) as bench,
+                ):
+                    for row in part.rows:
+                        yield row, server, row.measure(bench)
+            except _FAILURES as error:
+                failed(f"the part {part.name} failed with {server.name}: {error}")

@@ -5,23 +5,23 @@ long polls itself: 1,000 connections wait for one key. It measures the time from
 has received the event.
 """
 
+import http.client
+import math
 import re
 import select
-import shutil
 import socket
 import statistics
 import subprocess
 import time
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from bench.h2load import LoadError
-from bench.model import COST, FULL, RATE, Bench, Row, Sample
+from bench.model import COST, RATE, Bench, Row, Sample
 
 FLAGS: Final = ("--enable-v2",)
-MISSING: Final = (
-    "bench: the v2 rows need wrk and etcd 3.4 from Debian: run `make peers` as root. They are left out."
-)
 POLLS: Final = 1_000
 _WAKES: Final = 15
 _WAIT_SECONDS: Final = 30.0
@@ -38,9 +38,11 @@ _WAKE: Final = (
 ).encode()
 
 
-def available() -> bool:
-    """Return whether the programs that these rows need are installed."""
-    return shutil.which("wrk") is not None and shutil.which("etcd") is not None
+def write_key(bench: Bench) -> None:
+    """Write the key that the gets read."""
+    with closing(http.client.HTTPConnection(*bench.address, timeout=_WAIT_SECONDS)) as connection:
+        connection.request("PUT", f"{_KEY}?value={'x' * 256}")
+        connection.getresponse().read()
 
 
 def _put(connections: int, bench: Bench) -> Sample:
@@ -54,7 +56,7 @@ def _get(connections: int, bench: Bench) -> Sample:
 
 
 def _wrk(connections: int, bench: Bench, script: Path | None) -> Sample:
-    seconds = 5 if bench.sizes.many >= FULL.many else 2
+    seconds = math.ceil(bench.sizes.seconds)
     scripted = () if script is None else ("-s", str(script))
     command = (
         "wrk",
@@ -111,11 +113,13 @@ def _wake(polls: list[socket.socket], writer: socket.socket) -> float:
     return seconds
 
 
-V2: Final = (
-    Row("v2-put-64", "v2 put, 64 connections (etcd 3.4)", RATE, "/s", 0.7, lambda bench: _put(64, bench)),
-    Row("v2-get-64", "v2 get, 64 connections (etcd 3.4)", RATE, "/s", 0.5, lambda bench: _get(64, bench)),
-    Row("v2-put-1", "v2 put, 1 connection (etcd 3.4)", RATE, "/s", 0.8, lambda bench: _put(1, bench)),
-    Row("v2-get-1", "v2 get, 1 connection (etcd 3.4)", RATE, "/s", 0.8, lambda bench: _get(1, bench)),
+_WRK: Final = ("wrk",)
+MANY: Final = (
+    Row("v2-put-64", "v2 puts, 64 connections (etcd 3.4)", RATE, "/s", 1.2, partial(_put, 64), _WRK),
+    Row("v2-get-64", "v2 gets, 64 connections (etcd 3.4)", RATE, "/s", 1.5, partial(_get, 64), _WRK),
+)
+SINGLE: Final = (
+    Row("v2-put-1", "v2 puts, 1 connection (etcd 3.4)", RATE, "/s", 0.8, partial(_put, 1), _WRK),
+    Row("v2-get-1", "v2 gets, 1 connection (etcd 3.4)", RATE, "/s", 0.8, partial(_get, 1), _WRK),
     Row("v2-wake", "v2: one put wakes 1,000 long polls, until the last (etcd 3.4)", COST, "ms", None, _woken),
 )
-"""Rows on a fresh store in every round, in this order: the gets read what the puts wrote."""

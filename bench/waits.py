@@ -302,8 +302,9 @@ def _rows(requests: Sequence[Big]) -> tuple[Row, ...]:
                 "ms",
                 None,
                 partial(_wait, big),
+                ("h2load",),
             ),
-            Row(f"time-{big.name}", f"{big.title}: time", COST, "s", 1.0, partial(_time, big)),
+            Row(f"time-{big.name}", f"{big.title}: time", COST, "s", 1.0, partial(_time, big), ("h2load",)),
         )
     )
 

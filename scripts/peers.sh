@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Install programs that tests and benchmarks need and that PyPI does not have: etcd 3.4, to compare the v2 API with,
 # load generators, a browser, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
+# `peers.sh bench` installs no packages. It builds the Go programs that only `make bench` needs, and etcd 3.7.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,15 +19,36 @@ build() {
   rm -r "$module"
 }
 
+# Build etcd's load generator. It cannot print its version. Usage: build_benchmark VERSION
+build_benchmark() {
+  local program=$PWD/.peers/benchmark-${1%.*} module
+  if [ -x "$program" ]; then return; fi
+  module=$(mktemp -d)
+  (
+    cd "$module"
+    go mod init peer
+    go get "go.etcd.io/etcd/v3@v$1"
+    go build -mod=mod -o "$program" go.etcd.io/etcd/v3/tools/benchmark
+  ) 2>"$module/log" || { cat "$module/log" >&2; return 1; }
+  rm -r "$module"
+}
+
 PATH=$PATH:/usr/local/go/bin # where Go's own installer puts it
+release=3.7.4
 if command -v go >/dev/null; then
-  build etcd 3.6.17 server --version
-  build etcd 3.7.4 server --version
-  build etcdctl 3.7.4 etcdctl version
-  build etcdutl 3.7.4 etcdutl version
+  build etcd $release server --version
+  build etcdctl $release etcdctl version
+  build etcdutl $release etcdutl version
+  if [ "${1:-}" = bench ]; then
+    build_benchmark 3.7.3
+    go build -C tests/system/ecosystem/go -o "$PWD/.peers/bench-load" "$PWD"/bench/go/*.go
+  else
+    build etcd 3.6.17 server --version
+  fi
 else
-  echo "peers: without Go, the tests that need etcd 3.6 and 3.7 are left out" >&2
+  echo "peers: without Go, the tests and benchmarks that need etcd 3.6 and 3.7 are left out" >&2
 fi
+if [ "${1:-}" = bench ]; then exit; fi
 
 missing=()
 while read -r program package; do
@@ -45,6 +67,7 @@ nginx nginx-light
 node nodejs
 npm npm
 promtool prometheus
+strace strace
 wrk wrk
 END
 ((${#missing[@]})) || exit 0

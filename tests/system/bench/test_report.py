@@ -2,20 +2,19 @@
 
 import io
 import json
-import math
 import re
 import shutil
-from typing import Any
 
 import pytest
 from bench import report, results
-from bench.model import COST, RATE, SPEED, Bench, Row, Sample
+from bench.model import BOUND, COST, RATE, Bench, Row, Sample
 from bench.report import Line
 from bench.rows import PARTS, ROWS
 from rich.console import Console
 
 pytestmark = pytest.mark.long
 
+SERVERS = ("etcd", "interpreted", "compiled")
 RESULTS = "bench/RESULTS.md"
 ABOUT = {
     "date": "2026-01-02",
@@ -29,8 +28,8 @@ ABOUT = {
 
 @pytest.fixture
 def root(tmp_path):
-    (tmp_path / "bench").mkdir()
-    for name in (RESULTS, "README.md"):
+    for name in (RESULTS, "README.md", results.SIZING_PAGE):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(results.ROOT / name, tmp_path / name)
     return tmp_path
 
@@ -43,31 +42,28 @@ def _row(kind: str, target: float | None, unit: str = "ms") -> Row:
     return Row("name", "title", kind, unit, target, _unmeasured)
 
 
+def _line(row: Row, *values: float) -> Line:
+    return Line(row, dict(zip(SERVERS, map(Sample, values), strict=False)))
+
+
 @pytest.mark.parametrize(
-    ("kind", "etcd", "kvorum", "ratio", "text", "reached"),
+    ("kind", "target", "etcd", "compiled", "cells"),
     [
-        (RATE, 100.0, 150.0, 1.5, "1.50x", True),
-        (RATE, 100.0, 99.0, 0.99, "0.99x", False),
-        (COST, 10.0, 5.0, 0.5, "0.50x", True),
-        (COST, 10.0, 11.0, 1.1, "1.10x", False),
-        (SPEED, 50.0, 2.0, 25.0, "25.0x faster", True),
-        (SPEED, 2.0, 50.0, 0.04, "25.0x slower", False),
+        (RATE, 1.0, 100.0, 150.0, ["1.50x", "≥ 1x", "yes"]),
+        (RATE, 1.0, 100.0, 99.0, ["0.99x", "≥ 1x", "**no**"]),
+        (COST, 0.4, 800.0, 2.0, ["0.0025x", "≤ 0.4x", "yes"]),
+        (COST, 1.0, 10.0, 11.0, ["1.10x", "≤ 1x", "**no**"]),
+        (BOUND, 150, 50.0, 100.0, ["2.00x", "≤ 150 ms", "yes"]),
+        (BOUND, 150, 400.0, 200.0, ["0.50x", "≤ 150 ms", "**no**"]),
     ],
 )
-def test_ratio_and_verdict(
-    kind: str, etcd: float, kvorum: float, ratio: float, text: str, reached: bool
-) -> None:
-    line = Line(_row(kind, 1.0), Sample(etcd), Sample(kvorum))
-    assert math.isclose(line.ratio, ratio)
-    assert report.ratio_text(line.row, line.ratio) == text
-    assert line.reached is reached
+def test_the_compiled_build_decides_the_verdict(kind, target, etcd, compiled, cells) -> None:
+    assert _line(_row(kind, target), etcd, 1000.0, compiled).cells(SERVERS)[-3:] == cells
 
 
 def test_one_server_alone_has_no_ratio() -> None:
-    line = Line(_row(RATE, 1.0), Sample(5.0), None)
-    assert math.isnan(line.ratio)
-    assert line.reached is None
-    assert line.cells() == ("title", "5.00 ms", "-", "-", "≥ 1x", "", "-")
+    line = Line(_row(RATE, 1.0), {"compiled": Sample(5.0)})
+    assert line.cells(SERVERS) == ["title", "-", "-", "-", "5.00 ms", "-", "≥ 1x", ""]
 
 
 def test_cells_show_the_latencies_behind_a_figure() -> None:
@@ -80,64 +76,59 @@ def test_cells_show_the_latencies_behind_a_figure() -> None:
     assert report.cell(_row(COST, None), expiry) == "12.5 ms (p50 0.50, worst 40.0, generator 7% of a core)"
 
 
-@pytest.mark.parametrize(("kind", "text"), [(RATE, "0.60x"), (COST, "0.25x"), (SPEED, "4.00x faster")])
-def test_the_best_rounds_are_compared_too(kind: str, text: str) -> None:
-    samples = {"name": {"etcd": [Sample(10.0), Sample(4.0)], "kvorum": [Sample(6.0), Sample(1.0)]}}
-    (line,) = report.lines([_row(kind, None)], samples)
-    assert line.cells()[-1] == text
-
-
 def test_medians_are_of_each_figure() -> None:
-    assert report.median([]) is None
     rounds = [Sample(1, 10, 30, 7, 0.2), Sample(9, 20, 10, 9, 0.1), Sample(3, 60, 20, 8, 0.3)]
     assert report.median(rounds) == Sample(3, 20, 20, 8, 0.2)
 
 
 def test_every_form_of_the_table_has_every_row(root) -> None:
-    samples = {row.name: {"etcd": [Sample(4.0, 1.0, 2.0)], "kvorum": [Sample(2.0)]} for row in ROWS}
-    lines = report.lines(ROWS, samples)
-    about = ABOUT
-    report.record(lines, about, root)
+    rounds = {"etcd": [Sample(4.0, 1.0, 2.0)], "interpreted": [Sample(3.0)], "compiled": [Sample(2.0)]}
+    samples = dict.fromkeys(ROWS, rounds)
+    lines = report.lines(samples)
+    report.record(lines, ABOUT, root)
     text = (root / RESULTS).read_text()
     console = Console(width=240, file=io.StringIO(), record=True)
-    console.print(report.table(lines))
+    console.print(report.table(lines, SERVERS))
     shown = console.export_text()
-    for row in ROWS:
+    for row in ROWS.values():
         assert text.count(f"| {row.title} | 4.00") == 1
         assert row.title in shown
-    written: dict[str, Any] = json.loads(json.dumps(report.as_json(lines, samples, about), allow_nan=False))
-    assert [row["name"] for row in written["rows"]] == [row.name for row in ROWS]
-    assert written["rows"][0]["samples"]["kvorum"] == [
-        {"value": 2.0, "p50_ms": None, "p99_ms": None, "worst_ms": None, "generator_share": None}
-    ]
+    for page in ("README.md", results.SIZING_PAGE):
+        assert "| - |" not in (root / page).read_text(), "the page names a row that does not exist"
+    written = json.loads(json.dumps(report.as_json(samples, ABOUT), allow_nan=False))
+    assert list(written["rows"]) == list(ROWS)
+    assert written["rows"]["put-1"]["etcd"] == [{"value": 4.0, "p50_ms": 1.0, "p99_ms": 2.0}]
 
 
-def test_rows_have_names_of_their_own() -> None:
-    assert len({row.name for row in ROWS}) == len(ROWS)
+def test_rows_and_parts_have_names_of_their_own() -> None:
+    names = [name for part in PARTS for name in (part.name, *(row.name for row in part.rows))]
+    assert len(set(names)) == len(names)
+    assert len({row.title for row in ROWS.values()}) == len(ROWS)
 
 
-def test_a_run_replaces_only_its_rows(root):
+def test_a_run_replaces_only_its_whole_rows(root):
+    put, get = ROWS["put-1024"], ROWS["get-1024"]
+    report.record([_line(put, 1, 2, 3), _line(get, 1, 2, 3)], ABOUT | {"commit": "earlier"}, root)
     before = (root / RESULTS).read_text().partition("## Runs")[0].splitlines()
-    report.record([Line(ROWS[0], Sample(400), Sample(200)), Line(ROWS[1], None, Sample(1))], ABOUT, root)
+    report.record([_line(put, 400, 200, 800), _line(get, 5, 6)], ABOUT, root)
     text = (root / RESULTS).read_text()
     after = text.partition("## Runs")[0].splitlines()
     (changed,) = (new for old, new in zip(before, after, strict=True) if new != old)
-    assert changed.startswith(f"| {ROWS[0].title} | 400/s | 200/s | 0.50x |")
+    assert changed.startswith(f"| {put.title} | 400/s | 200/s | 0.50x | 800/s | 2.00x |")
     assert results.read(text, "Runs")[changed.split()[-2]][2:5] == [
         "0123abcd",
         "`python -m bench`",
         "96 cores, Z80",
     ]
     readme = (root / "README.md").read_text()
-    assert f"| {ROWS[0].title} | 400/s | 200/s | 2026-01-02 |" in readme
-    assert "96 cores" in readme
+    assert f"| {put.title} | 400/s | 200/s (0.50x) | 800/s (2.00x) |" in readme
+    assert "2026-01-02, on 96 cores" in readme
 
 
-def test_another_python_has_its_own_section(root):
-    readme = (root / "README.md").read_text()
-    report.record([Line(ROWS[0], Sample(400), Sample(200))], ABOUT | {"Python": "PyPy"}, root)
-    assert list(results.read((root / RESULTS).read_text(), "PyPy")) == [ROWS[0].title]
-    assert (root / "README.md").read_text() == readme
+def test_the_sizing_page_gets_the_limit_and_the_cores_of_etcd(root):
+    report.record([_line(ROWS["leader-put"], 1200, 900, 300)], ABOUT, root)
+    page = (root / results.SIZING_PAGE).read_text()
+    assert "| leader: a put | 1,200 µs | 300 µs | 3,300/s | 4.0 |" in page
 
 
 def test_a_run_without_rows_is_removed(root):
@@ -152,10 +143,12 @@ def test_a_run_without_rows_is_removed(root):
 
 def test_the_recorded_rows_exist_and_name_their_runs():
     text, readme = ((results.ROOT / name).read_text() for name in (RESULTS, "README.md"))
-    for part, rows in PARTS.items():
-        assert set() < set(results.read(text, results.SECTIONS[part])) <= {row.title for row in rows}
+    for part in PARTS:
+        assert set(results.read(text, part.section)) <= {row.title for row in ROWS.values()}
     sections = set(re.findall(r"^## (.*)", text, re.M)) - {"Runs"}
     used = {row[-1] for section in sections for row in results.read(text, section).values()}
     assert used == set(results.read(text, "Runs"))
     assert results.read(readme, results.HEADLINES)
     assert results.with_headlines(readme, text) == readme
+    page = (results.ROOT / results.SIZING_PAGE).read_text()
+    assert results.with_sizing(page, text) == page

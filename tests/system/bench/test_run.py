@@ -3,40 +3,68 @@
 import os
 import subprocess
 import sys
-from dataclasses import replace
+from dataclasses import astuple, replace
 from pathlib import Path
 from typing import Final
 
 import pytest
-from bench.__main__ import _chosen
-from bench.model import QUICK
-from bench.rows import PARTS, ROWS
-from bench.run import run, turns
+from bench import go_load, servers
+from bench.__main__ import chosen
+from bench.h2load import LoadError
+from bench.model import QUICK, Part, Sample
+from bench.rows import ROWS
+from bench.run import run, started, turns
 
 from tests.support import peers
+from tests.support.process import Program
 
 pytestmark = pytest.mark.long
 
 ROOT: Final = Path(__file__).parents[3]
+KVORUM: Final = servers.kvorum("interpreted", ROOT / "src")
+
+
+def measured(names, server, sizes, work) -> dict[str, Sample]:
+    """Return the samples of one round of the rows or parts with these names."""
+    peers.program(server.program.command[0])
+    found = run(chosen(names, [server]), [server], 1, sizes, work, pytest.fail)
+    return {row.name: sample for row, _, sample in found}
 
 
 def test_turns_alternate() -> None:
-    assert list(turns(["a", "b"], 3)) == [(0, "a"), (0, "b"), (1, "b"), (1, "a"), (2, "a"), (2, "b")]
+    assert list(turns(["a", "b"], 3)) == ["a", "b", "b", "a", "a", "b"]
 
 
-def test_a_large_store_is_loaded_and_started_again(tmp_path: Path) -> None:
-    rows = [row for row in ROWS if row.name in ("load", "rss", "start")]
-    said: list[str] = []
-    work = tmp_path / "work"
-    samples = run(rows, ["etcd"], 2, replace(QUICK, keys=1000), work, said.append)
-    assert {name: len(servers["etcd"]) for name, servers in samples.items()} == {
-        "load": 1,
-        "rss": 1,
-        "start": 2,
-    }
-    assert all(sample.value > 0 for servers in samples.values() for sample in servers["etcd"])
-    assert "large store, round 2: etcd" in said
-    assert not work.exists()
+def test_a_large_store_is_saved_restored_and_started_again(tmp_path: Path) -> None:
+    peers.program(peers.ETCDCTL_3_7)
+    wanted = ["load", "heap", "backup", "restore", "hash", "restart"]
+    samples = measured(wanted, KVORUM, replace(QUICK, keys=1000), tmp_path)
+    assert [name for name, sample in samples.items() if sample.value > 0] == wanted
+    assert not any(tmp_path.iterdir())
+
+
+def test_a_slow_disk_delays_each_write(tmp_path: Path) -> None:
+    peers.program("strace")
+    peers.program("h2load")
+    with started(Part("slow", "", (), (30,)), KVORUM, replace(QUICK, single=3), tmp_path) as bench:
+        assert ROWS["put-1"].measure(bench).value >= 30
+
+
+def test_the_run_continues_after_a_server_has_failed(tmp_path: Path) -> None:
+    broken = replace(KVORUM, name="broken", program=Program("broken", ("false",)))
+    failures = []
+    both, sizes = [broken, KVORUM], replace(QUICK, keys=10)
+    found = run(chosen(["heap"], both), both, 1, sizes, tmp_path, failures.append)
+    assert [server for _, server, _ in found] == [KVORUM]
+    (failure,) = failures
+    assert failure.startswith("the part large failed with broken")
+
+
+def test_the_output_of_etcds_benchmark_is_read() -> None:
+    output = "  Requests/sec:\t812.5\n  50% in 0.0020 secs.\n  99% in 0.0400 secs.\n  99.9% in 0.5 secs.\n"
+    assert astuple(go_load.parse(output))[:3] == (812.5, 2.0, 40.0)
+    with pytest.raises(LoadError, match="too many requests"):
+        go_load.parse(output + "Error distribution:\n  [3]\tetcdserver: too many requests\n")
 
 
 def _bench(*arguments: str, **env: str) -> subprocess.CompletedProcess[str]:
@@ -58,32 +86,26 @@ def test_an_unknown_row_is_refused() -> None:
 
 
 def test_without_h2load_it_says_how_to_get_it(tmp_path: Path) -> None:
-    done = _bench("--quick", PATH=str(tmp_path))
+    done = _bench("--quick", "--only", "put-1,get-1", PATH=str(tmp_path))
     assert done.returncode == 1
-    assert "make peers" in done.stderr
+    assert "without h2load (see `make peers`), these rows are left out: put-1 get-1" in done.stderr
 
 
-def test_a_part_is_chosen_by_its_name(tmp_path: Path) -> None:
-    chosen = [row.name for row in _chosen(["cluster", "put-1"])]
-    assert chosen == ["put-1", *(row.name for row in PARTS["cluster"])]
-    assert len(_chosen([])) == len(ROWS)
+def test_rows_are_chosen_by_their_name_or_their_part() -> None:
+    parts = chosen(["failover", "hash"], [KVORUM])
+    assert [row.name for part in parts for row in part.rows] == ["hash", "kill-leader"]
 
 
 def test_three_members_are_loaded_and_lose_their_leader(tmp_path: Path) -> None:
     peers.program("h2load")
-    wanted = ("cluster-put-1024-leader", "cluster-get-1-follower", "cluster-failover")
-    rows = [row for row in ROWS if row.name in wanted]
-    sizes = replace(QUICK, cluster_many=2000, cluster_single=20, failovers=1)
-    samples = run(rows, ["etcd"], 1, sizes, tmp_path / "work", lambda _: None)
-    values = {name: [sample.value for sample in servers["etcd"]] for name, servers in samples.items()}
-    assert {name: len(each) for name, each in values.items()} == dict.fromkeys(wanted, 1)
-    assert 50 < values["cluster-failover"][0] < 60_000
+    wanted = ["leader-put", "follower-get", "proxy-cached", "kill-leader"]
+    samples = measured(wanted, servers.etcd(), replace(QUICK, many=2000, failovers=1), tmp_path)
+    assert [name for name, sample in samples.items() if sample.value > 0] == wanted
+    assert 50 < samples["kill-leader"].value < 60_000
 
 
 def test_big_requests_run_beside_small_ones(tmp_path: Path) -> None:
     peers.program("h2load")
-    wanted = ("wait-keys", "time-keys", "wait-nested", "wait-delete")
-    rows = [row for row in ROWS if row.name in wanted]
-    samples = run(rows, ["kvorum"], 1, replace(QUICK, keys=1000), tmp_path / "work", lambda _: None)
-    assert [len(samples[name]["kvorum"]) for name in wanted] == [1] * len(wanted)
-    assert all(sample.value > 0 for servers in samples.values() for sample in servers["kvorum"])
+    wanted = ["wait-keys", "time-keys", "wait-nested", "wait-delete"]
+    samples = measured(wanted, KVORUM, replace(QUICK, keys=1000), tmp_path)
+    assert [name for name, sample in samples.items() if sample.value > 0] == wanted

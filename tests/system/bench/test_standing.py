@@ -1,25 +1,25 @@
 """The rows about watches and leases, small, on both servers; and that they would notice what is wrong."""
 
-from collections.abc import Callable
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 import pytest
-from bench import leases, messages, watches
+from bench import leases, messages, servers, watches
 from bench.h2load import LoadError
-from bench.model import QUICK, Bench, Sizes
+from bench.model import QUICK, Bench, Part, Sizes
 from bench.rows import STANDING
-from bench.run import run
+from bench.run import started
 from bench.wire import Loop
 
 from kvorum.proto import rpc_pb2 as pb
 from tests.support import peers
-from tests.support.client import Client
-from tests.support.process import Member
+from tests.system.bench.test_run import KVORUM, measured
 
 pytestmark = pytest.mark.long
 
+FAST_START: Final = ("--heartbeat-interval=10", "--election-timeout=100")
 TINY: Final[Sizes] = replace(
     QUICK,
     many=2048,
@@ -36,8 +36,7 @@ TINY: Final[Sizes] = replace(
 @pytest.mark.parametrize("server", [pytest.param("etcd", marks=pytest.mark.slow), "kvorum"])
 def test_every_row_is_measured(tmp_path: Path, server: str) -> None:
     peers.program("h2load")
-    samples = run(STANDING, [server], 1, TINY, tmp_path / "work", lambda _: None)
-    figures = {name: servers[server][0] for name, servers in samples.items()}
+    figures = measured(["standing"], servers.etcd() if server == "etcd" else KVORUM, TINY, tmp_path)
     assert set(figures) == {row.name for row in STANDING}
     for name in ("watch-idle-put", "watch-paced", "watch-saturated", "keepalive-1024", "lease-expiry"):
         assert figures[name].value > 0
@@ -46,9 +45,10 @@ def test_every_row_is_measured(tmp_path: Path, server: str) -> None:
 
 
 @pytest.fixture
-def bench(etcd: Member, connect: Callable[[Member], Client], tmp_path: Path) -> Bench:
+def bench(tmp_path: Path) -> Iterator[Bench]:
     """Give a bench of etcd."""
-    return Bench(etcd, connect(etcd), TINY, tmp_path)
+    with started(Part("", "", (), flags=FAST_START), servers.etcd(), TINY, tmp_path) as bench:
+        yield bench
 
 
 def test_a_missing_or_doubled_event_is_noticed(bench: Bench) -> None:

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"fmt"
+	"log"
+	"strconv"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const (
+	readers     = 10
+	rangeKeys   = 500 // with the filler as the value: 5 MB
+	putInterval = 20 * time.Millisecond
+)
+
+// watchBesideReaders returns the times from sending a put until its event arrives. The watch shares its
+// connection with readers that repeat a large range. The puts have another connection.
+func watchBesideReaders() []time.Duration {
+	shared, writer := connect(), connect()
+	for number := range rangeKeys {
+		must(writer.Put(ctx, fmt.Sprint("listed/", number), filler))
+	}
+	responses := watch(shared, "watched/")
+	for range readers {
+		go func() {
+			for len(must(shared.Get(ctx, "listed/", clientv3.WithPrefix())).Kvs) == rangeKeys {
+			}
+			log.Fatal("a range lacks keys")
+		}()
+	}
+	started := time.Now()
+	go func() {
+		for range time.Tick(putInterval) {
+			go func() { must(writer.Put(ctx, "watched/key", fmt.Sprint(time.Since(started).Nanoseconds()))) }()
+		}
+	}()
+	var delays []time.Duration
+	for len(delays) < *count {
+		for _, event := range events(responses) {
+			sent := time.Duration(must(strconv.ParseInt(string(event.Kv.Value), 10, 64)))
+			delays = append(delays, time.Since(started)-sent)
+		}
+	}
+	return delays
+}

@@ -1,0 +1,142 @@
+"""Loads from etcd's Go client: etcd's own program ``benchmark``, and the program in ``bench/go``.
+
+These programs take much of a small machine themselves. So most of their rows compare the members' processor
+time for a request. ``scripts/peers.sh bench`` builds both.
+"""
+
+import json
+import re
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from tests.support.process import Member, clean_environment
+
+from bench import checked, messages
+from bench.h2load import RUN_SECONDS, LoadError
+from bench.model import Bench, Sample
+from bench.servers import ROOT, ProcessorTime
+
+BENCHMARK: Final = str(ROOT / ".peers" / "benchmark-3.7")
+OWN_LOAD: Final = str(ROOT / ".peers" / "bench-load")
+
+_PUT: Final = "put --key-size 8 --sequential-keys --key-space-size 1000000 --val-size 256"
+_GET: Final = f"range {messages.key(0).decode()}"
+_STM: Final = "stm --keys 100000 --val-size 2000 --isolation s"
+_TXN_PUT: Final = "txn-put --key-space-size 100000 --txn-ops 1 --val-size 2000"
+_RATE: Final = re.compile(r"Requests/sec:\s+([\d.]+)")
+_PERCENTILE: Final = re.compile(r"\b(50|99)% in ([\d.]+) secs")
+_POLL_SECONDS: Final = 0.05
+
+
+def output_of(*command: str) -> str:
+    """Run a program, and return what it printed. Raises LoadError if it fails."""
+    done = subprocess.run(
+        command, env=clean_environment(), capture_output=True, text=True, timeout=RUN_SECONDS, check=False
+    )
+    if done.returncode:
+        raise LoadError(f"{command[0]} ended with {done.returncode}: {done.stderr[-500:].strip()}")
+    return done.stdout
+
+
+def parse(output: str) -> Sample:
+    """Return the rate and the latencies that ``benchmark`` printed. Raises LoadError if a request failed."""
+    rate = _RATE.search(output)
+    if rate is None or "Error distribution" in output:
+        raise LoadError(f"benchmark was answered with errors:\n{output[-500:]}")
+    seconds = dict(_PERCENTILE.findall(output))  # a short run has no p99
+    return Sample(float(rate[1]), *(float(seconds.get(rank, "nan")) * 1000 for rank in ("50", "99")))
+
+
+def _command(bench: Bench, members: Sequence[Member], connections: int, clients: int, load: str) -> list[str]:
+    endpoints = ",".join(member.url for member in members)
+    shape = f"--endpoints={endpoints}", f"--conns={connections}", f"--clients={clients}"
+    return [BENCHMARK, *bench.tls_flags, *shape, *load.split()]
+
+
+def _send(bench: Bench, command: Sequence[str], total: int) -> Sample:
+    before = bench.revision()
+    sample = parse(output_of(*command, f"--total={total}"))
+    if {"put", "txn-put"} & {*command}:
+        checked.check_revision(bench, before, total)
+    return sample
+
+
+def _cost(connections: int, clients: int, load: str, divisor: int) -> Callable[[Bench], Sample]:
+    """Measure the processor time of all members for a request. The clients use all members."""
+
+    def measure(bench: Bench) -> Sample:
+        members, total = bench.cluster.members, bench.sizes.many // divisor
+        used = ProcessorTime(*(member.pid for member in members))
+        sample = _send(bench, _command(bench, members, connections, clients, load), total)
+        return replace(sample, value=used.per_request(total))
+
+    return measure
+
+
+stm_cost: Final = _cost(10, 100, _STM, 10)
+txn_put_cost: Final = _cost(10, 100, _TXN_PUT, 6)
+put_cost: Final = _cost(100, 1000, _PUT, 3)
+get_cost: Final = _cost(16, 16, _GET, 6)
+
+
+def put_many(bench: Bench) -> Sample:
+    """Measure the rate of puts from 1,000 clients."""
+    return _send(bench, _command(bench, [bench.member], 100, 1000, _PUT), bench.sizes.many // 3)
+
+
+def _rate(bench: Bench, members: Sequence[Member], clients: int, load: str) -> Sample:
+    command = _command(bench, members, clients, clients, load)
+    return checked.for_seconds(bench, 20 * clients, lambda total: _send(bench, command, total))
+
+
+def put_one(bench: Bench) -> Sample:
+    """Measure the rate of puts from one client, which uses all members."""
+    return _rate(bench, bench.cluster.members, 1, _PUT)
+
+
+def put_through(leader: Member, bench: Bench) -> Sample:
+    """Make a member the leader, and measure the rate of puts that 16 clients send to it."""
+    bench.cluster.lead(leader)
+    sample = _rate(bench, [leader], 16, _PUT)
+    if bench.cluster.wait_leader() is not leader:
+        raise LoadError("another member became the leader during the puts")
+    return sample
+
+
+def get_beside_writers(bench: Bench) -> Sample:
+    """Measure the rate of gets from three clients, while 16 others put 500 keys a second."""
+    command = _command(bench, bench.cluster.members, 16, 16, f"{_PUT} --rate=500 --total=900000")
+    started, quiet = bench.revision() + 100, subprocess.DEVNULL
+    with subprocess.Popen(command, env=clean_environment(), stdout=quiet, stderr=quiet) as writers:
+        try:
+            while bench.revision() < started and writers.poll() is None:
+                time.sleep(_POLL_SECONDS)
+            sample = _rate(bench, bench.cluster.members, 3, _GET)
+            if writers.poll() is not None:
+                raise LoadError("the writers ended before the gets")
+            return sample
+        finally:
+            writers.kill()
+
+
+def _own_load(bench: Bench, *arguments: str) -> dict[str, float]:
+    return json.loads(output_of(OWN_LOAD, f"--endpoint={bench.member.url}", *bench.tls_flags, *arguments))
+
+
+def kubernetes(bench: Bench) -> dict[str, Sample]:
+    """Measure the processor time for a request and the p99, under the load of ``go/kubernetes.go``."""
+    used = ProcessorTime(bench.member.pid)
+    took = _own_load(bench, f"--count={bench.sizes.many // 5}", "kubernetes")
+    return {
+        "kubernetes": Sample(used.per_request(int(took["count"]))),
+        "kubernetes-p99": Sample(took["p99"], took["p50"], took["p99"], took["worst"]),
+    }
+
+
+def watch_delay(bench: Bench) -> Sample:
+    """Measure the longest delay of an event, under the load of ``go/watch.go``."""
+    took = _own_load(bench, f"--count={bench.sizes.paced_puts}", "watch")
+    return Sample(took["worst"], took["p50"], took["p99"], took["worst"])

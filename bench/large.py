@@ -1,0 +1,102 @@
+"""Rows on a store of a million values of 2 kB: what an operator waits for, and the memory."""
+
+import os
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from tests.support.client import Client
+from tests.support.peers import ETCDCTL_3_7, ETCDUTL_3_7
+from tests.support.process import Member
+
+from bench import checked, generator, messages
+from bench.go_load import output_of
+from bench.h2load import RUN_SECONDS, Load, LoadError
+from bench.model import COST, RATE, Bench, Row, Sample, one_of
+
+FLAGS: Final = ("--quota-backend-bytes=8500000000",)
+VALUE: Final = (messages.VALUE * 8)[:2000]
+_KEYS_IN_TXN: Final = 24
+"""The generator needs a body that fits into the first window of a stream."""
+
+
+def anonymous_bytes(member: Member) -> int:
+    """Return the resident memory that no file backs."""
+    return int(Path(f"/proc/{member.pid}/status").read_text().partition("RssAnon:")[2].split()[0]) * 1024
+
+
+def load(bench: Bench) -> None:
+    """Write the keys in scattered order, and keep the samples of the rows ``load`` and ``heap``."""
+    keys = bench.sizes.keys
+    bodies = messages.txns(messages.scattered(keys), VALUE, _KEYS_IN_TXN)
+    seconds = generator.run(bench.member.endpoint, messages.TXN_PATH, bodies, connections=8, in_flight=4)
+    bench.kept.update(load=Sample(keys / seconds), heap=Sample(anonymous_bytes(bench.member) / 2**20))
+    _check_keys(bench, bench.member)
+
+
+def _check_keys(bench: Bench, member: Member) -> None:
+    with Client(member.endpoint, RUN_SECONDS) as client:
+        end = messages.after(messages.PREFIX)
+        found = client.range(messages.PREFIX, end, count_only=True, serializable=True).count
+    if found != bench.sizes.keys:
+        raise LoadError(f"{bench.sizes.keys} keys were written, {member.name} has {found}")
+
+
+def _timed(work: Callable[[], object]) -> Sample:
+    os.sync()  # so that the writes of an earlier row do not delay this one
+    started = time.perf_counter()
+    work()
+    return Sample(time.perf_counter() - started)
+
+
+def _page(bench: Bench) -> Sample:
+    return checked.latency(checked.read(bench, Load(bench.sizes.queries, 1, 1), messages.page(500)))
+
+
+def _backup_and_restore(bench: Bench) -> dict[str, Sample]:
+    backup, restored = bench.scratch / "backup", bench.scratch / "restored"
+    save = ETCDCTL_3_7, f"--endpoints={bench.member.url}", "snapshot", "save", str(backup)
+    restore = *bench.server.utl, "snapshot", "restore", str(backup), f"--data-dir={restored}"
+    samples = {"backup": _timed(lambda: output_of(*save)), "restore": _timed(lambda: output_of(*restore))}
+    if backup.stat().st_size < bench.sizes.keys * len(VALUE):
+        raise LoadError("the backup is smaller than the values")
+    backup.unlink()
+    shutil.rmtree(restored)
+    return samples
+
+
+def _hash(bench: Bench) -> Sample:
+    return _timed(bench.client.hash_kv)
+
+
+def _start(bench: Bench, member: Member) -> Sample:
+    """Start a member. Returns the seconds until it serves clients, and checks that it then has all keys."""
+    sample = _timed(lambda: member.start(wait=False).wait_ready(RUN_SECONDS))
+    _check_keys(bench, member)
+    return sample
+
+
+def _restart(bench: Bench) -> Sample:
+    bench.member.kill()
+    return _start(bench, bench.member)
+
+
+def _new_member(bench: Bench) -> Sample:
+    return _start(bench, bench.cluster.announce(bench.server.program, learner=True))
+
+
+_TOOLS: Final = (ETCDCTL_3_7, ETCDUTL_3_7)
+LARGE: Final = (
+    Row("load", "a million values: keys written a second", RATE, "/s", None, lambda b: b.kept["load"]),
+    Row("heap", "a million values: heap", COST, "MiB", 0.4, lambda bench: bench.kept["heap"]),
+    Row("page-500", "a million values: the first page of 500", COST, "ms", None, _page, ("h2load",)),
+    Row("backup", "a million values: backup", COST, "s", 1.0, one_of(_backup_and_restore, "backup"), _TOOLS),
+    Row(
+        "restore", "a million values: restore", COST, "s", 1.0, one_of(_backup_and_restore, "restore"), _TOOLS
+    ),
+    Row("hash", "a million values: hash", COST, "s", 1.0, _hash),
+    Row("restart", "a million values: start after kill -9", COST, "s", None, _restart),
+    Row("new-member", "a million values: time until a new member serves", COST, "s", 1.0, _new_member),
+)

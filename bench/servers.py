@@ -1,0 +1,73 @@
+"""The servers that are compared, their slow disks, and their processor time."""
+
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from tests.support import peers, process
+from tests.support.process import Program
+
+ROOT: Final = Path(__file__).parent.parent
+ETCD: Final = "etcd"
+INTERPRETED: Final = "interpreted"
+COMPILED: Final = "compiled"
+FOLDERS: Final = {INTERPRETED: ROOT / "src", COMPILED: ROOT / "dist" / "unpacked"}
+"""The folders with the package ``kvorum`` of each build. ``make bench`` fills the second one."""
+
+_MAIN: Final = "from {}.main import main; raise SystemExit(main())"
+_SYNCS: Final = "fdatasync,fsync,msync,pwritev2"
+"""Kvorum calls ``pwritev2`` only for a write that includes its sync."""
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    """A server: its programs for a member with the v3 and the v2 API, and the command of its ``etcdutl``."""
+
+    name: str
+    program: Program
+    v2_program: Program
+    utl: Sequence[str]
+
+
+def etcd() -> Server:
+    """Return etcd 3.7, and 3.4 for the v2 API."""
+    return Server(ETCD, process.etcd37(), process.etcd34(), (peers.ETCDUTL_3_7,))
+
+
+def kvorum(name: str, folder: Path) -> Server:
+    """Return the Kvorum whose package is in ``folder``. Earlier releases have ``utl`` in another place."""
+    python = "/usr/bin/env", f"PYTHONPATH={folder.absolute()}", sys.executable, "-c"
+    utl = "kvorum.utl" if (folder / "kvorum" / "utl" / "main.py").exists() else "kvorum.tools.utl"
+    program = Program(f"kvorum-{name}", (*python, _MAIN.format("kvorum")))
+    return Server(name, program, program, (*python, _MAIN.format(utl)))
+
+
+def with_slow_syncs(program: Program, sync_ms: int) -> Program:
+    """Return a program whose syncs take ``sync_ms`` longer, in each of its threads, as on a cloud disk.
+
+    strace cannot delay the kernel's asynchronous sync. So it refuses ``io_setup``, and Kvorum syncs its log
+    in a thread. With ``-D`` the process ID stays that of the program.
+    """
+    if not sync_ms:
+        return program
+    strace = (
+        *("strace", "-D", "-f", "-qq", "-o", "/dev/null", "--seccomp-bpf", f"--trace={_SYNCS},io_setup"),
+        *("--inject=io_setup:error=ENOSYS", f"--inject={_SYNCS}:delay_exit={sync_ms * 1000}"),
+    )
+    return replace(program, command=(*strace, *program.command))
+
+
+class ProcessorTime:
+    """The processor time that processes use from now on, with all their threads, and in the kernel."""
+
+    def __init__(self, *pids: int) -> None:
+        self._clocks: Final = {pid: ~pid << 3 | 2 for pid in pids}  # as Linux's clock_getcpuclockid
+        self._before: Final = {pid: time.clock_gettime(clock) for pid, clock in self._clocks.items()}
+
+    def per_request(self, requests: int, *pids: int) -> float:
+        """Return the microseconds for each request: the sum of these processes, or of all."""
+        used = sum(time.clock_gettime(self._clocks[pid]) - self._before[pid] for pid in pids or self._clocks)
+        return used / requests * 1e6
