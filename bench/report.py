@@ -1,6 +1,5 @@
 """Turn samples into tables with medians, ratios and targets: for the terminal and for the documents."""
 
-import importlib.util
 import math
 import os
 import platform
@@ -21,6 +20,7 @@ from bench.model import BOUND, RATE, Row, Sample
 from bench.rows import PARTS, ROWS
 from bench.run import Samples
 from bench.servers import COMPILED, ETCD, INTERPRETED
+from kvorum.runtime.system.build import build_kind
 
 _RECORDED: Final = (ETCD, INTERPRETED, COMPILED)
 _BUSY_LOAD: Final = 0.7
@@ -164,6 +164,7 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
     conditions += (f"load {load:.1f} at the start{' (busy)' if load > _BUSY_LOAD else ''}",)
     if "--enable-optimizations" not in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
         conditions += ("unoptimized Python",)
+    build = build or build_kind()
     changed = first_line("git", "status", "--porcelain", "src")
     return {
         "date": datetime.now(UTC).strftime("%Y-%m-%d"),
@@ -171,15 +172,9 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
         + (" with changes" if changed else ""),
         "command": " ".join(["python -m", module, *sys.argv[1:]]),
         "machine": ", ".join(machine),
-        "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {build or _form()}",
+        "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {build}",
         "conditions": ", ".join(conditions),
     }
-
-
-def _form() -> str:
-    """Return whether the hot modules are compiled or interpreted."""
-    spec = importlib.util.find_spec("kvorum.net.http2.engine")
-    return "interpreted" if spec is None or str(spec.origin).endswith(".py") else "compiled"
 
 
 def _read(path: str) -> str:

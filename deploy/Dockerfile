@@ -1,4 +1,5 @@
-# An image with kvorum, kvorumctl and kvorumutl, also under etcd's names. Build it in the repository's root:
+# An image with the compiled kvorum, kvorumctl and kvorumutl, also under etcd's names.
+# Build it in the repository's root:
 #   docker build -f deploy/Dockerfile -t kvorum .
 FROM python:3.12-slim AS build
 RUN apt-get update
@@ -8,6 +9,8 @@ COPY Makefile pyproject.toml requirements.lock requirements-compile.lock README.
 COPY scripts ./scripts
 COPY src ./src
 RUN make install INTO=/opt/kvorum
+# If the compiler fails, make install continues with the slower build. An image must not.
+RUN /opt/kvorum/bin/kvorum --version | grep -x 'Build: compiled' || { cat dist/compile.log; exit 1; }
 
 FROM python:3.12-slim
 COPY --from=build /opt/kvorum /opt/kvorum

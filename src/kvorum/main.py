@@ -21,6 +21,7 @@ from kvorum.config.flag_table import DOCUMENTED, FLAGS
 from kvorum.config.flags import CommandLine, Flag, FlagError, parse_command_line
 from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigError, ShadowedVariableError
 from kvorum.config.sources import load
+from kvorum.runtime.system.build import build_kind
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.telemetry.log_outputs import FdOutput
@@ -145,6 +146,7 @@ def version_text() -> str:
         f"Kvorum Version: {__version__}\n"
         f"Python Version: {platform.python_implementation()} {platform.python_version()}\n"
         f"OS/Arch: {platform.system().lower()}/{machine}\n"
+        f"Build: {build_kind()}\n"
     )
 
 
@@ -198,7 +200,7 @@ def _check_release(asked: str) -> None:
 
 
 def _refused(log: Logger, arguments: list[str], error: Exception) -> int:
-    log.info("Running: ", args=["kvorum", *without_secrets(arguments)])
+    log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
     # etcd logs a warning. The reason must also be there if warnings are off, as with --ephemeral.
     (log.warn if log.enabled(WARN) else log.fatal)("failed to verify flags", error=str(error))
     if str(error) == UNSET_ADVERTISE_CLIENT_URLS:
@@ -213,7 +215,7 @@ def _run(config: Config, arguments: list[str], log: Logger, ready: Callable[[Con
             " will be ignored if provided",
             path=config.value("config-file"),
         )
-    log.info("Running: ", args=["kvorum", *without_secrets(arguments)])
+    log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
     for name, reason in config.without_effect().items():
         log.info("flag has no effect", flag=f"--{name}", reason=reason)
     if not config.value("data-dir"):

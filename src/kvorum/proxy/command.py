@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from kvorum.config.flags import Flag, FlagError, Value, parse_command_line
 from kvorum.proxy.process import serve
+from kvorum.runtime.system.build import build_kind
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import Logger, capture_standard_logging, parse_level
 from kvorum.telemetry.redaction import without_credentials, without_secrets
@@ -40,7 +41,7 @@ def run(arguments: Sequence[str]) -> int:
     values = {flag.name: flag.default_value for flag in table.values()} | dict(line.values)
     level = parse_level("debug") if values.get("debug") else parse_level("info")
     log = Logger([FdOutput(2)], level=level)
-    log.info("Running: ", args=["kvorum", *without_secrets(arguments)])
+    log.info("Running: ", args=["kvorum", *without_secrets(arguments)], build=build_kind())
     restore = capture_standard_logging(log)
     try:
         return serve(lambda: _start(name, values, log), log)

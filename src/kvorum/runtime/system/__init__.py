@@ -1,1 +1,1 @@
-"""Files, threads, standard streams and the end of a process."""
+"""Files, threads, standard streams, the end of a process, and which build runs."""
