@@ -7,7 +7,7 @@ PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INTO   := installed
 SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench bench-console sim soak proto reference lock peers differential ecosystem clean help
+.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev test-compiled bench bench-console sim soak proto reference lock peers differential ecosystem clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 15
@@ -38,11 +38,6 @@ dist/unpacked: dist/compiled
 	rm -rf $@ $@.new
 	$(BIN)/python -m zipfile -e dist/compiled/*.whl $@.new
 	mv $@.new $@
-
-wheels: dist/compiled $(VENV)/.dev ## write the packages of a release to dist: for any machine, and compiled for this kind
-	rm -f dist/*.whl
-	$(PIP) wheel --no-deps --no-build-isolation -w dist .
-	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/compiled/*.whl
 
 # Runs what `make install` installed, unless the source is newer. On a terminal, the log is text for a person.
 run: READABLE = $(if $(ETCD_LOG_FORMAT),,$(if $(MAKE_TERMERR), --log-format console))

@@ -1,4 +1,4 @@
-"""Compiles modules with mypyc while ``make install`` or ``make wheels`` builds a wheel.
+"""Compiles modules with mypyc while ``make install`` or cibuildwheel builds a wheel.
 
 The list is in pyproject.toml. ARCHITECTURE.md says what follows for the modules in it ("Compiled modules").
 

@@ -1,10 +1,11 @@
-"""The packages of ``make wheels`` and the installation of ``make install`` work in new environments.
+"""Both kinds of wheel and the installation of ``make install`` work in new environments.
 
 Compiling takes minutes, so ``make test`` leaves these tests out. ``make test-compiled`` runs those that
 compile or measure time, and ``make test-guides`` the others.
 """
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -42,8 +43,9 @@ def run(*words: str | Path, cwd: Path = ROOT, **extra: str) -> str:
     return done.stdout
 
 
-def check_member(home: Path, directory: Path) -> None:
-    """Start the installed member, write a key and read it."""
+def check_member(home: Path, directory: Path, build: str) -> None:
+    """Start the installed member, write a key and read it. The member must name its build."""
+    assert run(home / "bin" / "kvorum", "--version").endswith(f"\nBuild: {build}\n")
     directory.mkdir()
     # Without PYTHONPATH, the member has the modules of its own environment.
     program = Program("kvorum", ("env", "-u", "PYTHONPATH", str(home / "bin" / "kvorum")))
@@ -52,6 +54,7 @@ def check_member(home: Path, directory: Path) -> None:
     try:
         client.put(b"colour", b"green")
         assert client.get(b"colour") == b"green"
+        assert member.log_records()[0]["build"] == build
     finally:
         client.close()
         member.close()
@@ -59,18 +62,20 @@ def check_member(home: Path, directory: Path) -> None:
 
 @compiles
 def test_both_packages_serve_and_pip_prefers_the_compiled_one(tmp_path: Path) -> None:
-    run("make", "wheels")
-    (pure,) = ROOT.glob("dist/*-py3-none-any.whl")
+    run("make", "dist/compiled")
+    wheels = shutil.copytree(ROOT / "dist" / "compiled", tmp_path / "wheels")
+    run(sys.executable, "-m", "pip", "-q", "wheel", "--no-deps", "--no-build-isolation", "-w", wheels, ROOT)
+    (pure,) = wheels.glob("*-py3-none-any.whl")
     home = tmp_path / "environment"
     run(sys.executable, "-m", "venv", home)
     pip = (home / "bin" / "python", "-m", "pip", "-q", "--disable-pip-version-check", "install")
     run(*pip, pure)
     assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".py\n")
-    check_member(home, tmp_path / "pure")
+    check_member(home, tmp_path / "pure", "interpreted")
     # As from a package index that has both
-    run(*pip, "--force-reinstall", "--no-deps", "--no-index", "--find-links", ROOT / "dist", "kvorum")
+    run(*pip, "--force-reinstall", "--no-deps", "--no-index", "--find-links", wheels, "kvorum")
     assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".so\n")
-    check_member(home, tmp_path / "compiled")
+    check_member(home, tmp_path / "compiled", "compiled")
 
 
 def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> None:
@@ -91,7 +96,7 @@ def test_an_installation_succeeds_without_a_working_compiler(tmp_path: Path) -> 
     assert "command" in (clone / "dist" / "compile.log").read_text()
 
     assert run(home / "bin" / "python", "-c", MODULE, cwd=tmp_path).endswith(".py\n")
-    check_member(home, tmp_path / "member")
+    check_member(home, tmp_path / "member", "interpreted")
 
 
 @compiles
