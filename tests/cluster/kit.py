@@ -148,14 +148,15 @@ class Machine:
         return self
 
     def drive(self) -> None:
-        while self.raft.has_ready():
+        while self.raft.has_ready() or self.raft.has_write():
             ready = self.raft.ready()
             for entry in ready.committed_entries:
                 self.entries.append(entry)
                 if entry.type != ENTRY_NORMAL:
                     self.reconfigure.apply(entry)
                 self.raft.applied_to(entry.index)
-            self.raft.advance()
+            self.raft.take_write()
+            self.raft.written()
         self.check()
 
     def apply(self, change: ConfChange | ConfChangeV2) -> None:

@@ -1,6 +1,6 @@
 """A Raft cluster on one thread: members with disks and state machines, a network, and safety checks.
 
-Nothing happens by itself. The test decides which member ticks, whose Ready is taken or made durable, and
+Nothing happens by itself. The test decides which member ticks, whose Ready is taken, whose Write ends, and
 which message arrives. ``settle`` runs everything until no work is left. Messages are encoded and decoded, as
 on a real network. After every step, the judge checks the rules of Raft Figure 3.
 """
@@ -14,7 +14,7 @@ from kvorum.raft import codec, quorum
 from kvorum.raft.confchange import ConfChangeError
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.core import LEADER
-from kvorum.raft.rawnode import RawNode, Ready
+from kvorum.raft.rawnode import RawNode, Write
 from kvorum.raft.types import (
     EMPTY_SNAPSHOT,
     ENTRY_NORMAL,
@@ -41,14 +41,14 @@ class Disk:
         self.hard_state = HardState()
         self.entries: list[Entry] = []
 
-    def write(self, ready: Ready) -> None:
-        if ready.snapshot is not EMPTY_SNAPSHOT:
-            self.save_snapshot(ready.snapshot)
-        if ready.entries:
-            first = ready.entries[0].index
-            self.entries = [entry for entry in self.entries if entry.index < first] + ready.entries
-        if ready.hard_state is not None:
-            self.hard_state = ready.hard_state
+    def write(self, write: Write) -> None:
+        if write.snapshot is not EMPTY_SNAPSHOT:
+            self.save_snapshot(write.snapshot)
+        if write.entries:
+            first = write.entries[0].index
+            self.entries = [entry for entry in self.entries if entry.index < first] + write.entries
+        if write.hard_state is not None:
+            self.hard_state = write.hard_state
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
@@ -105,9 +105,10 @@ class Member:
         self.node: RawNode | None = node
         self.disk = Disk()
         self.machine = Machine()
-        self.ready: Ready | None = None
+        self.write: Write | None = None
         self.reads: dict[bytes, int] = {}
         self.roles: list[int] = []
+        self._durable = 0
 
     @property
     def raft(self) -> RawNode:
@@ -119,15 +120,19 @@ class Member:
         log = self.raft._raft.log
         return [(entry.term, entry.index) for entry in log.slice(log.first_index, log.last_index + 1)]
 
+    def has_work(self) -> bool:
+        return self.raft.has_ready() or self.raft.has_write()
+
     def take(self) -> list[Message]:
-        """Take a Ready and apply its committed entries. Returns the messages that may be sent at once."""
-        ready = self.ready = self.raft.ready()
+        """Handle a Ready, and begin a Write unless one is in progress. Returns the Ready's messages."""
+        ready = self.raft.ready()
+        if self.write is None:
+            self.write = self.raft.take_write()
         if ready.soft_state is not None:
             self.roles.append(ready.soft_state.role)
-        if ready.snapshot is not EMPTY_SNAPSHOT:
-            assert not ready.committed_entries
         for entry in ready.committed_entries:
-            assert self.disk.holds(entry.index, entry.term), "applied before it was durable"
+            if entry.type != ENTRY_NORMAL:
+                assert self.disk.holds(entry.index, entry.term), "a change applied before it was durable"
             self._apply(entry)
         if ready.committed_entries:
             self.raft.applied_to(self.machine.index)
@@ -136,15 +141,17 @@ class Member:
         return ready.messages
 
     def persist(self) -> list[Message]:
-        """Make the current Ready durable. Returns the messages that may be sent now."""
-        ready, self.ready = self.ready, None
-        assert ready is not None
-        self.disk.write(ready)
-        if ready.snapshot is not EMPTY_SNAPSHOT:
-            self.machine.restore(ready.snapshot)
+        """Make the current Write durable. Returns the messages that may be sent now."""
+        write, self.write = self.write, None
+        assert write is not None
+        self.disk.write(write)
+        if write.snapshot is not EMPTY_SNAPSHOT:
+            self.machine.restore(write.snapshot)
             self.raft.applied_to(self.machine.index)
-        self.raft.advance()
-        return ready.messages_after_persist
+        self.raft.written()
+        self.disk.hard_state = self.raft.durable_state()
+        self._durable = self.durable()
+        return write.messages
 
     def _apply(self, entry: Entry) -> None:
         if entry.type != ENTRY_NORMAL:
@@ -167,10 +174,17 @@ class Member:
         term = self.raft._raft.log.term(machine.index)
         return Snapshot(machine.digest, SnapshotMetadata(machine.conf_state, machine.index, term))
 
+    def durable(self) -> int:
+        """Return how much of the state machine may survive a crash."""
+        return self.raft.durable_index or self._durable
+
     def crash(self, applied: int | None = None) -> None:
         """Lose everything that is not on disk; the state machine returns to its state at ``applied``."""
+        durable = self.durable()
         self.node = None
-        self.ready = None
+        self.write = None
+        if applied is None and self.machine.index > durable:
+            applied = durable
         if applied is not None:
             self.machine.fall_back(applied)
 
@@ -351,10 +365,10 @@ class Cluster:
             for member in list(self.members.values()):
                 if member.node is None:
                     continue
-                if member.ready is not None:
+                if member.write is not None:
                     self.persist(member)
                     busy = True
-                while member.raft.has_ready():
+                while member.has_work():
                     self.take(member)
                     self.persist(member)
                     busy = True

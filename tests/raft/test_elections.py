@@ -125,8 +125,8 @@ def test_a_vote_is_only_sent_once_it_is_durable() -> None:
     cluster = Cluster(3, pre_vote=False, check_quorum=False)
     cluster[3].raft.step(Message(MSG_VOTE, to=3, from_=1, term=5, index=9, log_term=4))
     assert cluster[3].take() == []
-    assert cluster[3].ready is not None
-    assert cluster[3].ready.must_sync
+    assert cluster[3].write is not None
+    assert cluster[3].write.must_sync
     assert [m.type for m in cluster[3].persist()] == [MSG_VOTE_RESP]
 
 
@@ -239,7 +239,7 @@ def test_votes_are_refused_while_the_leader_is_active() -> None:
     cluster.campaign(1)
     cluster[2].raft.step(Message(MSG_VOTE, to=2, from_=3, term=9, index=99, log_term=9))
     assert cluster[2].raft.term == 2
-    assert not cluster[2].raft.has_ready()
+    assert not cluster[2].has_work()
     for _ in range(10):
         cluster[2].raft._raft.election_elapsed += 1
     cluster[2].raft.step(Message(MSG_VOTE, to=2, from_=3, term=9, index=99, log_term=9))

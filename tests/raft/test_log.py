@@ -85,7 +85,7 @@ class Twins(RuleBasedStateMachine):
     @rule(size=st.sampled_from([1, 60, 1000]))
     def apply(self, size: int) -> None:
         dumb = self.dumb
-        end = 0 if self.restoring else min(dumb.committed, dumb.stable)
+        end = 0 if self.restoring else dumb.committed
         assert self.log.has_committed() == (dumb.applying < end)
         page = [entry.index for entry in self.log.take_committed(size)]
         assert page == list(range(dumb.applying + 1, dumb.applying + 1 + len(page)))
@@ -110,7 +110,7 @@ class Twins(RuleBasedStateMachine):
         dumb = self.dumb
         self.log.create_snapshot(dumb.applied, ConfState((1,)), b"s")
         self.log.compact(dumb.applied - keep)
-        dumb.first = max(dumb.first, dumb.applied - keep + 1)
+        dumb.first = max(dumb.first, min(dumb.applied - keep, dumb.stable) + 1)
 
     @rule(ahead=st.integers(1, 6))
     def restore(self, ahead: int) -> None:

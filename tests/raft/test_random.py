@@ -105,9 +105,9 @@ class Storm:
             self.cluster.lose(message)
 
     def disk(self, member: Member) -> None:
-        if member.ready is not None:
+        if member.write is not None and not (member.raft.has_ready() and self.rng.random() < 0.5):
             self.cluster.persist(member)
-        elif member.raft.has_ready():
+        elif member.has_work():
             self.cluster.take(member)
 
     def propose(self, member: Member) -> None:
@@ -133,8 +133,8 @@ class Storm:
     def housekeeping(self, member: Member) -> None:
         draw = self.rng.random()
         log = member.raft._raft.log
-        new = member.machine.index > log.snapshot.metadata.index
-        if draw < 0.6 and new and member.ready is None and not log.is_restoring():
+        new = log.snapshot.metadata.index < member.machine.index <= log.durable
+        if draw < 0.6 and new and member.write is None and not log.is_restoring():
             member.snapshot(keep=self.rng.choice((0, 0, 2)))
         elif draw < 0.8:
             member.raft.transfer_leadership(self.rng.choice(list(self.cluster.members)))
@@ -165,11 +165,13 @@ class Storm:
             pass
 
     def crash(self, member: Member) -> None:
-        if member.ready is not None and self.rng.random() < 0.5:
+        if member.write is not None and self.rng.random() < 0.5:
             # The write succeeded, but the responses were lost.
-            member.disk.write(member.ready)
+            member.disk.write(member.write)
         held = [
-            i for i in member.machine.past if member.disk.snapshot.metadata.index <= i <= member.machine.index
+            i
+            for i in member.machine.past
+            if member.disk.snapshot.metadata.index <= i <= min(member.machine.index, member.durable())
         ]
         if not held:
             # The snapshot is on disk, but the state machine has not been restored from it.

@@ -1,4 +1,4 @@
-"""The protocol of Readies: what each one contains, and what may happen while it is handled."""
+"""The protocol of Readies and Writes: what each one contains, and what may happen while it is handled."""
 
 from collections.abc import Callable
 
@@ -8,7 +8,7 @@ from kvorum.raft import codec
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.core import LEADER, ProposalDropped
 from kvorum.raft.log import LogLostError
-from kvorum.raft.rawnode import RawNode, Ready
+from kvorum.raft.rawnode import RawNode, Ready, Write
 from kvorum.raft.types import (
     CONF_CHANGE_ADD_NODE,
     EMPTY_SNAPSHOT,
@@ -29,11 +29,16 @@ from kvorum.raft.types import (
 from tests.raft.cluster import Cluster, timeouts
 
 
-def drain(node: RawNode, do: Callable[[Ready], None] = lambda ready: None) -> list[Entry]:
-    """Handle Readies until there are none. Returns the applied entries."""
+def drain(
+    node: RawNode,
+    do: Callable[[Ready], None] = lambda ready: None,
+    save: Callable[[Write], None] = lambda write: None,
+) -> list[Entry]:
+    """Handle Readies and Writes until there are none. Returns the applied entries."""
     applied: list[Entry] = []
-    while node.has_ready():
+    while node.has_ready() or node.has_write():
         ready = node.ready()
+        save(node.take_write())
         node.check_invariants()
         do(ready)
         for entry in ready.committed_entries:
@@ -41,7 +46,7 @@ def drain(node: RawNode, do: Callable[[Ready], None] = lambda ready: None) -> li
                 node.apply_conf_change(codec.conf_change_of(entry))
             applied.append(entry)
             node.applied_to(entry.index)
-        node.advance()
+        node.written()
         node.check_invariants()
     return applied
 
@@ -56,20 +61,19 @@ def single(**options: int) -> RawNode:
 def test_bootstrap() -> None:
     """etcd ``raft/bootstrap.go``: one AddNode entry per member, term 1, committed."""
     node = RawNode.bootstrap(RaftConfig(id=2, random=timeouts()), [(1, b"a"), (2, b"b"), (3, b"c")])
-    ready = node.ready()
-    assert [(entry.term, entry.index, entry.type) for entry in ready.entries] == [
+    write = node.take_write()
+    assert [(entry.term, entry.index, entry.type) for entry in write.entries] == [
         (1, 1, 1),
         (1, 2, 1),
         (1, 3, 1),
     ]
-    assert codec.decode_conf_change(ready.entries[1].data) == ConfChange(CONF_CHANGE_ADD_NODE, 2, b"b")
-    assert ready.hard_state == HardState(1, 0, 3)
-    assert ready.must_sync
-    assert ready.committed_entries == [], "not on disk yet"
-    node.advance()
-    ready = node.ready()
-    assert [entry.index for entry in ready.committed_entries] == [1, 2, 3]
-    assert (ready.entries, ready.hard_state, ready.must_sync) == ([], None, False)
+    assert codec.decode_conf_change(write.entries[1].data) == ConfChange(CONF_CHANGE_ADD_NODE, 2, b"b")
+    assert write.hard_state == HardState(1, 0, 3)
+    assert write.must_sync
+    assert node.ready().committed_entries == [], "membership changes wait for the disk"
+    node.written()
+    assert [entry.index for entry in node.ready().committed_entries] == [1, 2, 3]
+    assert not node.has_write()
     assert node.status().conf_state == ConfState((1, 2, 3))
 
 
@@ -81,39 +85,37 @@ def test_bootstrap_needs_a_peer() -> None:
 def test_single_voter_from_start_to_first_entry() -> None:
     node = RawNode.bootstrap(RaftConfig(id=1, random=timeouts()), [(1, b"")])
     node.campaign()
-    ready = node.ready()
-    assert ready.hard_state == HardState(2, 1, 1)
+    assert node.take_write().hard_state == HardState(2, 1, 1)
     assert node.lead == NONE, "the own vote is not durable yet"
-    node.advance()
+    node.written()
     assert node.lead == 1
     ready = node.ready()
     assert ready.soft_state is not None
     assert (ready.soft_state.lead, ready.soft_state.role) == (1, LEADER)
-    assert ready.entries == [Entry(2, 2)]
+    assert node.take_write().entries == [Entry(2, 2)]
     node.applied_to(1)
-    node.advance()
+    node.written()
     node.propose([b"put"])
-    ready = node.ready()
-    assert (ready.entries, ready.hard_state) == ([Entry(2, 3, 0, b"put")], HardState(2, 1, 3))
-    assert ready.committed_entries == [Entry(2, 2)]
+    write = node.take_write()
+    assert (write.entries, write.hard_state) == ([Entry(2, 3, 0, b"put")], HardState(2, 1, 3))
+    assert node.ready().committed_entries == [Entry(2, 2)]
     node.applied_to(2)
-    node.advance()
+    node.written()
     assert node.commit == 3
-    ready = node.ready()
-    assert ready.committed_entries == [Entry(2, 3, 0, b"put")]
-    assert not ready.must_sync
-    assert ready.hard_state is None, "the log has said so already"
+    assert node.ready().committed_entries == [Entry(2, 3, 0, b"put")]
+    assert not node.has_write()
+    assert node.durable_state() == write.hard_state, "the log has said so already"
 
 
 def test_a_slow_disk_does_not_restart_the_election() -> None:
     """Writing the member's own vote may take longer than an election timeout."""
     node = RawNode.bootstrap(RaftConfig(id=1, random=timeouts()), [(1, b"")])
     node.campaign()
-    node.ready()
+    node.take_write()
     for _ in range(100):
         node.tick()
         node.campaign()
-    node.advance()
+    node.written()
     assert (node.lead, node.term) == (1, 2)
 
 
@@ -121,46 +123,44 @@ def test_a_single_voter_gets_a_second_one() -> None:
     """Entries written as committed by the single voter stay committed; later ones need the second voter."""
     node = single()
     node.propose([b"alone"])
-    under_way = node.ready()
+    under_way = node.take_write()
     assert under_way.hard_state is not None
-    written = under_way.hard_state.commit
     node.apply_conf_change(ConfChange(CONF_CHANGE_ADD_NODE, 2))
-    node.advance()
+    node.written()
     node.propose([b"together"])
-    while node.has_ready():
-        ready = node.ready()
-        assert ready.hard_state is None or ready.hard_state.commit == written
-        node.advance()
+    assert node.take_write().hard_state is None
+    node.written()
+    assert node.durable_state() == under_way.hard_state
     assert node.commit < node.status().last_index
 
 
-def test_all_other_calls_work_while_a_ready_is_written() -> None:
+def test_all_other_calls_work_while_a_write_is_in_progress() -> None:
     node = single()
     node.propose([b"1"])
-    first = node.ready()
+    first = node.take_write()
     node.propose([b"2", b"3"])
     node.read_index(b"r")
     node.tick()
-    assert not node.has_ready(), "one at a time"
+    assert not node.has_write(), "one at a time"
     assert [entry.data for entry in first.entries] == [b"1"]
-    node.advance()
-    second = node.ready()
-    assert [entry.data for entry in second.entries] == [b"2", b"3"]
-    assert [entry.data for entry in second.committed_entries] == [b"1"]
-    assert [(state.context, state.index) for state in second.read_states] == [(b"r", 2)]
-    # Applying and advancing may end in either order.
-    node.advance()
-    node.applied_to(second.committed_entries[-1].index)
+    assert [(state.context, state.index) for state in node.ready().read_states] == [(b"r", 2)]
+    node.written()
+    assert [entry.data for entry in node.take_write().entries] == [b"2", b"3"]
+    committed = node.ready().committed_entries
+    assert [entry.data for entry in committed] == [b"1"]
+    # Applying and writing may end in either order.
+    node.written()
+    node.applied_to(committed[-1].index)
     assert [entry.data for entry in drain(node)] == [b"2", b"3"]
 
 
-def test_one_ready_at_a_time() -> None:
+def test_one_write_at_a_time() -> None:
     node = single()
     with pytest.raises(AssertionError):
-        node.advance()
-    node.ready()
+        node.written()
+    node.take_write()
     with pytest.raises(AssertionError):
-        node.ready()
+        node.take_write()
 
 
 def test_no_work_is_no_ready() -> None:
@@ -172,20 +172,21 @@ def test_no_work_is_no_ready() -> None:
     assert node.is_leader
     node.propose([])
     assert not node.has_ready()
+    assert not node.has_write()
 
 
-def test_ready_contains_only_changes() -> None:
+def test_ready_and_write_contain_only_changes() -> None:
     node = single()
-    ready = node.ready()
-    assert (ready.soft_state, ready.hard_state, ready.entries, ready.committed_entries) == (
+    ready, write = node.ready(), node.take_write()
+    assert (ready.soft_state, ready.committed_entries, ready.messages, ready.read_states) == (
         None,
-        None,
+        [],
         [],
         [],
     )
-    assert ready.snapshot is EMPTY_SNAPSHOT
-    assert (ready.messages, ready.messages_after_persist, ready.read_states) == ([], [], [])
-    assert not ready.must_sync
+    assert (write.hard_state, write.entries, write.messages) == (None, [], [])
+    assert write.snapshot is EMPTY_SNAPSHOT
+    assert not write.must_sync
 
 
 def test_must_sync() -> None:
@@ -194,9 +195,9 @@ def test_must_sync() -> None:
 
     def must_sync(message: Message) -> bool:
         node.step(message)
-        ready = node.ready()
-        node.advance()
-        return ready.must_sync
+        write = node.take_write()
+        node.written()
+        return write.must_sync
 
     assert must_sync(Message(MSG_VOTE, to=1, from_=2, term=3, log_term=3, index=1)), "the vote"
     assert must_sync(Message(MSG_HEARTBEAT, to=1, from_=2, term=4)), "the term"
@@ -208,6 +209,11 @@ def test_must_sync() -> None:
         "an entry"
     )
     assert not must_sync(Message(MSG_HEARTBEAT, to=1, from_=2, term=4, commit=10)), "the commit index"
+    assert node.durable_state() == HardState(4, NONE, 10)
+    node.step(
+        Message(MSG_APP, to=1, from_=2, term=4, index=10, log_term=4, commit=11, entries=[Entry(4, 11)])
+    )
+    assert node.durable_state().commit == 10, "the disk lacks the entry"
 
 
 def test_committed_entries_are_limited_by_size() -> None:
@@ -260,9 +266,8 @@ def test_restart() -> None:
     assert node.status().conf_state == ConfState((1,))
     ready = node.ready()
     assert [entry.index for entry in ready.committed_entries] == [5]
-    assert (ready.entries, ready.hard_state) == ([], None)
+    assert not node.has_write()
     node.applied_to(5)
-    node.advance()
     node.campaign()
     assert [entry.index for entry in drain(node)] == [6, 7, 8]
     assert node.term == 3
@@ -277,9 +282,9 @@ def test_restart_with_the_snapshots_configuration() -> None:
 
 def test_restart_before_the_bootstrap_was_applied() -> None:
     node = RawNode.bootstrap(RaftConfig(id=1, random=timeouts()), [(1, b"")])
-    ready = node.ready()
-    assert ready.hard_state is not None
-    again = RawNode(RaftConfig(id=1, random=timeouts()), hard_state=ready.hard_state, entries=ready.entries)
+    write = node.take_write()
+    assert write.hard_state is not None
+    again = RawNode(RaftConfig(id=1, random=timeouts()), hard_state=write.hard_state, entries=write.entries)
     again.campaign()
     assert again.status().role != LEADER, "nobody votes before the first change is applied"
     drain(again)
@@ -304,16 +309,16 @@ def test_written_commit_index_does_not_exceed_the_written_entries() -> None:
     written = 0
     last = 2
 
-    def check(ready: Ready) -> None:
+    def check(write: Write) -> None:
         nonlocal written, last
-        last = ready.entries[-1].index if ready.entries else last
-        if ready.hard_state is not None:
-            written = ready.hard_state.commit
+        last = write.entries[-1].index if write.entries else last
+        if write.hard_state is not None:
+            written = write.hard_state.commit
         assert written <= last
 
     for n in range(10):
         node.propose([b"%d" % n] * n)
-        drain(node, check)
+        drain(node, save=check)
     assert written == node.commit
 
 

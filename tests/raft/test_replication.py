@@ -251,12 +251,12 @@ def test_entries_replaced_while_being_written() -> None:
     follower.persist()
     assert follower.raft.status().stable_index == 4
     follower.take()
-    assert follower.machine.data == [b"old 4"]
-    assert follower.ready is not None
-    assert [entry.data for entry in follower.ready.entries] == [b"new 5"]
+    assert follower.machine.data == [b"old 4", b"new 5"], "a majority has them"
+    assert follower.raft.durable_index == 4
+    assert follower.write is not None
+    assert [entry.data for entry in follower.write.entries] == [b"new 5"]
     follower.persist()
-    follower.take()
-    assert follower.machine.data == [b"old 4", b"new 5"]
+    assert follower.raft.durable_index == 5
     assert [entry.data for entry in follower.disk.entries[3:]] == [b"old 4", b"new 5"]
 
 
@@ -266,14 +266,50 @@ def test_duplicates_and_old_appends_do_not_shorten_the_log() -> None:
     follower = cluster[2]
     entries = [Entry(2, 4, data=b"4"), Entry(2, 5, data=b"5")]
     late = Message(MSG_APP, to=2, from_=1, term=2, index=3, log_term=1, entries=entries[:1])
-    follower.raft.step(Message(MSG_APP, to=2, from_=1, term=2, index=3, log_term=1, entries=entries))
-    follower.raft.step(late)
-    assert follower.log()[-1] == (2, 5)
-    follower.raft.step(Message(MSG_APP, to=2, from_=1, term=2, index=5, log_term=2, commit=5))
-    follower.raft.step(late)
-    follower.take()
+    first = Message(MSG_APP, to=2, from_=1, term=2, index=3, log_term=1, entries=entries)
+    commit = Message(MSG_APP, to=2, from_=1, term=2, index=5, log_term=2, commit=5)
+    responses = []
+    for message in (first, late, commit, late):
+        follower.raft.step(message)
+        assert follower.log()[-1] == (2, 5)
+        follower.take()
+        responses += follower.persist()
     # Below the commit index, the response contains the commit index.
-    assert [m.index for m in follower.persist()] == [5, 4, 5, 5]
+    assert [m.index for m in responses] == [5, 4, 5, 5]
+
+
+def test_one_acknowledgement_for_all_appends_of_a_write() -> None:
+    """So the responses that wait for a stalled disk need no memory."""
+    follower = Cluster(3, check_quorum=False)[2]
+    for index in (3, 4, 5, 4):
+        log_term, entries = 1 if index == 3 else 2, [Entry(2, index + 1)]
+        follower.raft.step(
+            Message(MSG_APP, to=2, from_=1, term=2, index=index, log_term=log_term, entries=entries)
+        )
+    for index in (8, 9):
+        follower.raft.step(Message(MSG_APP, to=2, from_=1, term=2, index=index, log_term=2))
+    follower.take()
+    assert [(m.index, m.reject) for m in follower.persist()] == [(6, False), (9, True)]
+
+
+def test_a_leader_commits_and_reads_while_its_own_write_is_in_progress() -> None:
+    cluster = Cluster(3)
+    cluster.campaign(1)
+    leader = cluster[1]
+    leader.raft.propose([b"x"])
+    leader.raft.read_index(b"r")
+    for _ in range(2):
+        cluster.take(leader)
+        while cluster.wire:
+            cluster.deliver(message := cluster.wire.pop(0))
+            if message.to != 1:
+                cluster.take(cluster[message.to])
+                cluster.persist(cluster[message.to])
+    assert (leader.machine.data, list(leader.reads)) == ([b"x"], [b"r"])
+    assert leader.raft.durable_index == leader.machine.index - 1
+    leader.raft.create_snapshot(leader.machine.index, leader.machine.conf_state)
+    leader.raft.compact(leader.machine.index)
+    assert leader.raft.first_index == leader.machine.index, "the entry stays until it is on disk"
 
 
 def test_commit_index_is_limited_by_the_known_match() -> None:

@@ -88,16 +88,19 @@ def test_outdated_snapshot() -> None:
     follower.raft.step(
         Message(MSG_APP, to=2, from_=1, term=2, index=3, log_term=1, entries=[Entry(2, 4), Entry(2, 5)])
     )
+    follower.take()
+    responses = follower.persist()
     conf = ConfState((1, 2, 3))
     for index, term, commit in ((2, 1, 3), (4, 2, 4)):
         snapshot = Snapshot(b"s", SnapshotMetadata(conf, index, term))
         follower.raft.step(Message(MSG_SNAP, to=2, from_=1, term=2, snapshot=snapshot))
         assert follower.raft.commit == commit
+        follower.take()
+        assert follower.write is not None
+        assert follower.write.snapshot.is_empty()
+        responses += follower.persist()
     assert follower.log()[-1] == (2, 5)
-    follower.take()
-    assert follower.ready is not None
-    assert follower.ready.snapshot.is_empty()
-    assert [m.index for m in follower.persist()] == [5, 3, 4]
+    assert [m.index for m in responses] == [5, 3, 4]
 
 
 @pytest.mark.parametrize(
@@ -123,11 +126,13 @@ def test_entries_wait_until_the_snapshot_is_applied() -> None:
             MSG_APP, to=2, from_=1, term=2, index=50, log_term=2, commit=51, entries=[Entry(2, 51, data=b"x")]
         )
     )
-    ready = follower.raft.ready()
-    assert ready.snapshot.metadata.index == 50
-    assert [entry.index for entry in ready.entries] == [51]
-    assert ready.must_sync
-    follower.raft.advance()
+    assert not follower.raft.ready().committed_entries
+    write = follower.raft.take_write()
+    assert write.snapshot.metadata.index == 50
+    assert [entry.index for entry in write.entries] == [51]
+    assert write.must_sync
+    assert follower.raft.durable_index < 50
+    follower.raft.written()
     assert not follower.raft.has_ready()
     follower.raft.campaign()
     assert follower.raft.status().role == FOLLOWER

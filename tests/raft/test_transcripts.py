@@ -289,7 +289,7 @@ class ScriptedCluster(Cluster):
         """Let each member write, send and apply all that it can before the next message arrives."""
         for member in self.members.values():
             self.judge.look(member, self.members)
-            while member.node is not None and member.raft.has_ready():
+            while member.node is not None and member.has_work():
                 self.take(member)
                 self.persist(member)
             for name, index in member.reads.items():

@@ -11,6 +11,9 @@ from kvorum.raft.config import RaftConfig
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import (
     MSG_APP,
+    MSG_APP_RESP,
+    MSG_HEARTBEAT,
+    MSG_HEARTBEAT_RESP,
     MSG_PROP,
     MSG_SNAP,
     ConfState,
@@ -55,7 +58,9 @@ class Follower:
             self.raft,
             self.wal,
             self,
+            self,
             transport=self,
+            in_background=lambda work, done: None,
             clock=lambda: self.now,
             call_soon=self.steps.append,
             fatal=self.fail,
@@ -103,6 +108,14 @@ class Follower:
     def stalled_seconds(self) -> float:
         return 0.0
 
+    # the database, which never commits
+
+    def defer(self, wake: Callable[[], None]) -> None:
+        pass
+
+    def next_commit(self) -> None:
+        return None
+
     # the transport
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -118,9 +131,6 @@ class Follower:
 
     def leader_changed(self, leader: int) -> None:
         pass
-
-    def not_sent(self, message: Message) -> None:
-        self.proposals.repeat(entry.data for entry in message.entries)
 
     def save_snapshot(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
         self.steps.append(lambda: self.steps.append(done))  # completes one step later
@@ -229,25 +239,21 @@ def test_a_failpoint_can_stop_rounds_that_write_nothing() -> None:
         failpoint.configure("")
 
 
-def test_requests_that_expire_while_the_disk_stalls_are_not_forwarded() -> None:
-    """They would be applied long after their clients got an error."""
+def test_only_the_acknowledgement_waits_for_the_disk() -> None:
+    """Requests are forwarded, heartbeats answered and committed entries applied during a write."""
     follower = Follower(MemoryDisk())
     follower.raft.step(MESSAGES[0])
     follower.loop.schedule_round()
     follower.steps.popleft()()
     write = follower.steps.popleft()
-    follower.sync_seconds = 20.0
-    ended: list[Result] = []
-    follower.proposals.propose(requests.PUT, b"early", ended.append)
-    follower.steps.popleft()()
-    follower.proposals.expire(0.0)
-    follower.proposals.propose(requests.PUT, b"late", ended.append)
-    follower.steps.popleft()()
-    follower.proposals.expire(7.0)
-    assert len(ended) == 1
-    write()
+    follower.proposals.propose(requests.PUT, b"during", lambda result: None)
+    follower.raft.step(from_leader(MSG_APP, 2, 1))
+    follower.raft.step(from_leader(MSG_HEARTBEAT, 0, 0))
     follower.run()
-    assert follower.forwarded() == [b"late"]
+    assert (follower.forwarded(), follower.applied_index) == ([b"during"], 1)
+    assert {message.type for message in follower.sent} == {MSG_PROP, MSG_HEARTBEAT_RESP}
+    write()
+    assert (follower.sent[-1].type, follower.sent[-1].index) == (MSG_APP_RESP, 2)
 
 
 def test_requests_that_arrive_during_a_snapshot_are_forwarded_after_it() -> None:

@@ -171,11 +171,12 @@ def test_large_entries_from_before_a_restart_cause_a_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limit_pool(monkeypatch, "raft_log", 2 * 1_000_000)
-    for _ in range(2):
+    for is_restarted in (False, True):
         with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
             assert not list((tmp_path / "member" / "snap").glob("*.snap"))
             client.delete(bytes(600_000))
-    assert list((tmp_path / "member" / "snap").glob("*.snap"))
+            if is_restarted:
+                wait_until(lambda: any((tmp_path / "member" / "snap").glob("*.snap")), "a snapshot")
 
 
 def test_a_slow_follower_gets_large_entries_and_no_snapshot(

@@ -31,6 +31,7 @@ from kvorum.runtime import failpoint
 from kvorum.server.checks.log_check import find_mismatch
 from kvorum.storage.mvcc.lmdb_files import check_format
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.sync_record import Sync, skip_sync, sync_data
 from kvorum.storage.snapshot import pending_install
 from kvorum.storage.snapshot.snap_file import SaveDurations, Snapshotter
 from kvorum.storage.wal import segments
@@ -120,6 +121,7 @@ class Machine:
     random: Callable[[int], int] = random.SystemRandom().randrange
     limit_raft: Callable[[RaftConfig], RaftConfig] = _unchanged
     """Returns the configuration with other limits for messages and windows."""
+    sync_database: Sync = sync_data
 
 
 @final
@@ -177,6 +179,7 @@ class Bootstrap:
             on_commit=self._disk_metrics.commit_seconds.observe,
             beside_loop=beside_loop,
             synced=not config.unsafe_no_fsync,
+            member_sync=skip_sync if config.unsafe_no_fsync else self._machine.sync_database,
         )
 
     def _open_store(self) -> Store:

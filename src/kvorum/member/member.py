@@ -249,9 +249,11 @@ class Member:
             parts.raft,
             parts.wal,
             writer,
+            parts.store.backend.syncs,
             transport=transport.notices,
             clock=loop.time,
             call_soon=loop.call_soon,
+            in_background=self._in_background,
             fatal=self.fail,
             observe_fsync=parts.disk_metrics.fsync_seconds.observe,
         )

@@ -1,8 +1,8 @@
 """Raft as a pure state machine.
 
-Its inputs are messages, proposals and ticks. Its output is a ``Ready``, which says what to persist, send and
-apply, and in which order. The design is that of etcd's library (``etcd-io/raft``), and the messages are
-etcd's wire messages, so that Kvorum and etcd members can share a cluster.
+Its inputs are messages, proposals and ticks. Its outputs are a ``Ready``, which says what to send and apply,
+and a ``Write``, which says what to persist. The design is that of etcd's library (``etcd-io/raft``), and the
+messages are etcd's wire messages, so that Kvorum and etcd members can share a cluster.
 
 The package does no I/O: no sockets, files, threads, clocks or random sources. Ticks and random numbers are
 passed in. The log on disk belongs to ``wal``, the meaning of entries to ``apply``, and the framing of

@@ -13,7 +13,9 @@ Intentional differences from etcd's library:
 
 - A member's vote for itself, and its own copy of an entry, count only once they are on disk. In etcd 3.5, a
   leader with enough followers also waits for its own disk, but a single voter counts its copy at once.
-- Only entries on this member's disk are returned to be applied.
+- A committed entry is returned to be applied even if this member's disk lacks it, unless it is a membership
+  change. With ``AsyncStorageWrites``, etcd's library waits for the disk.
+- Of several acknowledgements that wait for the same write, only one is sent.
 - A single voter also answers ReadIndex only after the first commit of its term, because the commit index
   found at a restart may be lower than what was acknowledged.
 - Reads are numbered, and one round of heartbeats confirms all reads that arrived between two Readies.
@@ -396,10 +398,13 @@ class Raft:
         elif kind != MSG_PROP and kind != MSG_READ_INDEX:
             # These two are meant for the current leader, whatever its term.
             m.term = self.term
-        if kind in _AFTER_PERSIST:
-            self.messages_after_persist.append(m)
-        else:
+        waiting = self.messages_after_persist
+        if kind not in _AFTER_PERSIST:
             self.messages.append(m)
+        elif not waiting or not m.is_like_response(waiting[-1]):
+            waiting.append(m)
+        elif m.reject or m.index > waiting[-1].index:
+            waiting[-1] = m
 
     def step(self, m: Message) -> None:
         """Handle one message.
@@ -855,7 +860,7 @@ class Raft:
     # --- reports from the caller --------------------------------------------------------------------------
 
     def persisted(self, own_votes: Sequence[Message]) -> None:
-        """Record that the current Ready is on disk, which counts the member's own entries and vote."""
+        """Record that the current Write is on disk, which counts the member's own entries and vote."""
         self.log.saved()
         for vote in own_votes:
             self.step(vote)

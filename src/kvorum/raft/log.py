@@ -1,17 +1,20 @@
 """The log in memory: all entries since the last compaction, and cursors that track their progress.
 
-The entries are in one list, whose first element has index ``offset + 1``. An entry passes these cursors in
-the order of the invariants of ``RaftLog``::
+The entries are in one list, whose first element has index ``offset + 1``. These cursors follow the cluster::
 
     offset          compacted up to here; only the term of this entry is kept
     applied         applied to the state machine (reported by the server)
     applying        returned in some Ready's committed_entries
-    committed       stored by a majority (Raft §5.3); may be ahead of ``stable``
-    stable          on this member's disk (reported by advance)
-    saving          returned in some Ready's entries, possibly not written yet
+    committed       stored by a majority (Raft §5.3)
+
+Two more cursors follow this member's disk. They are behind ``applied`` if the other members are faster::
+
+    stable          on this member's disk (reported by ``written``)
+    saving          returned in some Write's entries, possibly not written yet
 
 When a follower replaces entries that conflict with its leader's log (Raft §5.3), ``saving`` and ``stable``
-move back before them, so that the next Ready writes the new entries.
+move back before them. So a write that is in progress does not count for them, and the next one has the new
+entries.
 """
 
 from collections.abc import Sequence
@@ -50,8 +53,8 @@ class RaftLog:
     Invariants::
 
         entries[k].index = offset + 1 + k           terms never decrease
-        applied ≤ applying ≤ min(committed, stable)
-        stable ≤ saving ≤ last_index                committed ≤ last_index
+        applied ≤ applying ≤ committed ≤ last_index
+        offset ≤ stable ≤ saving ≤ last_index
         offset ≤ applied                            unless a snapshot is being restored
         offset ≤ snapshot.index                     a member that needs compacted entries gets the snapshot
     """
@@ -252,13 +255,13 @@ class RaftLog:
         return self.saving < self.last_index
 
     def take_unsaved(self) -> list[Entry]:
-        """Return the entries that no Ready has contained yet, and mark them as being written."""
+        """Return the entries that no Write has contained yet, and mark them as being written."""
         entries = self._entries[self.saving - self.offset :]
         self.saving = self.last_index
         return entries
 
     def take_snapshot(self) -> Snapshot:
-        """Return the received snapshot if no Ready has contained it yet, else the empty one."""
+        """Return the received snapshot if no Write has contained it yet, else the empty one."""
         if self.pending_snapshot is None or self._snapshot_given:
             return EMPTY_SNAPSHOT
         self._snapshot_given = True
@@ -275,6 +278,11 @@ class RaftLog:
             self.pending_snapshot = None
             self._snapshot_given = False
 
+    @property
+    def durable(self) -> int:
+        """An index up to which a restart would find the log; 0 while a received snapshot is not on disk."""
+        return self.stable if self.pending_snapshot is None else 0
+
     # --- applying -----------------------------------------------------------------------------------------
 
     def is_restoring(self) -> bool:
@@ -287,13 +295,27 @@ class RaftLog:
 
     def has_committed(self) -> bool:
         """Return whether ``take_committed`` would return entries."""
-        return self.applying < self.committed and self.applying < self.stable and not self.is_restoring()
+        return (
+            self.applying < self.committed and not self.is_restoring() and self._may_apply(self.applying + 1)
+        )
+
+    def _may_apply(self, index: int) -> bool:
+        """Return whether a committed entry may be applied now.
+
+        A membership change waits for this member's disk. The member acts on the new configuration at once,
+        so it must find that change again after a crash.
+        """
+        return index <= self.stable or self._entries[index - self.offset - 1].type == ENTRY_NORMAL
 
     def take_committed(self, max_bytes: int) -> list[Entry]:
-        """Return the next committed entries on this disk, up to ``max_bytes``; a crash can't undo them."""
+        """Return the next committed entries, up to ``max_bytes``."""
         if not self.has_committed():
             return []
-        page = self.slice_up_to_size(self.applying + 1, min(self.committed, self.stable) + 1, max_bytes)
+        page = self.slice_up_to_size(self.applying + 1, self.committed + 1, max_bytes)
+        for position in range(max(self.stable - self.applying, 0), len(page)):
+            if not self._may_apply(page[position].index):
+                del page[position:]
+                break
         self.applying += len(page)
         return page
 
@@ -326,11 +348,12 @@ class RaftLog:
         return self.snapshot
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to ``index``, but keep its term; does nothing if they are gone already."""
+        """Drop the entries up to ``index``, but keep its term. Entries that are not on disk yet stay."""
         if index > self.snapshot.metadata.index:
             raise ValueError(
                 f"cannot compact to {index}: the last snapshot is at {self.snapshot.metadata.index}"
             )
+        index = min(index, self.stable)
         if index <= self.offset:
             return
         self.offset_term = self.term(index)
@@ -347,6 +370,6 @@ class RaftLog:
             term = entry.term
         assert self.applied <= self.applying, (self.applied, self.applying)
         assert self.applying <= self.committed <= last, (self.applying, self.committed, last)
-        assert self.applying <= self.stable <= self.saving <= last, (self.applying, self.stable, self.saving)
+        assert self.offset <= self.stable <= self.saving <= last, (self.offset, self.stable, self.saving)
         assert self.offset <= self.applied or self.is_restoring(), (self.offset, self.applied)
         assert self.offset <= self.snapshot.metadata.index, (self.offset, self.snapshot.metadata)

@@ -1,17 +1,27 @@
-"""One Raft member, and the protocol for handling its Readies (as in etcd ``raft/rawnode.go``).
+"""One Raft member, and the protocol for handling its output (as etcd's ``AsyncStorageWrites``).
 
-The caller's loop handles one Ready after the other::
+The output has two parts, and the caller handles them independently. A ``Ready`` never waits for the disk::
 
     if node.has_ready():
         ready = node.ready()
-        send ready.messages                                   # at once
-        start writing ready.snapshot, ready.entries, ready.hard_state, synced if ready.must_sync
-        apply ready.snapshot or ready.committed_entries       # meanwhile; on disk since an earlier Ready
+        send ready.messages
+        apply ready.committed_entries
             for each membership change: node.apply_conf_change(codec.conf_change_of(entry))
         node.applied_to(index of the last applied entry)
-        ... once written:
-        send ready.messages_after_persist
-        node.advance()
+
+A ``Write`` has what must become durable, and the messages that wait for that. One is in progress at a time,
+and the next one collects everything that arrives meanwhile::
+
+    if node.has_write():
+        write = node.take_write()
+        start writing write.snapshot, write.entries and write.hard_state, if write.must_sync
+        ... once synced:
+        apply write.snapshot, and report it with node.applied_to
+        node.written()
+        send write.messages
+
+A committed entry is on the disks of a majority, but perhaps not yet on this member's. The caller must not
+make its state machine durable beyond ``durable_index``.
 
 A MsgSnap in the messages contains the last snapshot that was created. The caller instead sends the state
 machine of that or a later moment, with its own index, term and configuration (etcd
@@ -19,13 +29,9 @@ machine of that or a later moment, with its own index, term and configuration (e
 then refuse it. The caller must report the result by ``report_snapshot``; until then, nothing more is sent to
 the receiver.
 
-Between ``ready`` and ``advance``, all other methods may be called: ``propose``, ``step``, ``tick``,
-``read_index``, ``applied_to``, ``apply_conf_change``. Their results are in the next Ready. Only ``ready``
-itself must wait for ``advance``.
-
-``applied_to`` is separate from ``advance``, because applying and writing end at different times. It must be
-called in log order. A snapshot counts as applied up to its index. Until a snapshot is reported as applied, no
-committed entries are returned.
+All other methods may be called while a Write is in progress. ``applied_to`` must be called in log order. A
+snapshot counts as applied up to its index. Until a snapshot is reported as applied, no committed entries are
+returned.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -81,55 +87,52 @@ class SoftState:
 
 @final
 class Ready:
-    """The work to do now; immutable.
+    """The work that does not wait for the disk; immutable.
 
-    - ``soft_state``, ``hard_state``: None if unchanged.
-    - ``snapshot``: a snapshot from the leader, which replaces the state machine and the whole log; or the
-      empty one.
-    - ``entries``: write these before ``hard_state``. They replace all entries on disk from their first index
-      on.
-    - ``must_sync``: whether the data must be durable before ``messages_after_persist`` are sent. If False,
-      only the commit index in ``hard_state`` has changed, and it can be written later.
-    - ``committed_entries``: apply these in order. They have been on this member's disk since an earlier
-      Ready.
+    - ``soft_state``: None if unchanged.
+    - ``committed_entries``: apply these in order.
     - ``messages``: send these at once.
-    - ``messages_after_persist``: send these once this Ready is durable.
     - ``read_states``: reads that may run once their index is applied.
     """
 
-    __slots__ = (
-        "committed_entries",
-        "entries",
-        "hard_state",
-        "messages",
-        "messages_after_persist",
-        "must_sync",
-        "read_states",
-        "snapshot",
-        "soft_state",
-    )
+    __slots__ = ("committed_entries", "messages", "read_states", "soft_state")
 
     def __init__(
         self,
         soft_state: SoftState | None,
-        hard_state: HardState | None,
-        snapshot: Snapshot,
-        entries: list[Entry],
-        must_sync: bool,
         committed_entries: list[Entry],
         messages: list[Message],
-        messages_after_persist: list[Message],
         read_states: list[ReadState],
     ) -> None:
         self.soft_state = soft_state
-        self.hard_state = hard_state
-        self.snapshot = snapshot
-        self.entries = entries
-        self.must_sync = must_sync
         self.committed_entries = committed_entries
         self.messages = messages
-        self.messages_after_persist = messages_after_persist
         self.read_states = read_states
+
+
+@final
+class Write:
+    """What must become durable together; immutable.
+
+    - ``snapshot``: a snapshot from the leader, which replaces the state machine and the whole log; or the
+      empty one.
+    - ``entries``: write these before ``hard_state``. They replace all entries on disk from their first index
+      on.
+    - ``hard_state``: None if unchanged.
+    - ``must_sync``: False if there is nothing to write, because earlier Writes had it all.
+    - ``messages``: votes and acknowledgements. Send these once the Write is durable.
+    """
+
+    __slots__ = ("entries", "hard_state", "messages", "must_sync", "snapshot")
+
+    def __init__(
+        self, snapshot: Snapshot, entries: list[Entry], hard_state: HardState | None, messages: list[Message]
+    ) -> None:
+        self.snapshot = snapshot
+        self.entries = entries
+        self.hard_state = hard_state
+        self.must_sync = hard_state is not None or bool(entries) or snapshot is not EMPTY_SNAPSHOT
+        self.messages = messages
 
 
 @final
@@ -209,7 +212,7 @@ class RawNode:
         ConfChangeError: the configuration is invalid.
     """
 
-    __slots__ = ("_error", "_hard_state", "_lead", "_raft", "_ready_in_progress", "_role", "_self_votes")
+    __slots__ = ("_error", "_hard_state", "_is_writing", "_lead", "_raft", "_role", "_self_votes")
 
     def __init__(
         self,
@@ -229,7 +232,7 @@ class RawNode:
         self._hard_state = hard_state
         self._lead = self._raft.lead
         self._role = self._raft.role
-        self._ready_in_progress = False
+        self._is_writing = False
         self._self_votes: list[Message] = []
 
     @classmethod
@@ -238,7 +241,7 @@ class RawNode:
 
         All members must start with the same log, so ``peers`` must be identical everywhere, including its
         order. The configuration takes effect at once, so that a single voter may ``campaign`` before the
-        first Ready. The entries are still returned to be applied (etcd ``raft/bootstrap.go``).
+        first Write. The entries are still returned to be applied (etcd ``raft/bootstrap.go``).
         """
         if not peers:
             raise ValueError("must provide at least one peer to Bootstrap")
@@ -309,13 +312,6 @@ class RawNode:
             entry = Entry(0, 0, ENTRY_CONF_CHANGE_V2, codec.encode_conf_change_v2(change))
         self._raft.step(Message(MSG_PROP, from_=self._raft.id, entries=(entry,)))
 
-    def take_unsent_proposals(self) -> list[Message]:
-        """Remove and return the proposals that the next Ready would have forwarded to the leader."""
-        raft = self._raft
-        unsent = [message for message in raft.messages if message.type == MSG_PROP]
-        raft.messages = [message for message in raft.messages if message.type != MSG_PROP]
-        return unsent
-
     def read_index(self, context: bytes) -> None:
         """Request a linearizable read. The answer is a read state with this context.
 
@@ -351,60 +347,78 @@ class RawNode:
     # --- output -------------------------------------------------------------------------------------------
 
     def has_ready(self) -> bool:
-        """Return whether ``ready`` may be called and there is work to do."""
+        """Return whether ``ready`` would return any work."""
         raft = self._raft
-        log = raft.log
-        if self._ready_in_progress:
-            return False
-        return bool(
-            raft.messages
-            or raft.messages_after_persist
-            or raft.read_states
+        return (
+            bool(raft.messages)
+            or bool(raft.read_states)
             or raft.reads_unsent
-            or raft.self_votes
-            or log.has_unsaved()
-            or log.has_committed()
-            or log.has_untaken_snapshot()
+            or raft.log.has_committed()
             or raft.lead != self._lead
             or raft.role != self._role
-            or self._hard_state_changed()
         )
 
     def ready(self) -> Ready:
-        """Return all work to do now. Call ``advance`` before the next call."""
-        assert not self._ready_in_progress, "ready() before advance()"
-        self._ready_in_progress = True
+        """Return all work that does not wait for the disk."""
         raft = self._raft
-        log = raft.log
         raft.send_reads()
         soft_state = None
         if raft.lead != self._lead or raft.role != self._role:
             self._lead, self._role = raft.lead, raft.role
             soft_state = SoftState(raft.lead, raft.role)
-        entries = log.take_unsaved()
-        snapshot = log.take_snapshot()
-        must_sync = bool(entries) or snapshot is not EMPTY_SNAPSHOT
-        hard_state = None
-        if self._hard_state_changed():
-            before = self._hard_state
-            hard_state = HardState(raft.term, raft.vote, raft.commit_to_write(before.commit))
-            must_sync = must_sync or before.term != hard_state.term or before.vote != hard_state.vote
-            self._hard_state = hard_state
-        committed = log.take_committed(raft.max_committed_size_per_ready)
+        committed = raft.log.take_committed(raft.max_committed_size_per_ready)
         if committed and raft.uncommitted_size:
             raft.reduce_uncommitted(codec.entries_size(committed))
         messages, raft.messages = raft.messages, []
-        after, raft.messages_after_persist = raft.messages_after_persist, []
         reads, raft.read_states = raft.read_states, []
-        self._self_votes, raft.self_votes = raft.self_votes, []
-        return Ready(soft_state, hard_state, snapshot, entries, must_sync, committed, messages, after, reads)
+        return Ready(soft_state, committed, messages, reads)
 
-    def advance(self) -> None:
-        """Report that the last Ready is durable."""
-        assert self._ready_in_progress, "advance() without ready()"
-        self._ready_in_progress = False
+    def has_write(self) -> bool:
+        """Return whether ``take_write`` may be called and would return any work."""
+        return not self._is_writing and (self._must_sync() or bool(self._raft.messages_after_persist))
+
+    def take_write(self) -> Write:
+        """Return what the disk lacks. Call ``written`` before the next call."""
+        assert not self._is_writing, "take_write() before written()"
+        self._is_writing = True
+        raft, before, must_sync = self._raft, self._hard_state, self._must_sync()
+        entries = raft.log.take_unsaved()
+        hard_state = None
+        if must_sync:
+            commit = raft.commit_to_write(before.commit)
+            if commit != before.commit or raft.term != before.term or raft.vote != before.vote:
+                hard_state = self._hard_state = HardState(raft.term, raft.vote, commit)
+        messages, raft.messages_after_persist = raft.messages_after_persist, []
+        self._self_votes, raft.self_votes = raft.self_votes, []
+        return Write(raft.log.take_snapshot(), entries, hard_state, messages)
+
+    def written(self) -> None:
+        """Report that the last Write is durable."""
+        assert self._is_writing, "written() without take_write()"
+        self._is_writing = False
         votes, self._self_votes = self._self_votes, []
         self._raft.persisted(votes)
+
+    def _must_sync(self) -> bool:
+        """Return whether the log, the term or the vote has changed (Raft Figure 2, persistent state)."""
+        raft, before = self._raft, self._hard_state
+        return (
+            raft.log.has_unsaved()
+            or raft.term != before.term
+            or raft.vote != before.vote
+            or raft.log.has_untaken_snapshot()
+        )
+
+    def durable_state(self) -> HardState:
+        """Return the hard state on disk, with the highest commit index that the log on disk allows.
+
+        A new commit index is only a hint, so it causes no Write. The caller may save it between two Writes.
+        """
+        assert not self._is_writing, "durable_state() before written()"
+        log, saved = self._raft.log, self._hard_state
+        if self._raft.term != saved.term:
+            return saved
+        return HardState(saved.term, saved.vote, max(saved.commit, min(log.committed, log.durable)))
 
     def applied_to(self, index: int) -> None:
         """Report that the state machine has applied the entries, or a snapshot, up to ``index``."""
@@ -420,11 +434,6 @@ class RawNode:
         """
         return self._raft.apply_conf_change(change.as_v2())
 
-    def _hard_state_changed(self) -> bool:
-        raft, before = self._raft, self._hard_state
-        commit = raft.commit_to_write(before.commit)
-        return commit != before.commit or raft.term != before.term or raft.vote != before.vote
-
     # --- truncating the log in memory ---------------------------------------------------------------------
 
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes = b"") -> Snapshot:
@@ -436,7 +445,7 @@ class RawNode:
         return self._raft.log.create_snapshot(index, conf_state, data)
 
     def compact(self, index: int) -> None:
-        """Drop the entries up to ``index`` from memory; does nothing if they are gone already.
+        """Drop the entries up to ``index`` from memory, as far as they are on disk.
 
         Raises:
             ValueError: ``index`` is newer than the last snapshot.
@@ -485,6 +494,16 @@ class RawNode:
     def last_index(self) -> int:
         """The index of the last entry in the log."""
         return self._raft.log.last_index
+
+    @property
+    def durable_index(self) -> int:
+        """An index up to which a restart would find the log."""
+        return self._raft.log.durable
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether a snapshot from the leader is accepted, and not applied yet."""
+        return self._raft.log.is_restoring()
 
     @property
     def first_index(self) -> int:

@@ -310,6 +310,11 @@ class Message:
     def __hash__(self) -> int:
         return hash((self.type, self.to, self.from_, self.term, self.index))
 
+    def is_like_response(self, other: "Message") -> bool:
+        """Return whether both acknowledge, or both reject, appends of one leader. Then one is enough."""
+        is_same_leader = self.to == other.to and self.term == other.term
+        return self.type == other.type == MSG_APP_RESP and is_same_leader and self.reject == other.reject
+
     def _key(self) -> tuple[object, ...]:
         return (
             self.type,

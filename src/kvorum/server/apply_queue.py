@@ -149,6 +149,8 @@ class ApplyQueue:
         now = time()
         end = self._lanes.consensus.end() if len(waiting) > 1 else inf
         gap = min(self._gap_until - now, limits.HASH_POLL_SECONDS)  # in parts, for the health checks
+        if store.backend.is_held:
+            gap = limits.HASH_POLL_SECONDS
         while waiting:
             if gap > 0 or self._watch_hub.delivery is not None:
                 self._is_deferred = True

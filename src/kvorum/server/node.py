@@ -214,8 +214,14 @@ class Node:
 
     @property
     def stalled_seconds(self) -> float:
-        """How long the running sync of the log has taken; 0 if the cluster has no other member."""
-        return 0.0 if self._snapshots.is_alone() else self._loop.stalled_seconds
+        """How long writes have been waiting for the disk; 0 if the cluster has no other member."""
+        seconds = self._waited_for_disk()
+        return 0.0 if not seconds or self._snapshots.is_alone() else seconds
+
+    def _waited_for_disk(self) -> float:
+        """Return the seconds of the running sync: of the log, or of the database if entries wait for it."""
+        loop = self._loop
+        return max(loop.stalled_seconds, loop.database_stalled_seconds if self.store.backend.is_held else 0.0)
 
     def view(self) -> ReadView:
         """Return the current state of the store for reading; valid until the next entry is applied."""
@@ -358,12 +364,14 @@ class Node:
     async def linearizable_read(self, *, is_health_check: bool = False, request_bytes: int = 0) -> None:
         """Return once the store is known to be up to date with the moment of the call.
 
-        A health check does not wait for log entries that take long to apply. ``request_bytes`` is the size of
-        a request that the caller keeps meanwhile.
+        A health check does not wait for log entries that take long to apply. It fails while writes time out
+        because of the disk. ``request_bytes`` is the size of a request that the caller keeps meanwhile.
 
         Raises:
             EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
+        if is_health_check and self._waited_for_disk() >= self._options.request_timeout_seconds:
+            raise ERR_TIMEOUT
         confirmed: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         read: Read = partial(settle, confirmed)
         self.reads.wait(HealthCheck(read) if is_health_check else read, request_bytes)
@@ -576,30 +584,24 @@ class Node:
     def _check_disk(self) -> None:
         """Log once that the disk is slow, while a sync is still running: it may never return.
 
-        A leader whose disk stalls for a whole election timeout steps down.
+        A leader whose disk stalls for a whole election timeout steps down, so that a member with a working
+        disk leads (etcd issue 13527).
         """
-        stalled_seconds = self._loop.stalled_seconds
-        if self.stalled_seconds >= self._options.election_seconds:
-            self._give_up_leadership()
+        if self._raft.is_leader and self.stalled_seconds >= self._options.election_seconds:
+            self._raft.step_down()
+            self._log.warn("stepped down as leader, because the disk of the Raft log stalls")
+        of_log = self._loop.stalled_seconds
+        stalled_seconds = max(of_log, self._loop.database_stalled_seconds)
         if stalled_seconds < limits.SLOW_FSYNC_SECONDS:
             self._warned_of_slow_disk = False
         elif not self._warned_of_slow_disk:
             self._warned_of_slow_disk = True
             self._log.warn(
-                "slow fdatasync of the Raft log; no entry can be written until it returns",
+                "slow fdatasync of the Raft log; no entry can be written until it returns"
+                if of_log >= limits.SLOW_FSYNC_SECONDS
+                else "slow fdatasync of the database; the Raft log grows until it returns",
                 {"waited": f"{stalled_seconds:.3f}s", "expected-duration": f"{limits.SLOW_FSYNC_SECONDS:g}s"},
             )
-
-    def _give_up_leadership(self) -> None:
-        """Step down, because the log's disk stalls.
-
-        No message leaves before the sync ends, so the other members elect a new leader anyway. Until then
-        this member must not answer as the leader (etcd issue 13527).
-        """
-        if self._raft.is_leader:
-            self._raft.step_down()
-            self._log.warn("stepped down as leader, because the disk of the Raft log stalls")
-        self.leader_changed(self._raft.lead)
 
     def timeout_error(self, started: float) -> EtcdError:
         """Return the error for a proposal that timed out; ``started`` is its time.

@@ -1,39 +1,47 @@
-"""The Ready loop: persist, send and apply, all in one place and in a fixed order.
+"""The Ready loop: send, persist and apply. All rules of durability are in this file.
 
-Each round passes the queued proposals and read requests to Raft, then handles Raft's next ``Ready``:
+Each round passes the queued proposals and read requests to Raft, then handles Raft's ``Ready``:
 
 1. Report a change of leader. Then reads sent to the old leader fail, because its answer could be stale.
-2. Send the leader's messages. They may leave before step 3 completes (thesis §10.2.1), because the leader
-   counts its own copy of an entry only after step 5.
-3. Write new entries, term and vote to the log. One write and one fdatasync cover the whole batch; meanwhile
-   the next batch accumulates. Nothing may be acknowledged earlier, because a crash could revoke it.
-4. Apply the entries that *earlier* rounds committed, in parallel with the fdatasync of step 3. They are
-   already durable here: Raft only returns committed entries that were reported as persisted. So the backend
-   is never ahead of the log.
-5. Once the log is durable, send votes and acknowledgements, call ``advance``, and start the next round. Sent
-   earlier, these messages would promise something that a crash could break.
+2. Send appends, heartbeats and their responses. They promise nothing about this member's disk: the leader
+   counts its own copy of an entry only once it is synced (thesis §10.2.1).
+3. Begin to write new entries, term and vote to the log, unless a write is in progress. One write and one
+   fdatasync cover everything that has arrived since the last one began.
+4. Apply the committed entries, and run the confirmed reads. A majority has synced these entries, so this
+   member's own disk need not have them yet.
 
-A snapshot from the leader replaces the log, which adds work to step 3. First the ``.snap`` file becomes
-durable. Then one batch writes the snapshot's marker, the hard state and the entries after it; a marker
-promises that the file exists. Only then does the snapshot replace the state machine. After a crash in
-between, recovery finds the marker, and the received database next to the old one.
+No step waits for the disk. The log and the database are synced in the background, by these rules:
 
-No call blocks: each one does what is possible now and returns. Source of the order: Raft Figure 2, thesis
-§10.2.1, etcd ``server/etcdserver/raft.go``.
+A. Votes and acknowledgements leave only after the write that has their content. Sent earlier, they would
+   promise something that a crash could break.
+B. A commit of the database is synced only after the log has synced its entries, and a crash undoes the
+   commits that are not synced (``storage/mvcc/syncs.py``). So a start never finds the database ahead of the
+   log. Otherwise Raft would lack entries that the member has applied.
+C. The marker of the member's own snapshot follows the synced database, the ``.snap`` file
+   (``server/snapshots/local.py``), and a commit index that covers it. Older segments of the log are removed
+   then, so a start must be able to begin there.
+D. A snapshot from the leader replaces the log. First its ``.snap`` file becomes durable. Then one batch
+   writes the marker, the hard state and the entries after it. Only then does the snapshot replace the state
+   machine. After a crash in between, recovery finds the marker, and the received database next to the old
+   one.
+
+Sources: Raft Figure 2, thesis §10.2.1, ``AsyncStorageWrites`` of etcd's Raft library.
 """
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, Protocol, final
 
-from kvorum.base import limits
 from kvorum.raft.core import ProposalDropped
-from kvorum.raft.rawnode import RawNode, Ready
+from kvorum.raft.rawnode import RawNode, Ready, Write
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Message, Snapshot
 from kvorum.runtime import failpoint
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
+from kvorum.server.snapshots.local import InBackground
+from kvorum.storage.mvcc.syncs import Syncs
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.wal import Batch
 
@@ -75,9 +83,6 @@ class StateMachine(Protocol):
     def leader_changed(self, leader: int) -> None:
         """Handle a new leader; ``leader`` is 0 if there is none."""
 
-    def not_sent(self, message: Message) -> None:
-        """Keep requests that were not forwarded, if their calls still wait."""
-
     def save_snapshot(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
         """Write the ``.snap`` file of a snapshot from the leader, and call ``done`` once it is durable."""
 
@@ -91,6 +96,10 @@ class DurableLog(Protocol):
     @property
     def failure(self) -> BaseException | None:
         """Why the log accepts nothing more, or None."""
+
+    @property
+    def state(self) -> HardState:
+        """The last hard state that the log was given."""
 
     def prepare(
         self, hard_state: HardState | None, entries: Sequence[Entry], received: WalSnapshot | None = None
@@ -119,9 +128,9 @@ class _ObservedTransport:
 
 @final
 class ReadyLoop:
-    """Drives Raft in the order described above. Its only state is the position within a round.
+    """Drives Raft and the disk by the rules above.
 
-    Invariant: at most one Ready is being persisted (``_persisting``), and ``advance`` is still due for it.
+    Invariant: while the log is being written (``_is_writing``), no other write begins.
     """
 
     def __init__(
@@ -129,21 +138,25 @@ class ReadyLoop:
         raft: RawNode,
         wal: DurableLog,
         writer: BatchWriter,
+        database: Syncs,
         *,
         transport: MessageSender,
         clock: Callable[[], float],
         call_soon: Callable[[Callable[[], None]], object],
+        in_background: InBackground,
         fatal: Callable[[BaseException], None],
         observe_fsync: Callable[[float], None],
     ) -> None:
         self._raft: Final = raft
         self._wal: Final = wal
         self._writer: Final = writer
+        self._database: Final = database
         self._plain_transport: Final = transport
         self._transport = transport
         self._observer: Observer | None = None
         self._clock: Final = clock
         self._call_soon: Final = call_soon
+        self._in_background: Final = in_background
         self._fatal: Final = fatal
         self._observe_fsync: Final = observe_fsync
         self._proposals: Proposals
@@ -152,11 +165,12 @@ class ReadyLoop:
         self._scheduled = False
         self._stopped = False
         self._failed = False
-        self._persisting: Ready | None = None
+        self._is_writing = False
         self._snap_file_started_at: float | None = None
-        self._unsaved: HardState | None = None
+        self._database_sync_started_at: float | None = None
         self._idle: Callable[[], None] | None = None
         self._markers: Final[deque[tuple[WalSnapshot, Callable[[], None]]]] = deque()
+        database.defer(self.schedule_round)
 
     def attach(self, proposals: Proposals, reads: LinearizableReads, machine: StateMachine) -> None:
         """Set the loop's inputs and its state machine; call once, before the first ``schedule_round``."""
@@ -181,31 +195,25 @@ class ReadyLoop:
         """Write a commit index that no batch has taken, and schedule a round.
 
         etcd discards the entries after the commit index if it starts a new cluster from this member's log.
-        There is no sync, because heartbeats and reads would wait for it.
+        There is no sync, because the next entries would wait for it.
         """
-        is_idle = not self._writer.busy and self._persisting is None and not self._stopped
-        if is_idle and self._unsaved is not None and self._wal.write_commit(self._unsaved):
-            self._unsaved = None
+        if not self._is_writing and not self._stopped:
+            hard_state = self._raft.durable_state()
+            if hard_state.commit > self._wal.state.commit:
+                self._wal.write_commit(hard_state)
         self.schedule_round()
 
     def write_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
-        """Write a snapshot's marker to the log between two Readies, and call ``done`` once it is durable."""
+        """Write the marker of the member's own snapshot to the log, and call ``done`` once it is durable."""
         self._markers.append((marker, done))
         self.schedule_round()
 
     def stop(self, idle: Callable[[], None]) -> None:
-        """Stop. ``idle`` is called once the current write has finished, or at once if there is none.
-
-        While the ``.snap`` file of a received snapshot is being written, the hard state is not saved. Its
-        commit index covers entries that the log only contains once the snapshot's marker follows that file.
-        """
+        """Send and apply nothing more. ``idle`` is called once the log has all entries, or has failed."""
         self._stopped = True
-        if not self._failed and self._wal.failure is None and self._persisting is None:
-            self._defer_hard_state()
-        if self._writer.busy:
-            self._idle = idle
-        else:
-            idle()
+        self._idle = idle
+        if not self._writer.busy:
+            self._finish_log()
 
     @property
     def stalled_seconds(self) -> float:
@@ -213,6 +221,12 @@ class ReadyLoop:
         if self._snap_file_started_at is not None:
             return self._clock() - self._snap_file_started_at
         return self._writer.stalled_seconds()
+
+    @property
+    def database_stalled_seconds(self) -> float:
+        """How long the running sync of the database has taken; 0.0 without one."""
+        started_at = self._database_sync_started_at
+        return 0.0 if started_at is None else self._clock() - started_at
 
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
         """Run a part of the member's own work, and stop the member if it raises.
@@ -228,28 +242,36 @@ class ReadyLoop:
         except Exception as error:
             self._fail(error)
 
+    def _fail(self, error: BaseException) -> None:
+        self._stopped = self._failed = True
+        self._fatal(error)
+        if not self._writer.busy:
+            self._notify_idle()
+
+    # --- a round ------------------------------------------------------------------------------------------
+
     def _run(self) -> None:
         self._scheduled = False
         if not self._stopped:
-            self.run_or_stop_member(self._run_rounds)
+            self.run_or_stop_member(self._run_round)
 
-    def _run_rounds(self) -> None:
+    def _run_round(self) -> None:
+        raft = self._raft
         self._reads.run(self._machine.position.applied_index)  # those for which the last round had no time
         self._pass_input_to_raft()
-        while not self._writer.busy and self._persisting is None and not self._stopped:
-            if self._markers:
-                self._start_marker(*self._markers.popleft())
-            elif self._raft.has_ready():
-                self._handle_ready(self._raft.ready())
-            else:
-                break
+        while raft.has_ready() and not self._stopped:
+            self._handle_ready(raft.ready())
+        self._write_log()
+        self._sync_database()
         if self._observer is not None:
             self._observer(())
 
     def _pass_input_to_raft(self) -> None:
-        """Pass the proposals and read requests queued since the last round to Raft."""
-        batch = self._proposals.take()
-        if batch:
+        """Pass the proposals and read requests queued since the last round to Raft.
+
+        Proposals wait for the installation of a snapshot, because that ends the calls of all earlier ones.
+        """
+        if not self._raft.is_restoring and (batch := self._proposals.take()):
             try:
                 self._raft.propose(batch)
             except ProposalDropped:
@@ -262,114 +284,133 @@ class ReadyLoop:
             self._raft.read_index(context)
 
     def _handle_ready(self, ready: Ready) -> None:
-        """Run one round; the numbers are the steps in the module's docstring."""
-        # 1. Also without a soft state: while the disk stalled, the member may have reported another leader.
-        self._machine.leader_changed(self._raft.lead)
-        # 2
+        """Handle one Ready; the numbers are the steps in the module's docstring."""
+        if ready.soft_state is not None:
+            self._machine.leader_changed(ready.soft_state.lead)  # 1
         if ready.messages:
             if failpoint.enabled and self._raft.is_leader:
                 failpoint.hit("raftBeforeLeaderSend")
-            self._transport.send(ready.messages)
-        # 3
-        if ready.hard_state is not None:
-            self._unsaved = ready.hard_state
-        if ready.snapshot is not EMPTY_SNAPSHOT:
-            self._persisting = ready
-            self._snap_file_started_at = self._clock()
-            self._machine.save_snapshot(ready.snapshot, lambda: self._continue(lambda: self._persist(ready)))
-        elif ready.must_sync or (failpoint.enabled and failpoint.status("raftBeforeSave") is not None):
-            # A new commit index alone is only a hint, and is written with the next batch or by ``tick``. The
-            # failpoint stops every round, as in etcd.
-            self._persist(ready)
-        # 4
+            self._transport.send(ready.messages)  # 2
+        self._write_log()  # 3
+        if failpoint.enabled and not self._is_writing and failpoint.status("raftBeforeSave") is not None:
+            self._begin_write(self._raft.take_write())  # as in etcd, each Ready passes this failpoint
         for read_state in ready.read_states:
             self._reads.confirmed(read_state.context, read_state.index)
         if ready.committed_entries:
-            self._machine.apply(ready.committed_entries)
+            self._machine.apply(ready.committed_entries)  # 4
         self._reads.run(self._machine.position.applied_index)
-        # 5
-        if self._persisting is None:
-            self._finish(ready)
 
-    def _persist(self, ready: Ready) -> None:
-        self._persisting = ready
+    # --- the log ------------------------------------------------------------------------------------------
+
+    def _write_log(self) -> None:
+        """Begin the next write, unless one is in progress."""
+        if self._is_writing or self._stopped:
+            return
+        if self._markers and self._defer_commit() >= self._markers[0][0].index:  # rule C
+            marker, done = self._markers.popleft()
+            self._submit(self._wal.prepare_snapshot(marker), done)
+        elif self._raft.has_write():
+            write = self._raft.take_write()
+            if write.must_sync:
+                self._begin_write(write)
+            else:
+                self._raft.written()
+                self._send_responses(write)
+
+    def _begin_write(self, write: Write) -> None:
+        if write.snapshot is EMPTY_SNAPSHOT:
+            self._submit(
+                self._wal.prepare(write.hard_state, write.entries), partial(self._finish_write, write)
+            )
+        else:  # rule D
+            self._is_writing = True
+            self._snap_file_started_at = self._clock()
+            self._machine.save_snapshot(write.snapshot, partial(self._snap_file_saved, write))
+
+    def _snap_file_saved(self, write: Write) -> None:
+        if not self._stopped:
+            self.run_or_stop_member(partial(self._write_snapshot, write))
+
+    def _write_snapshot(self, write: Write) -> None:
         self._snap_file_started_at = None
-        marker = None
-        if ready.snapshot is not EMPTY_SNAPSHOT:
-            metadata = ready.snapshot.metadata
-            marker = WalSnapshot(metadata.index, metadata.term, metadata.conf_state)
-        batch = self._wal.prepare(self._unsaved, ready.entries, marker)
-        self._unsaved = None
-        self._writer.submit(batch, self._persisted)
+        metadata = write.snapshot.metadata
+        marker = WalSnapshot(metadata.index, metadata.term, metadata.conf_state)
+        batch = self._wal.prepare(write.hard_state, write.entries, marker)
+        self._submit(batch, partial(self._finish_write, write))
 
-    def _persisted(self, error: BaseException | None, fsync_seconds: float) -> None:
+    def _submit(self, batch: Batch, then: Callable[[], None]) -> None:
+        self._is_writing = True
+        self._writer.submit(batch, partial(self._synced, then))
+
+    def _synced(self, then: Callable[[], None], error: BaseException | None, fsync_seconds: float) -> None:
         """Handle the end of a write; called on the loop."""
-        ready, self._persisting = self._persisting, None
-        assert ready is not None, "the WAL reported a batch that was not in progress"
+        self._is_writing = False
         if error is not None:
             # The kernel may have dropped the pages that it failed to write, so no later write is safe either.
             self._fail(error)
             return
         self._observe_fsync(fsync_seconds)
-        self._continue(lambda: self._finish_durable(ready), fsync_seconds)
-
-    def _start_marker(self, marker: WalSnapshot, done: Callable[[], None]) -> None:
-        def written(error: BaseException | None, fsync_seconds: float) -> None:
-            if error is not None:
-                self._fail(error)
-            else:
-                self._continue(done, fsync_seconds)
-
-        self._defer_hard_state()  # the commit index that covers the marker must precede it in the log
-        self._writer.submit(self._wal.prepare_snapshot(marker), written)
-
-    def _defer_hard_state(self) -> None:
-        """Hand the newest commit index to the WAL, which writes it with the next batch or when it closes."""
-        if self._unsaved is not None:
-            batch = self._wal.prepare(self._unsaved, ())
-            assert not batch.must_sync, "the log would have a hole where this batch belongs"
-            self._unsaved = None
-
-    def _continue(self, finish: Callable[[], None], write_seconds: float = 0.0) -> None:
-        """Run ``finish``, which had to wait for a durable write, and then the next round."""
+        self.run_or_stop_member(then)
         if self._stopped:
-            self._notify_idle()
-            return
-        if write_seconds >= limits.SLOW_FSYNC_SECONDS:
-            self.run_or_stop_member(self._take_back_requests)
-        self.run_or_stop_member(finish)
-        self._run()
+            self._finish_log()
+        else:
+            self.run_or_stop_member(self._run_round)
 
-    def _take_back_requests(self) -> None:
-        """Put the requests that Raft could not forward during a write back into the queue.
-
-        Those whose calls have timed out meanwhile must not be applied long afterwards.
-        """
-        for message in self._raft.take_unsent_proposals():
-            self._machine.not_sent(message)
-
-    def _fail(self, error: BaseException) -> None:
-        self._stopped = self._failed = True
-        self._fatal(error)
-        self._notify_idle()
-
-    def _notify_idle(self) -> None:
-        if self._idle is not None:
-            self._idle()
-
-    def _finish_durable(self, ready: Ready) -> None:
+    def _finish_write(self, write: Write) -> None:
         if failpoint.enabled:
             failpoint.hit("ready_after_persist")
-        if ready.snapshot is not EMPTY_SNAPSHOT:
-            self._take_back_requests()  # the snapshot cannot contain them
-            self._machine.install_snapshot(ready.snapshot)
-        self._finish(ready)
+        if write.snapshot is not EMPTY_SNAPSHOT and not self._stopped:
+            self._machine.install_snapshot(write.snapshot)
+        self._raft.written()
+        self._send_responses(write)  # rule A
 
-    def _finish(self, ready: Ready) -> None:
-        if ready.messages_after_persist:
+    def _send_responses(self, write: Write) -> None:
+        if write.messages and not self._stopped:
             if failpoint.enabled and not self._raft.is_leader:
                 failpoint.hit("raftBeforeFollowerSend")
-            self._transport.send(ready.messages_after_persist)
+            self._transport.send(write.messages)
         if failpoint.enabled:
             failpoint.hit("raftBeforeAdvance")
-        self._raft.advance()
+
+    def _defer_commit(self) -> int:
+        """Give the WAL the newest commit index, for its next batch or its end. Returns the WAL's index."""
+        hard_state = self._raft.durable_state()
+        if hard_state.commit > self._wal.state.commit:
+            batch = self._wal.prepare(hard_state, ())
+            assert not batch.must_sync, "the log would have a hole where this batch belongs"
+        return self._wal.state.commit
+
+    def _finish_log(self) -> None:
+        """Write the last entries of a member that stops, unless it has received a snapshot."""
+        if self._idle is not None and self._wal.failure is None and not self._raft.is_restoring:
+            self.run_or_stop_member(self._write_rest)
+        if not self._writer.busy:
+            self._notify_idle()
+
+    def _write_rest(self) -> None:
+        if self._raft.durable_index < self._raft.last_index:
+            self._begin_write(self._raft.take_write())
+        else:
+            self._defer_commit()
+            self._database.log_index = self._raft.durable_index  # rule B
+
+    def _notify_idle(self) -> None:
+        idle, self._idle = self._idle, None
+        if idle is not None:
+            idle()
+
+    # --- the database -------------------------------------------------------------------------------------
+
+    def _sync_database(self) -> None:
+        """Begin to sync a commit of the database, once the log on disk has its entries (rule B)."""
+        if self._database_sync_started_at is None and not self._stopped:
+            commit = self._database.next_commit()
+            if commit is not None and commit.index <= self._raft.durable_index:
+                self._database_sync_started_at = self._clock()
+                self._in_background(self._database.sync, self._database_synced)
+
+    def _database_synced(self) -> None:
+        self._database_sync_started_at = None
+        if not self._stopped:
+            self.run_or_stop_member(self._database.synced)
+            self.schedule_round()

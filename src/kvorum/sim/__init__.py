@@ -9,6 +9,7 @@ links fail. The same seed always gives the same trace.
 | ``trace.py`` | the events of a run, as lines and as one hash, and the error for a violation |
 | ``process.py`` | one run of a member's program: an event loop that can be paused and killed |
 | ``machine.py`` | the machine of one member: clock, disk, log writer |
+| ``database_disk.py`` | what a power cut does to the database |
 | ``network.py`` | messages between members: lost, late, duplicated, reordered, one way only |
 | ``wires.py`` | TCP connections between members: late, or broken |
 | ``peers.py`` | the transport of a member: the real peer protocol, or single messages |
@@ -37,7 +38,7 @@ links fail. The same seed always gives the same trace.
 | ``small_steps.py`` | makes requests take many steps, although the stores are small |
 | ``injected_bugs.py`` | deliberate bugs that the checkers must find |
 | ``source_imports.py`` | makes them work in a compiled package |
-| ``bug_patches.py`` | the patches that cause these bugs |
+| ``bug_patches.py``, ``storage_patches.py`` | the patches that cause these bugs |
 
 The simulator may import every core and ``server``; the product does not import it. It has no sockets and no
 HTTP/2: ``tests/system/cluster`` runs those with real processes. Production code has no flag for the

@@ -29,7 +29,6 @@ from kvorum.state.apply.applier import Result
 from kvorum.state.apply.txn import parse_txn
 from kvorum.storage.mvcc.backend import BackendError
 from kvorum.storage.mvcc.revision import after_main
-from kvorum.storage.mvcc.store import Store
 
 Function: TypeAlias = Callable[..., Any]
 
@@ -149,70 +148,9 @@ def drop_last_entry(original: Function) -> Function:
 # --- the disk ---------------------------------------------------------------------------------------------
 
 
-def report_persisted_early(_original: Function) -> Function:
-    """Report a batch as persisted as soon as it was submitted."""
-
-    def persist(loop: Any, ready: Any) -> None:
-        loop._persisting = ready
-        batch = loop._wal.prepare(loop._unsaved, ready.entries)
-        loop._unsaved = None
-        loop._writer.submit(batch, lambda error, seconds: loop.schedule_round())
-        loop._call_soon(lambda: loop._persisted(None, 0.0))
-
-    return persist
-
-
-def send_before_persist(original: Function) -> Function:
-    """Send the messages that must wait for the sync before it."""
-
-    def carry_out(loop: Any, ready: Any) -> None:
-        ready.messages += ready.messages_after_persist
-        ready.messages_after_persist = []
-        original(loop, ready)
-
-    return carry_out
-
-
-def keep_leader_of_a_stall(original: Function) -> Function:
-    """Report the leader only if it differs from that of the previous Ready."""
-
-    def carry_out(loop: Any, ready: Any) -> None:
-        reported = loop._machine.position.leader
-        original(loop, ready)
-        if ready.soft_state is None:
-            loop._machine.position.leader = reported
-
-    return carry_out
-
-
-def skip_sync_after_restart(_original: Function) -> Function:
-    """Do not sync the log that a restart has read."""
-
-    def clear_tail(wal: Any, tail: Any, size: int, is_dirty: bool) -> None:
-        if is_dirty:
-            wal._disk.truncate(tail.handle, wal._offset)
-            wal._disk.preallocate(tail.handle, size)
-
-    return clear_tail
-
-
 def do_nothing(_original: Function) -> Function:
     """Do nothing."""
     return lambda *arguments: None
-
-
-def snapshot_without_commit(original: Function) -> Function:
-    """Take the snapshot without committing the database first."""
-
-    def take(snapshots: Any, index: int) -> None:
-        commit = Store.commit
-        setattr(Store, "commit", lambda store: None)  # noqa: B010 - a patch within the patch
-        try:
-            original(snapshots, index)
-        finally:
-            setattr(Store, "commit", commit)  # noqa: B010
-
-    return take
 
 
 def position_too_high(original: Function) -> Function:
@@ -509,17 +447,6 @@ def campaign_at_every_tick(_original: Function) -> Function:
     return lambda raft: False
 
 
-def save_hard_state_on_stop(original: Function) -> Function:
-    """Save a hard state that commits a snapshot whose marker is not in the log."""
-
-    def stop(loop: Any, idle: Callable[[], None]) -> None:
-        if loop._persisting is not None:
-            loop._defer_hard_state()
-        original(loop, idle)
-
-    return stop
-
-
 def reject_long_records(original: Function) -> Function:
     """Reject long records, although the writer writes them."""
 
@@ -597,11 +524,6 @@ def drop_uncommitted_entries(original: Callable[..., Any]) -> Function:
         return original(recovered._replace(entries=entries), applied, *arguments)
 
     return remove_other_members
-
-
-def only_schedule_round(_original: Function) -> Function:
-    """Write a commit index only together with later entries."""
-    return lambda loop: loop.schedule_round()
 
 
 def accept_negative_start(original: Function) -> Function:

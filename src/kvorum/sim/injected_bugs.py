@@ -35,7 +35,7 @@ from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
-from kvorum.sim import bug_patches, process
+from kvorum.sim import bug_patches, process, storage_patches
 from kvorum.sim import profile as profiles
 from kvorum.sim.bug_patches import Function
 from kvorum.sim.run import Verdict, run
@@ -45,10 +45,11 @@ from kvorum.state.watch import hub
 from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.response import EventBatch
 from kvorum.state.watch.stream import WatchStream
-from kvorum.storage.mvcc import index, store
+from kvorum.storage.mvcc import backend, index, store
 from kvorum.storage.mvcc.backend import Backend
 from kvorum.storage.mvcc.hash import HashKvJob, KeyHasher
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.syncs import Syncs
 from kvorum.storage.mvcc.write import WriteTxn
 from kvorum.storage.snapshot import export_bbolt
 from kvorum.storage.v2.hub import WatcherHub
@@ -116,6 +117,8 @@ _CRASHES: Final = {
     "faults": ("kill", "power_cut", "blackout"),
 }  # fmt: skip
 _BUSY_CRASHES: Final = {**_CRASHES, "clients": 8, "readers": 0, "think_seconds": 0.02}
+_SLOW_DISKS: Final = {**_BUSY_CRASHES, "sync_seconds": 0.001, "faults": ("slow_disk", "stall", "kill")}
+"""Members that apply entries before their own disks have them."""
 _NO_MEMORY: Final = {**_BUSY_CRASHES, "faults": ("no_memory",), "fault_seconds": 0.3, "sync_seconds": 0.001}
 _WRONG_DATA: Final = ("linearizability", "serializability", "final-state", "hash-kv", "replay", "program")
 _CUT_OFF: Final = {
@@ -263,17 +266,48 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "skip-fsync": Bug(
         "the log counts as durable before it is synced",
-        ((ReadyLoop, "_persist", bug_patches.report_persisted_early),),
+        ((ReadyLoop, "_submit", storage_patches.report_persisted_early),),
         ("persist-before-send", "commit-rule"), 3, _CRASHES,
     ),
     "send-before-persist": Bug(
         "votes and acknowledgements are sent before their content is synced",
-        ((ReadyLoop, "_handle_ready", bug_patches.send_before_persist),),
+        ((ReadyLoop, "_begin_write", storage_patches.send_before_persist),),
         ("persist-before-send",), 3, _CRASHES,
+    ),
+    "send-with-earlier-write": Bug(
+        "an acknowledgement is sent when the write before its own ends",
+        ((ReadyLoop, "_finish_write", storage_patches.send_with_the_earlier_write),),
+        ("persist-before-send",), 3, _BUSY_CRASHES,
+    ),
+    "leader-counts-unsynced": Bug(
+        "a leader counts its own copy of an entry while that is being written",
+        ((Raft, "maybe_commit", storage_patches.count_unsynced_copy),),
+        ("commit-rule",), 3, _SLOW_DISKS,
+    ),
+    "replaced-during-sync": Bug(
+        "a new leader replaces entries during their sync, and that sync counts for the new ones",
+        ((RaftLog, "append", storage_patches.count_replaced_entries),),
+        ("commit-rule", "persist-before-send", "recovery"), 10,
+        {**_BUSY_CRASHES, "seconds": 12.0, "fault_seconds": 3.0, "faults": ("overwrite",)},
+    ),
+    "database-ahead-of-log": Bug(
+        "a commit of the database becomes durable before the log has its entries",
+        ((RawNode, "durable_index", storage_patches.count_entries_in_memory),),
+        ("database-behind-log", "recovery"), 5, _SLOW_DISKS,
+    ),
+    "keep-unsynced-commits": Bug(
+        "a restart keeps the commits of the database that were not synced",
+        ((backend, "roll_back", storage_patches.keep_unsynced_commits),),
+        ("recovery",), 10, _SLOW_DISKS,
+    ),
+    "snapshot-before-sync": Bug(
+        "the log forgets entries that the database has committed, but not synced",
+        ((Syncs, "when_durable", storage_patches.do_not_wait),),
+        ("recovery",), 15, {**_BUSY_CRASHES, "snapshot_count": 15, "sync_seconds": 0.0005},
     ),
     "no-leader-after-a-stall": Bug(
         "a follower that lost its leader while its disk stalled reports no leader until the next election",
-        ((ReadyLoop, "_handle_ready", bug_patches.keep_leader_of_a_stall),),
+        ((ReadyLoop, "_handle_ready", storage_patches.keep_leader_of_a_stall),),
         ("reported-leader",), 20,
         {
             "members": 5, "clients": 2, "leases": 0, "watchers": 0, "faults": ("outage",),
@@ -282,7 +316,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "unsynced-restart": Bug(
         "unsynced writes of a killed process count as durable after a restart",
-        ((Wal, "_clear_tail", bug_patches.skip_sync_after_restart),),
+        ((Wal, "_clear_tail", storage_patches.skip_sync_after_restart),),
         ("persist-before-send", "commit-rule"), 10, {**_BUSY_CRASHES, "faults": ("kill",)},
     ),
     "forget-consistent-index": Bug(
@@ -299,7 +333,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "snapshot-before-commit": Bug(
         "the log forgets entries that the database has not committed",
-        ((Snapshots, "_take", bug_patches.snapshot_without_commit),),
+        ((Snapshots, "_take", storage_patches.snapshot_without_commit),),
         ("recovery",), 15, {**_BUSY_CRASHES, "snapshot_count": 15, "sync_seconds": 0.0005},
     ),
     "snapshot-index-too-high": Bug(
@@ -436,7 +470,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "stop-commits-snapshot": Bug(
         "a member that stops while it saves a received snapshot cannot start again",
-        ((ReadyLoop, "stop", bug_patches.save_hard_state_on_stop),),
+        ((ReadyLoop, "stop", storage_patches.save_hard_state_on_stop),),
         ("recovery",), 20, _STOPS,
     ),
     "refuse-long-records": Bug(
@@ -571,7 +605,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "commit-index-stays-behind": Bug(
         "the commit index of the last write never reaches the disk, so a backup lacks that write",
-        ((ReadyLoop, "tick", bug_patches.only_schedule_round),),
+        ((ReadyLoop, "tick", storage_patches.only_schedule_round),),
         ("liveness",), 5, _CALM,
     ),
     "members-by-old-users": Bug(
@@ -634,7 +668,10 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "commit-after-failure": Bug(
         "a member that has failed commits the entry that it could not apply",
-        ((Backend, "forbid_commits", bug_patches.do_nothing),),
+        (
+            (Backend, "forbid_commits", bug_patches.do_nothing),
+            (Syncs, "finish", storage_patches.finish_any_commit),
+        ),
         _WRONG_DATA, 20, _NO_MEMORY,
     ),
     "skip-without-memory": Bug(

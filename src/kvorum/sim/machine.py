@@ -2,9 +2,8 @@
 
 The log and the ``.snap`` files are on the disk of ``storage/wal/memdisk.py``, the worst that POSIX allows:
 after a power cut, each sector that was not synced may or may not be there. The database is a real LMDB file
-in a temporary directory. LMDB promises that the last commit survives a crash, so a simulated crash closes the
-file without committing. Stalled and failed syncs are therefore simulated for the log only, and a commit of
-LMDB is never undone. A commit can fail (``fail_next_commit``).
+in a temporary directory. Its unsynced sectors are lost in the same way (``database_disk.py``). A commit and
+each sync can fail.
 
 A process can end in two ways. After a kill, its writes stay in the kernel's cache: the next process reads
 them, although a power cut could still destroy them. After a power cut, only synced data is certain to be
@@ -18,6 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
 from kvorum.raft.types import Entry, HardState
+from kvorum.sim.database_disk import DatabaseDisk
 from kvorum.sim.loop import SimulatedLoop
 from kvorum.sim.process import Process
 from kvorum.storage.mvcc.backend import Backend
@@ -36,19 +36,12 @@ START_OF_TIME: Final = 1.6e9
 """The wall clock at the start of a run, in seconds since 1970."""
 
 
-LOST: Final = "lost"
-KEPT: Final = "kept"
-"""The two outcomes of a failed database commit: nothing was written, or everything.
-
-The member cannot tell.
-"""
-
-
 @final
 class SimulatedMachine:
     """A member's disk, wall clock and power, and the faults they have at the moment."""
 
     __slots__ = (
+        "database",
         "dice",
         "directory",
         "disk",
@@ -69,6 +62,7 @@ class SimulatedMachine:
         """The directory of the member's database, the only part on the real disk."""
         self.dice: Final = dice
         self.disk = MemoryDisk()
+        self.database = DatabaseDisk()
         self.sync_seconds = 0.001
         """Average duration of a sync."""
         self.stalled_until = 0.0
@@ -79,10 +73,14 @@ class SimulatedMachine:
         self.wall_error_seconds = 0.0
         """How far the wall clock is ahead of the true time."""
         self.fail_next_sync = False
-        self.fail_next_commit = ""
-        """``LOST`` or ``KEPT`` if the next database commit fails, else empty."""
+        self.fail_next_commit = False
         self.fail_next_install = False
         """Whether the power fails after the log got a snapshot's marker, before the database is replaced."""
+
+    @property
+    def loses_power(self) -> bool:
+        """Whether a failure of the disk stands for a power cut."""
+        return self.disk.fail_at == 0 or self.database.fail_at == 0 or self.fail_next_install
 
     def when_synced(self, process: Process, synced: Callable[[], None]) -> None:
         """Call ``synced`` when a sync that starts now is done. Stalls of the disk delay it."""
@@ -112,23 +110,15 @@ class SimulatedMachine:
 
     def inject_commit_errors(self, backend: Backend) -> None:
         """Make commits of a database fail as ``fail_next_commit`` says."""
-        before, after = backend.before_commit, backend.on_commit
-
-        def fail_if(outcome: str) -> None:
-            if self.fail_next_commit == outcome:
-                raise backend.fail("commit", OSError(errno.EIO, os.strerror(errno.EIO)))
+        before = backend.before_commit
 
         def before_commit() -> None:
             if before is not None:
                 before()
-            fail_if(LOST)
+            if self.fail_next_commit:
+                raise backend.fail("commit", OSError(errno.EIO, os.strerror(errno.EIO)))
 
-        def on_commit(seconds: float) -> None:
-            fail_if(KEPT)
-            if after is not None:
-                after(seconds)
-
-        backend.before_commit, backend.on_commit = before_commit, on_commit
+        backend.before_commit = before_commit
 
     def process_died(self) -> None:
         """Drop the disk's open files and its faults: the process was killed."""
@@ -137,6 +127,8 @@ class SimulatedMachine:
 
     def power_cut(self) -> None:
         """Cut the power. Each write that was not synced is kept or lost at random."""
+        path = os.path.join(self.directory, "member", "snap", "db")
+        self.database.cut_power(path, random.Random(self.dice.random()))
         self._clear_faults()
         self.has_power = False
         self.disk = self.disk.crash(self.dice)
@@ -145,8 +137,8 @@ class SimulatedMachine:
         self.disk.fail_at = -1
         self.disk.fail_errno = errno.EIO
         self.disk.capacity_bytes = 1 << 40
-        self.fail_next_sync = self.fail_next_install = False
-        self.fail_next_commit = ""
+        self.fail_next_sync = self.fail_next_install = self.fail_next_commit = False
+        self.database = DatabaseDisk()
 
     def fill(self) -> None:
         """Fill the disk."""
@@ -194,6 +186,11 @@ class RecordingWal:
     def prepare_snapshot(self, marker: WalSnapshot) -> Batch:
         """Prepare the marker of the member's own snapshot. It replaces no entries, so it is not recorded."""
         return self._wal.prepare_snapshot(marker)
+
+    @property
+    def state(self) -> HardState:
+        """The last hard state that the log was given."""
+        return self._wal.state
 
     def write_commit(self, hard_state: HardState) -> bool:
         """Write a commit index. It is not recorded, because that makes nothing durable."""

@@ -145,7 +145,11 @@ class SimulatedMember:
         if cluster.profile.clock_steps:
             self.machine.set_wall_clock()
         bootstrap_machine = Machine(
-            self.machine.disk, SEGMENT_BYTES, cluster.dice.randrange, self._limit_raft
+            self.machine.disk,
+            SEGMENT_BYTES,
+            cluster.dice.randrange,
+            self._limit_raft,
+            self.machine.database.sync,
         )
         config = cluster.configure(self.name, [self.name], "existing", alone=True) if alone else self.config
         bootstrap = Bootstrap(config, silent_log(), clock=process.time, machine=bootstrap_machine)
@@ -240,17 +244,19 @@ class SimulatedMember:
         writer = SimulatedWriter(
             wal, self.machine, process, lambda written: cluster.raft_checker.durable(self, written)
         )
+        background = BackgroundThread(self.machine, process, self.fail)
         ready = ReadyLoop(
             parts.raft,
             wal,
             writer,
+            parts.store.backend.syncs,
             transport=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
             clock=process.time,
             call_soon=process.call_soon,
+            in_background=self._sync_database,
             fatal=self.fail,
             observe_fsync=_ignore_seconds,
         )
-        background = BackgroundThread(self.machine, process, self.fail)
         options = self._node_options()
         snapshots = Snapshots(
             parts.raft,
@@ -379,8 +385,7 @@ class SimulatedMember:
         running.parts.store.backend.forbid_commits()
         running.failed.set_result(error)
         dice = self.machine.dice
-        has_power = self.machine.disk.fail_at != 0 and not self.machine.fail_next_install
-        if not has_power:
+        if self.machine.loses_power:
             running.process.end()
             self._cluster.loop.call_soon(self._exit, running, True)
         elif dice.random() < EMBEDDED_SHARE:
@@ -397,6 +402,14 @@ class SimulatedMember:
         if self.machine.stop_at_save:
             self.machine.stop_at_save = False
             self.stop()
+
+    def _sync_database(self, work: Callable[[], None], done: Callable[[], None]) -> None:
+        """Sync the database in the background. That takes longer than a sync of the log."""
+        running = self.require()
+        commit = running.parts.store.backend.syncs.next_commit()
+        assert commit is not None, "the Ready loop has taken it"
+        self._cluster.raft_checker.syncs_database(self, commit.index)
+        running.process.call_later(self.work_seconds(), running.background.submit, work, done)
 
     def describe(self) -> str:
         """Describe the member's state, for the failure message."""
@@ -443,7 +456,7 @@ class SimulatedMember:
         except DISK_ERRORS as error:
             self._trace.fault(f"{self.name} could not close its files: {type(error).__name__}")
             running.process.end()
-            self._cluster.loop.call_soon(self._exit, running, self.machine.disk.fail_at == 0)
+            self._cluster.loop.call_soon(self._exit, running, self.machine.loses_power)
             return
         self._trace.fault(f"{self.name} has stopped")
         running.process.end()

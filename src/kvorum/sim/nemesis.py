@@ -9,7 +9,6 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
-from kvorum.sim.machine import KEPT, LOST
 from kvorum.sim.member import SimulatedMember
 from kvorum.sim.membership_faults import MembershipFaults
 
@@ -49,6 +48,7 @@ class Nemesis:
             "breaks": self._breaks,
             "stall": self._stall,
             "outage": self._outage,
+            "overwrite": self._overwrite,
             "slow_disk": self._slow_disk,
             "sync_error": self._sync_error,
             "disk_full": self._disk_full,
@@ -97,9 +97,9 @@ class Nemesis:
             machine.stalled_until = 0.0
             machine.sync_seconds = cluster.profile.sync_seconds
             machine.fail_next_sync = machine.fail_next_install = machine.stop_at_save = False
-            machine.fail_next_commit = ""
+            machine.fail_next_commit = False
             member.memory.repair()
-            machine.disk.fail_at = -1
+            machine.disk.fail_at = machine.database.fail_at = -1
             machine.disk.capacity_bytes = 1 << 40
             if member.running is not None:
                 member.running.process.busy_seconds = 0.0
@@ -322,6 +322,28 @@ class Nemesis:
             links = {(other.id, member.id) for other in cluster.members if other is not member}
             self._after(begin, lambda: self._cut(links, f"{member.name} has no disk and no network", seconds))
 
+    def _overwrite(self) -> None:
+        """Stall the leader's disk and cut it off, so that a new leader replaces entries during their sync.
+
+        In half of the cases, the member loses its power soon after that sync.
+        """
+        cluster, member = self._cluster, self._cluster.leader()
+        if member is None:
+            return
+        apart = 2.5 * cluster.profile.election_ms / 1000
+        stalled = apart + self._dice.uniform(0.1, 1.0)
+        member.machine.stalled_until = cluster.loop.now + stalled
+        links = {(member.id, other.id) for other in cluster.members if other is not member}
+        links |= {(sender, receiver) for receiver, sender in links}
+        self._cut(links, f"{member.name} is cut off while its disk stalls", apart)
+
+        def cut_power() -> None:
+            if member.running is not None:
+                cluster.crashed(member, power=True)
+
+        if self._dice.random() < 0.5:
+            self._after(stalled + self._dice.uniform(0.0, 4 * member.machine.sync_seconds), cut_power)
+
     def _slow_disk(self) -> None:
         member = self._random_member()
         if member is not None:
@@ -351,8 +373,8 @@ class Nemesis:
         """Make the database's next commit fail."""
         member = self._random_member()
         if member is not None:
-            member.machine.fail_next_commit = self._dice.choice((LOST, KEPT))
-            self._cluster.trace.fault(f"{member.name}'s next commit fails: {member.machine.fail_next_commit}")
+            member.machine.fail_next_commit = True
+            self._cluster.trace.fault(f"{member.name}'s next commit fails")
 
     def _disk_full(self) -> None:
         member = self._random_member()
@@ -361,9 +383,12 @@ class Nemesis:
             self._cluster.trace.fault(f"{member.name}'s disk is full")
 
     def _cut_between_calls(self) -> None:
-        """Cut the power during one of the member's next operations on its disk."""
+        """Cut the power during one of the member's next operations on its log or its database."""
         member = self._random_member()
-        if member is not None:
+        if member is not None and self._dice.random() < 0.4:
+            syncs = member.machine.database.fail_at = self._dice.randrange(4)
+            self._cluster.trace.fault(f"{member.name} loses its power in {syncs} syncs of its database")
+        elif member is not None:
             disk = member.machine.disk
             disk.fail_at = self._dice.randrange(12)
             disk.fail_errno = errno.EIO

@@ -120,7 +120,6 @@ class ObservedNode:
         self._applied: Final = applied
         self._installed: Final = installed
         self.leader_changed: Final = node.leader_changed
-        self.not_sent: Final = node.not_sent
         self.save_snapshot: Final = node.save_snapshot
 
     def apply(self, entries: Sequence[Entry]) -> None:

@@ -14,7 +14,7 @@ FAULTS: Final = (
     "kill", "stop", "power_cut", "blackout", "pause", "isolate", "split", "one_way", "bridge", "loss",
     "delay", "reorder", "breaks", "stall", "slow_disk", "sync_error", "disk_full", "commit_error",
     "cut_between_calls", "install_error", "transfer", "add", "remove", "joint", "update", "busy",
-    "no_memory", "outage",
+    "no_memory", "outage", "overwrite",
 )  # fmt: skip
 """Every fault that ``nemesis.py`` can cause."""
 

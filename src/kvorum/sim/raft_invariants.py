@@ -11,6 +11,7 @@ on).
 | ``persist-before-send`` | a vote or an acknowledgement is sent only after its content is synced | Fig. 2 |
 | ``state-machine-safety`` | all members apply the same entry at an index, each once and in order | §5.4.3 |
 | ``recovery`` | a restart finds everything that was synced: term, vote and entries | Fig. 2 |
+| ``database-behind-log`` | a commit of the database is synced only after the log has synced its entries | |
 | ``configuration`` | one change at a time; every member that applied one has the same configuration | §6 |
 | ``read-context`` | no two ReadIndex requests have the same context, which etcd's leaders rely on | |
 | ``reported-leader`` | a member whose Ready loop has no work reports the leader that its Raft follows | |
@@ -59,8 +60,7 @@ def raft_of(running: "Running") -> Raft:
 
 def _is_idle(running: "Running") -> bool:
     """Return whether the Ready loop of a member has done all its work."""
-    raw_node = running.parts.raft
-    return not (raw_node._ready_in_progress or raw_node.has_ready() or running.failed.done())
+    return not (running.parts.raft.has_ready() or running.failed.done())
 
 
 @final
@@ -116,12 +116,13 @@ class SyncedLog:
 class _LastCheck:
     """A member's state at its last check."""
 
-    __slots__ = ("applied", "committed", "config", "key", "steps", "terms")
+    __slots__ = ("acknowledged", "applied", "committed", "config", "key", "steps", "terms")
 
     def __init__(self) -> None:
         self.key: tuple[int, ...] = ()
         self.committed = 0
         self.applied = 0
+        self.acknowledged = 0
         self.config = Configuration()
         self.steps = 0
         self.terms: dict[int, int] = {}
@@ -308,6 +309,18 @@ class RaftChecker:
         that elected this leader did not have the entry, so it was on no majority. If both leaders' entries
         arrive before one sync, the replaced entry never reaches the disk.
         """
+        raft, seen = raft_of(member.require()), self._seen[member.id]
+        if raft.term == message.term:  # so no entry was replaced since
+            for index in range(
+                max(min(seen.acknowledged, seen.committed), raft.log.offset) + 1, message.index + 1
+            ):
+                if not held.has(index, raft.log.term(index)):
+                    raise ViolationError(
+                        "persist-before-send",
+                        f"{member.name} acknowledges entry {message.index}; its disk lacks"
+                        f" {raft.log.term(index)}/{index}",
+                    )
+            seen.acknowledged = message.index
         reached = max((last for term, last in held.reached.items() if term >= message.term), default=0)
         if reached < message.index and held.last_term <= message.term:
             raise ViolationError(
@@ -331,6 +344,14 @@ class RaftChecker:
         held = self.held[member.id]
         for written in batches:
             held.add(written)
+
+    def syncs_database(self, member: "SimulatedMember", index: int) -> None:
+        """Check a member that begins to make its database durable up to a log index."""
+        if index and not self.held[member.id].has(index, self.applied[index][0]):
+            raise ViolationError(
+                "database-behind-log",
+                f"{member.name} syncs its database at {index}, which its log on disk lacks",
+            )
 
     def newest_entry(self, member_id: int) -> tuple[int, int]:
         """Return term and index of the last entry that is certainly on a member's disk."""

@@ -107,32 +107,6 @@ def test_commits_are_due_by_time_and_by_number(tmp_path: Path, clock: Clock) -> 
     store.close()
 
 
-def test_slow_commits_become_rarer_within_bounds(tmp_path: Path, clock: Clock) -> None:
-    store = Store.open(path_in(tmp_path), clock=clock, batch_limit=10)
-    clock.each_look = 0.05
-    store.consistent_index = 1
-    store.commit()
-    clock.each_look = 0.0
-    assert store.statistics().last_commit_seconds == pytest.approx(0.05)
-    # The interval is twenty times the last commit's duration, instead of a tenth of a second.
-    for _ in range(10):
-        put(store, b"k")
-    assert not store.commit_if_due(clock.now + 0.99)
-    assert store.backend.due_in(clock.now) == pytest.approx(1.0, abs=1e-3)
-    # It ends early after ten times the batch limit, and is at most two seconds.
-    for _ in range(90):
-        put(store, b"k")
-    assert store.commit_if_due(clock.now)
-    clock.each_look = 3.0
-    put(store, b"k")
-    store.commit()
-    clock.each_look = 0.0
-    put(store, b"k")
-    assert not store.commit_if_due(clock.now + 1.99)
-    assert store.commit_if_due(clock.now + 2.01)
-    store.close()
-
-
 def test_large_values_are_committed_before_they_fill_memory(tmp_path: Path, clock: Clock) -> None:
     store = Store.open(path_in(tmp_path), clock=clock)
     for _ in range(64):

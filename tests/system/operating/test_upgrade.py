@@ -12,7 +12,16 @@ from kvorum.tools.utl.main import main
 from tests.support import process
 from tests.support.cluster import LOOSE, forming
 from tests.support.load import Load
-from tests.system.operating.old_releases import FORMAT_1, FORMAT_2, LAYOUTS, read, release, unpack, write
+from tests.system.operating.old_releases import (
+    FORMAT_1,
+    FORMAT_2,
+    FORMAT_3,
+    LAYOUTS,
+    read,
+    release,
+    unpack,
+    write,
+)
 from tests.system.operating.support import fingerprints, names, refusal, slow, starts
 
 pytestmark = pytest.mark.long
@@ -32,7 +41,7 @@ def contents(*folders):
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("commit", [FORMAT_1, FORMAT_2])
+@pytest.mark.parametrize("commit", [FORMAT_1, FORMAT_2, FORMAT_3])
 def test_the_files_of_a_release_open_whole(commit, layout, tmp_path):
     member = unpack(commit, layout, tmp_path)
     verify = ["verify", str(member.data_dir), *(flag for flag in member.flags if "wal-dir" in flag)]
@@ -139,6 +148,18 @@ def test_a_newer_format_is_refused(kvorum, tmp_path, capsys):
         assert main(list(map(str, words))) == 1
         assert reason in capsys.readouterr().err
     assert contents(data) == files
+
+
+def test_a_killed_member_goes_back_to_format_2_and_is_upgraded_again(tmp_path):
+    """That release ignores the record of the last synced commit, which must not undo its writes."""
+    with closing(unpack(FORMAT_3, "own", tmp_path / "member")) as member:
+        member.start().kill()
+        (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
+        member.program = release(FORMAT_2, tmp_path / "src")
+        write(member.start(), b"between")
+        member.stop()
+        member.program = process.kvorum()
+        check_upgraded(member.start(), b"between")
 
 
 def test_a_rolling_upgrade_under_load_and_the_way_back(tmp_path):

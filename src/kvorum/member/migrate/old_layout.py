@@ -27,6 +27,7 @@ from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import SCHEDULED_COMPACT, lock_path
 from kvorum.storage.mvcc.lmdb_truncation import is_lmdb_file
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.sync_record import forget_record
 from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import BboltReader, is_bbolt_file
 from kvorum.storage.snapshot.pending_install import TEMPORARY_PREFIX
@@ -230,6 +231,7 @@ def _rename_database(folders: MemberFolders, log: Logger) -> None:
         if old.exists() and folders.database.exists():  # etcd was started here by mistake
             unused = folders.database.rename(folders.database.with_suffix(".unused"))
             log.warn("found two databases, and set one aside", used=str(old), unused=str(unused))
+        forget_record(str(old))  # the member may have gone back to format 2 after a crash
         Path(lock_path(str(old))).unlink(missing_ok=True)
         finish_step(folders.snap)
         old.rename(folders.database)

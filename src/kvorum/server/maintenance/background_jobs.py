@@ -6,6 +6,7 @@ Each job runs in short slices, so that the loop serves other requests in between
 from collections import deque
 from collections.abc import Callable
 from datetime import timedelta
+from functools import partial
 from typing import Final, Protocol, TypeVar, final
 
 from kvorum.base import limits
@@ -22,6 +23,7 @@ from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.hash import HashKvResult as HashKvResult
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
+from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_FOR_COMPACTION
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Histogram, histogram
 
@@ -261,7 +263,7 @@ class BackgroundJobs:
         if self._compacting or self._store.compacting:  # the second one while a compaction is being applied
             self._compaction_waiters.append((self._store.compact_revision, callback))
         else:
-            callback()
+            self._store.backend.syncs.when_durable(partial(self._answer, callback))
 
     def _compact(self) -> None:
         if self._stopped:
@@ -282,7 +284,10 @@ class BackgroundJobs:
         if failpoint.enabled:
             failpoint.hit("compactAfterSetFinishedCompact")
         while waiters and (done or waiters[0][0] <= store.finished_compact_revision):
-            call_back(self._log, waiters.popleft()[1])
+            store.backend.syncs.when_durable(partial(self._answer, waiters.popleft()[1]))
+
+    def _answer(self, callback: Callable[[], None]) -> None:
+        call_back(self._log, callback)
 
     def _next_pause(self, work: int) -> float:
         """Return the seconds to wait after a slice that has handled ``work`` changes.
@@ -308,12 +313,17 @@ class BackgroundJobs:
         self._puts = store.puts
         lane = scheduler_of(self._timers).maintenance
         end = min(clock() + max(COMPACTION_SLICE_SECONDS, to_keep_up), lane.end())
-        while not self._waits_for_watchers():
+        while not self._waits_for_watchers() and not self._waits_for_syncs():
             finished = store.finished_compact_revision
             done = self.compaction_times.run(store, clock, end - clock(), self._compaction_batch)
             if done or store.finished_compact_revision == finished or clock() >= end:
                 return done
         return False
+
+    def _waits_for_syncs(self) -> bool:
+        """Return whether further commits would let the file grow, because its free pages are not durable."""
+        backend = self._store.backend
+        return backend.is_held or backend.syncs.unsynced >= MAX_UNSYNCED_FOR_COMPACTION
 
     def _waits_for_watchers(self) -> bool:
         """Return whether the next compaction would begin now, and remove what watchers are about to read."""

@@ -197,11 +197,28 @@ class Defragmenter:
                 taken = work.take()
                 if not work.waiting:
                     break
-            self._run_or_stop_member(self._store.commit)
+            await self._replace(work, copy, taken)
+        finally:
+            await loop.run_in_executor(thread, copy.backend.abandon)
+
+    async def _replace(self, work: Defragmentation, copy: DatabaseCopy, taken: list[Change]) -> None:
+        """Complete the copy and put it in place. Log entries wait meanwhile.
+
+        The copy is durable at once, so it must not be ahead of the log. It is not, once the store's own last
+        commit is durable.
+        """
+        store = self._store
+        store.backend.holds += 1
+        try:
+            self._run_or_stop_member(store.commit)
+            while store.backend.syncs.unsynced:
+                await pause(self._timers, _PAUSE_SECONDS)
+                self._check_running()
+            self._run_or_stop_member(store.commit)
             work.complete(copy, taken)
             self._run_or_stop_member(lambda: work.replace(copy))
         finally:
-            await loop.run_in_executor(thread, copy.backend.abandon)
+            store.backend.holds -= 1
 
     async def _write_changes(
         self, work: Defragmentation, copy: DatabaseCopy, thread: ThreadPoolExecutor

@@ -85,7 +85,7 @@ class RaftTracer:
         """Record the state if it has changed, and then the messages that the member sends now."""
         try:
             if self._sample_left > 0 or election_key(self._raft) != self._election_key:
-                self._record_state(messages)
+                self._record_state()
             if messages:
                 self._record_messages(messages)
         except Exception as error:
@@ -97,10 +97,8 @@ class RaftTracer:
         self._rare_left = MAX_RARE_EVENTS
         self._skipped = 0
 
-    def _record_state(self, messages: Sequence[Message]) -> None:
-        # An acknowledgement leaves after the sync, but before the Ready loop reports the sync to Raft.
-        is_synced = any(message.type == types.MSG_APP_RESP for message in messages)
-        stored = self._raft.log.saving if is_synced else self._raft.log.stable
+    def _record_state(self) -> None:
+        stored = self._raft.log.stable
         election, log = election_key(self._raft), log_key(self._raft.log, stored)
         if election != self._election_key:
             self._election_key, self._log_key = election, None
@@ -147,7 +145,7 @@ class RaftTracer:
         fault, self._fault = self._fault, None
         if fault is not None:
             raise fault
-        self._record_state(())
+        self._record_state()
         response = self._response
         response.skipped, response.lost = self._skipped, max(0, -self._rare_left)
         response.seconds = self._timers.time()

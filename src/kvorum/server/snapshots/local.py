@@ -1,7 +1,7 @@
 """Snapshots: decides when the Raft log can be truncated.
 
-After every ``--snapshot-count`` applied entries, four steps follow in this order. The backend is committed,
-so that it durably holds those entries. A ``.snap`` file is written in the background. A marker in the WAL
+After every ``--snapshot-count`` applied entries, four steps follow in this order. The backend is committed
+and synced, so that it holds those entries. A ``.snap`` file is written in the background. A marker in the WAL
 records the snapshot. Only then are older segments and files removed. After a restart, replay begins at the
 newest snapshot.
 
@@ -216,6 +216,9 @@ class Snapshots:
         # The log will begin after ``index``, so the backend must durably hold everything before that.
         self._store.commit()
         snapshot = Snapshot(metadata=SnapshotMetadata(self._conf_state(), index, self._store.term))
+        self._store.backend.syncs.when_durable(lambda: self._save(snapshot))
+
+    def _save(self, snapshot: Snapshot) -> None:
         self._in_background(lambda: self._files.save(snapshot), lambda: self._saved(snapshot))
 
     def _saved(self, snapshot: Snapshot) -> None:

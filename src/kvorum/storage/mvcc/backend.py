@@ -1,17 +1,19 @@
 """The database file: an LMDB environment in which one write transaction is always open.
 
 Changes are written into that transaction on the event loop's thread, and reads use the same transaction. So
-there is no second copy of uncommitted data. ``commit`` makes the transaction durable with a real sync and
-opens the next one. Changes that must be consistent are made between two commits: after a crash, LMDB has
-either all of them or none.
+there is no second copy of uncommitted data. ``commit`` ends the transaction and opens the next one. Changes
+that must be consistent are made between two commits: after a crash, the file has either all of them or none.
+
+In a tool, a commit is durable when it returns. In a member it becomes durable later (``syncs.py``).
 
 When to commit (``due_in``): after ``batch_interval_seconds``, or after ``batch_limit`` operations, as in
-etcd. A commit blocks the event loop. So it also follows after MAX_COMMIT_BYTES. And if commits are slow, the
-interval grows to at least 20 times the duration of the last one, within the bounds of ``limits``.
+etcd, but not before the last commit is durable. A commit blocks the event loop while it writes to the
+kernel's cache, so it always follows after MAX_COMMIT_BYTES.
 
 The map: LMDB reserves address space for the database and cannot grow it inside a transaction. A transaction
 that finds the map full can only be aborted, and all its changes are lost. So the map grows between two
 transactions, long before it is full: its size is at least twice the used size plus ``MAP_HEADROOM_BYTES``.
+A member's writers wait for that moment, because all its commits must be durable then.
 
 Long readers use a ``BackendSnapshot``, a read transaction on the committed state, on any thread. The map
 cannot grow while one is open. If it must grow, the snapshots are closed and their readers get
@@ -22,7 +24,7 @@ valid. A member uses it to install a snapshot that another member has sent.
 
 A failed commit is never retried: after a failed fsync the kernel may have dropped the unwritten pages and
 report success the next time. The backend is then unusable, each call raises BackendError, and the process
-must stop. The disk holds the state before that commit.
+must stop. The disk holds the last durable commit.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from os import path as paths
 from threading import Lock
@@ -49,21 +52,13 @@ from kvorum.base.tables import V2_TABLE_PREFIX
 from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import FULL_SYNC, sync_path
 from kvorum.runtime.system.regular_files import check_regular
+from kvorum.storage.layout import OLD_DATABASE_FILE
 from kvorum.storage.mvcc.lmdb_truncation import truncation_reason
+from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, roll_back
+from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS, Syncs
 
 if TYPE_CHECKING:
     from lmdb import _Database
-
-COMMIT_TIME_SHARE: Final = 20
-"""Commits take at most 1/20 of the time, because they block the loop and requests wait."""
-COMMIT_SECONDS_PER_OPERATION: Final = 1e-6
-"""What each operation adds to a commit's time on a good disk. Delaying a commit saves only the rest of its
-time."""
-MAX_COMMIT_INTERVAL_SECONDS: Final = 2.0
-"""Longest time between two commits, however slow they are. After a crash, uncommitted changes are replayed
-from the log."""
-MAX_COMMIT_OPERATIONS_FACTOR: Final = 10
-"""After this many times the batch limit a commit follows, however slow commits are."""
 
 MAX_TABLE_KEY_BYTES: Final = 511
 """LMDB's limit for keys. Clients' keys are stored in values, so it does not restrict them."""
@@ -80,10 +75,11 @@ FINISHED_COMPACT: Final = b"finishedCompactRev"
 
 FORMAT_KEY: Final = b"kvorumFormat"
 """The key in ``meta`` of the format version, in decimal. Snapshots and hashes leave it out."""
-FORMAT_VERSION: Final = 3
+FORMAT_VERSION: Final = 4
 """The version of a member's files. Raise it with each change that the previous release would misread.
 
-1 and 2 are not recorded. 2 has other records for the v2 tree, and 3 other paths (``storage/layout.py``)."""
+1 and 2 are not recorded. 2 has other records for the v2 tree, 3 other paths (``storage/layout.py``), and 4
+may have commits that a start must undo (``sync_record.py``)."""
 
 CHANGE_OVERHEAD_BYTES: Final = 8192
 """How much a change adds to the open transaction besides its data, roughly: LMDB copies whole pages."""
@@ -209,13 +205,21 @@ def reject_newer_format(path: str, recorded: bytes | None) -> None:
         )
 
 
-def reject_truncated(path: str) -> None:
-    """Check that a database file is complete. LMDB would crash the process with SIGBUS if it is not.
+def recover_file(path: str, *, to_write: bool = False) -> None:
+    """Undo the unsynced commits of a crashed member, and check that the file is complete.
+
+    Call it before LMDB opens a file, because LMDB would crash the process in either case.
 
     Raises:
         BackendError: the file is truncated.
+        OSError: as ``roll_back``.
     """
-    missing = truncation_reason(path) if paths.exists(path) else None
+    if not paths.exists(path):
+        return
+    check_regular(path)
+    if paths.basename(path) != OLD_DATABASE_FILE:  # a release of format 2 ignores the record, and outdates it
+        roll_back(path, to_write=to_write)
+    missing = truncation_reason(path)
     if missing is not None:
         raise BackendError(
             f"the database {path} is truncated: {missing}; restore the member's directory as a whole, or"
@@ -233,9 +237,11 @@ class Backend:
         batch_interval_seconds, batch_limit: when a commit is due.
         map_bytes: initial address space.
         headroom_bytes: how much address space must be free, besides as much as is used.
+        synced: whether LMDB's commits wait for the disk.
+        member_sync: how a member syncs the file. With it, the syncs can be deferred (``syncs.py``).
         record_format: whether to mark the file with this release's format.
         before_commit: called before each commit, to write what must be in it.
-        on_commit: called after each commit with its duration in seconds.
+        on_commit: called when a commit is durable, with the seconds of its write and its sync.
 
     Raises:
         BackendError: the file cannot be opened.
@@ -252,15 +258,18 @@ class Backend:
         "_in_use",
         "_last_commit_at",
         "_map_bytes",
+        "_member_sync",
         "_page_bytes",
+        "_record",
         "_synced",
         "_tables",
-        "_waiting_saves",
         "before_commit",
         "changed",
         "commit_seconds",
         "commits",
+        "holds",
         "key_db",
+        "must_grow",
         "on_commit",
         "path",
         "pending",
@@ -268,6 +277,7 @@ class Backend:
         "restarted_readers",
         "size",
         "snapshots",
+        "syncs",
         "txn",
     )
 
@@ -283,6 +293,7 @@ class Backend:
         map_bytes: int = INITIAL_MAP_BYTES,
         headroom_bytes: int = MAP_HEADROOM_BYTES,
         synced: bool = True,
+        member_sync: Sync | None = None,
         record_format: bool = False,
         before_commit: Callable[[], None] | None = None,
         on_commit: Callable[[float], None] | None = None,
@@ -306,32 +317,48 @@ class Backend:
         self.commits = 0
         self.commit_seconds = 0.0
         """How long the last commit took."""
-        self._waiting_saves = 0.0
         self.pending = self.pending_bytes = self.size = self._in_use = 0
+        self.holds = 0
+        """The number of jobs for which log entries wait."""
+        self.must_grow = False
         self._last_commit_at = clock()
+        self._member_sync: Final = member_sync
+        self._record: SyncRecord | None = None
+        self.syncs: Final = Syncs(clock, partial(self.fail, "commit"), self._report_commit)
         try:
-            reject_truncated(path)
+            recover_file(path, to_write=True)
             _reserve_lock_file(path)
-            self._env = lmdb.open(
-                os.fsencode(path),
-                map_size=map_bytes,
-                subdir=False,
-                max_dbs=MAX_BACKEND_TABLES,
-                mode=0o600,
-                sync=synced,
-            )
-            self._map_bytes = map_bytes
-            self._page_bytes = int(self._env.stat()["psize"])
-            with self._env.begin() as txn:
-                names = {*txn.cursor().iternext(values=False), KEY_TABLE, META_TABLE}
-            self._begin()
-            self._tables = {name: self._env.open_db(name, self.txn) for name in sorted(names)}
-            self._check_format(record_format)
-            self.txn.commit()
+            self._open(map_bytes, synced, record_format)
+            if member_sync is not None:  # earlier releases must refuse the file before it has a record
+                self._env.close()
+                self._open(map_bytes, False, False)
+                self._record = SyncRecord(path, self._page_bytes, member_sync)
+                self.syncs.use(self._env, self._record)
             self._begin()
         except (lmdb.Error, OSError) as error:
             raise BackendError(f"cannot open the database {path}: {error}") from error
         self.key_db = self._tables[KEY_TABLE]
+
+    def _open(self, map_bytes: int, synced: bool, record_format: bool) -> None:
+        """Open the file and its tables, and commit what it lacks."""
+        self._env: lmdb.Environment = lmdb.open(
+            os.fsencode(self.path),
+            map_size=map_bytes,
+            subdir=False,
+            max_dbs=MAX_BACKEND_TABLES,
+            mode=0o600,
+            sync=synced,
+        )
+        self._map_bytes: int = map_bytes
+        self._page_bytes: int = int(self._env.stat()["psize"])
+        with self._env.begin() as txn:
+            names = {*txn.cursor().iternext(values=False), KEY_TABLE, META_TABLE}
+        self._begin()
+        self._tables: dict[bytes, _Database] = {
+            name: self._env.open_db(name, self.txn) for name in sorted(names)
+        }
+        self._check_format(record_format)
+        self.txn.commit()
 
     def _check_format(self, record: bool) -> None:
         meta, current = self._tables[META_TABLE], str(FORMAT_VERSION).encode()
@@ -352,7 +379,9 @@ class Backend:
         self.size = (info["last_pgno"] + 1) * self._page_bytes
         self._in_use = 0
         self._map_bytes = info["map_size"]
-        if self._map_bytes < 2 * (self.size + self._headroom):
+        wanted = 2 * self.size + (1 if self.snapshots else 2) * self._headroom  # readers must begin again
+        self.must_grow = self._map_bytes < wanted
+        if self.must_grow and not self.syncs.unsynced:
             self._grow_map()
         if failpoint.enabled:
             failpoint.hit("beforeStartDBTxn")
@@ -363,21 +392,25 @@ class Backend:
 
     def _grow_map(self) -> None:
         """Double the map until it is large enough, between two write transactions."""
-        if self.snapshots:
-            if self._map_bytes >= 2 * self.size + self._headroom:
-                return
-            for snapshot in list(self.snapshots):
-                snapshot.close()
+        for snapshot in list(self.snapshots):
+            snapshot.close()
         while self._map_bytes < 2 * (self.size + self._headroom):
             self._map_bytes *= 2
+        self._map_again()
+        self.must_grow = False
+
+    def _map_again(self) -> None:
+        assert not self.syncs.unsynced, "no reader would keep the synced commit"
+        self.syncs.release()
         self._env.set_mapsize(self._map_bytes)
+        self.syncs.use(self._env, self._record)
 
     def remap(self) -> None:
         """Unmap the pages read so far, which count as the process's memory; nothing may be pending."""
         assert not self.pending
         assert not self.snapshots
         self.txn.abort()
-        self._env.set_mapsize(self._map_bytes)
+        self._map_again()
         self._begin()
 
     def suspend(self) -> None:
@@ -404,6 +437,7 @@ class Backend:
             map_bytes=self._map_bytes,
             headroom_bytes=self._headroom,
             synced=self._synced,
+            member_sync=self._member_sync,
         )
 
     def swap_contents(self, other: Backend) -> None:
@@ -420,11 +454,14 @@ class Backend:
         for snapshot in list(self.snapshots):
             snapshot.close()
         self.txn.abort()
+        self.syncs.release()
         self._env, other._env = other._env, self._env
+        self._record, other._record = other._record, self._record
         self._tables, other._tables = other._tables, self._tables
         self._page_bytes, other._page_bytes = other._page_bytes, self._page_bytes
         self.key_db = self._tables[KEY_TABLE]
         try:
+            self.syncs.use(self._env, self._record)
             self._begin()
             for table in self._handed_out.values():
                 table.rebind(self._db(table.name))
@@ -454,8 +491,13 @@ class Backend:
         """Whether commits are refused."""
         return self._failure is not None
 
+    @property
+    def is_held(self) -> bool:
+        """Whether no further log entry may be applied now, because the syncs must catch up."""
+        return self.holds > 0 or self.must_grow or self.syncs.unsynced >= MAX_UNSYNCED_COMMITS
+
     def commit(self) -> None:
-        """Make everything written so far durable.
+        """Commit everything written so far. Other readers see it at once; ``syncs`` knows when it is durable.
 
         Raises:
             BackendError: the disk failed, now or before. All changes since the last commit may be lost.
@@ -469,13 +511,13 @@ class Backend:
             if failpoint.enabled:
                 failpoint.hit("commitAfterPreCommitHook")
         started = self._clock()
-        pending = self.pending
         try:
             if failpoint.enabled:
                 failpoint.hit("backend_before_commit")
             self.txn.commit()
-            if FULL_SYNC and self._synced:  # LMDB leaves its last write in the drive's cache
-                sync_path(self.path)
+            self.syncs.committed()
+            if FULL_SYNC and self._synced and self._record is None:
+                sync_path(self.path)  # LMDB leaves its last write in the drive's cache
         except (lmdb.Error, OSError) as error:
             raise self.fail("commit", error) from error
         try:
@@ -488,22 +530,23 @@ class Backend:
             raise self.fail("begin a transaction", error) from error
         self._last_commit_at = self._clock()
         self.commit_seconds = self._last_commit_at - started
-        self._waiting_saves = self.commit_seconds - pending * COMMIT_SECONDS_PER_OPERATION
         self.commits += 1
+        if not self.syncs.is_deferred:
+            self._report_commit(0.0)
+
+    def _report_commit(self, sync_seconds: float) -> None:
         if self.on_commit is not None:
-            self.on_commit(self.commit_seconds)
+            self.on_commit(self.commit_seconds + sync_seconds)
 
     def due_in(self, now: float) -> float:
         """Return the seconds until pending changes must be committed; zero or less means now."""
         if self.pending_bytes >= MAX_COMMIT_BYTES:
             return 0.0
-        rest = min(self._waiting_saves * COMMIT_TIME_SHARE, MAX_COMMIT_INTERVAL_SECONDS)
-        if self.pending >= self._batch_limit:
-            if self.pending >= self._batch_limit * MAX_COMMIT_OPERATIONS_FACTOR:
-                return 0.0
-        else:
-            rest = max(rest, self._batch_interval)
-        return self._last_commit_at + rest - now
+        if self.syncs.unsynced:
+            return self._batch_interval  # another commit would be durable no sooner
+        if self.pending >= self._batch_limit or self.must_grow:
+            return 0.0
+        return self._last_commit_at + self._batch_interval - now
 
     def close(self) -> None:
         """Commit, unless the backend has failed, and close the file.
@@ -514,6 +557,9 @@ class Backend:
         try:
             if self._failure is None:
                 self.commit()
+                self.syncs.finish()
+        except OSError as error:
+            raise self.fail("commit", error) from error
         finally:
             self.abandon()
 
@@ -523,6 +569,8 @@ class Backend:
             snapshot.close()
         self.txn.abort()
         self._env.close()
+        if self._record is not None:
+            self._record.close()
         self._failure = self._failure or BackendError("the database is closed")
 
     # --- tables, readers, sizes ---------------------------------------------------------------------------

@@ -25,8 +25,8 @@ from kvorum.storage.mvcc.backend import (
     BackendError,
     NewerFormatError,
     lock_path,
+    recover_file,
     reject_newer_format,
-    reject_truncated,
 )
 from kvorum.storage.mvcc.unfinished import without_unfinished
 
@@ -73,7 +73,7 @@ class CommittedReader:
             if expected is not None and FileIdentity.of(path) != expected:
                 raise FileReplacedError(path)
             if expected is None:
-                reject_truncated(path)
+                recover_file(path)
             self._env: Final = lmdb.open(
                 os.fsencode(path),
                 map_size=map_bytes,

@@ -59,6 +59,7 @@ from kvorum.storage.mvcc.keyvalue import key_of
 from kvorum.storage.mvcc.revision import etcd_key, from_etcd_key, main_of, pack_revision, revision
 from kvorum.storage.mvcc.scan import CompactedError as CompactedError
 from kvorum.storage.mvcc.scan import FutureRevisionError as FutureRevisionError
+from kvorum.storage.mvcc.sync_record import Sync
 from kvorum.storage.mvcc.unfinished import UNFINISHED_REVISION, remove_unfinished
 from kvorum.storage.mvcc.view import RangeOptions
 from kvorum.storage.mvcc.view import RangeResult as RangeResult
@@ -178,13 +179,15 @@ class Store:
         beside_loop: bool = False,
         read_only: bool = False,
         synced: bool = True,
+        member_sync: Sync | None = None,
     ) -> Store:
         """Open or create the database file and build the index from it.
 
         The garbage collector is paused during loading, and the loaded keys are then frozen, because scanning
         them would free nothing. With ``beside_loop``, an event loop runs on another thread: the collector
         stays on, and no single step takes long. With ``read_only``, the file stays as it is, unless the
-        caller commits. Without ``synced``, commits do not wait for the disk.
+        caller commits. Without ``synced``, commits do not wait for the disk. ``Backend`` explains
+        ``member_sync``.
 
         Raises:
             BackendError: the file cannot be opened or contradicts itself.
@@ -198,6 +201,7 @@ class Store:
             headroom_bytes=headroom_bytes,
             on_commit=on_commit,
             synced=synced,
+            member_sync=member_sync,
             record_format=not read_only,
         )
         try:
@@ -283,6 +287,7 @@ class Store:
         elif self._has_part:
             self._has_part = False
             self._meta.delete(UNFINISHED_REVISION)
+        self.backend.syncs.index = self.consistent_index
         now = (self.consistent_index, self.term, self.conf_state)
         if now == self._consistent_written:
             return
@@ -298,7 +303,7 @@ class Store:
         return self.backend.pending > 0 or self.consistent_index != self._consistent_written[0]
 
     def commit(self) -> None:
-        """Make everything applied so far durable, together with the consistent index.
+        """Commit everything applied so far, together with the consistent index.
 
         Raises:
             BackendError: the disk failed; see ``backend.py``.
@@ -351,7 +356,7 @@ class Store:
         Call it after each apply pass and, while ``dirty``, from a timer (``backend.due_in`` returns the
         delay). ``now`` is the clock's time. Returns whether it committed.
         """
-        if self.dirty and not self.paused and self.backend.due_in(now) <= 0:
+        if (self.dirty or self.backend.must_grow) and not self.paused and self.backend.due_in(now) <= 0:
             self.commit()
             return True
         return False

@@ -1,0 +1,160 @@
+"""The record of a database's last synced commit, and the rollback to that commit after a crash.
+
+A member commits without a sync (``syncs.py``). After a power cut, LMDB's two meta pages may then point to
+pages that never reached the disk. So the file also has a copy of the meta pages as they were at the last
+synced commit. Putting them back undoes all later commits, and the Raft log applies their entries again.
+
+The record is in the unused rest of the first page, in a sector of its own, so a crash cannot tear it. Its
+fields are ``_MAGIC``, the page size, the start of both meta pages, and a CRC-32. A member that stops in order
+removes it. A member that runs holds a lock on the file, so that no other program rolls it back.
+"""
+
+import errno
+import fcntl
+import os
+import struct
+import zlib
+from collections.abc import Callable
+from threading import Lock
+from typing import Final, final
+
+from kvorum.runtime import failpoint
+from kvorum.runtime.system.file_sync import sync_file
+
+_OFFSET: Final = 512
+_MAGIC: Final = b"kvorumSC"
+_META_BYTES: Final = 192
+"""More than the page header and ``MDB_meta`` of LMDB's ``mdb.c``, which have 152 bytes."""
+_RECORD: Final = struct.Struct(f"<8sI{_META_BYTES}s{_META_BYTES}s")
+_BYTES: Final = _RECORD.size + 4
+
+Sync = Callable[[int], None]
+"""Makes an open file durable. Raises OSError."""
+
+
+def sync_data(handle: int) -> None:
+    """Make the contents of an open file durable."""
+    sync_file(handle, data_only=True)
+
+
+def skip_sync(_handle: int) -> None:
+    """Do nothing, for ``--unsafe-no-fsync``."""
+
+
+@final
+class SyncRecord:
+    """The record of a database that this process has open. All methods raise OSError."""
+
+    def __init__(self, path: str, page_bytes: int, sync: Sync) -> None:
+        """Lock the file, and record its newest commit."""
+        self._page_bytes: Final = page_bytes
+        self._sync: Final = sync
+        self._in_use: Final = Lock()
+        self._handle = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+        try:
+            _lock(self._handle)
+            self.write(self.of_newest_commit())
+        except BaseException:
+            self.close()
+            raise
+
+    def of_newest_commit(self) -> bytes:
+        """Return the record of the newest commit, for ``write``. Call it on the thread that commits."""
+        return _encode(self._handle, self._page_bytes)
+
+    def write(self, record: bytes) -> None:
+        """Sync the file's pages, and then a record. Any thread may call it, also after ``close``."""
+        with self._in_use:
+            if self._handle >= 0:
+                if failpoint.enabled:
+                    failpoint.hit("backend_before_sync")
+                self._sync(self._handle)
+                if failpoint.enabled:
+                    failpoint.hit("backend_before_record")
+                os.pwrite(self._handle, record, _OFFSET)
+                self._sync(self._handle)
+
+    def remove(self) -> None:
+        """Make the newest commit durable, and leave a plain file of LMDB."""
+        self.write(bytes(_BYTES))
+
+    def close(self) -> None:
+        """Release the file, after a running ``write``. A second call does nothing."""
+        with self._in_use:
+            if self._handle >= 0:
+                fcntl.flock(self._handle, fcntl.LOCK_UN)  # a forked process may share the handle
+                os.close(self._handle)
+                self._handle = -1
+
+
+def roll_back(path: str, *, to_write: bool = False) -> None:
+    """Undo the commits that a member had not synced when it crashed. Call it before LMDB opens the file.
+
+    Without ``to_write``, the file only changes if it has such commits and no member runs on it.
+
+    Raises:
+        OSError: the record is damaged, the file cannot be written, or a writer finds it in use.
+    """
+    with open(path, "rb") as file:
+        record = _read(file.fileno())
+        if not record or (not to_write and record == _encode(file.fileno(), _RECORD.unpack_from(record)[1])):
+            return
+        if to_write:
+            _lock(file.fileno())
+        elif not _try_lock(file.fileno()):
+            return
+        if record := _read(file.fileno()):  # the member may have run until now
+            _put_back(path, record)
+
+
+def forget_record(path: str) -> None:
+    """Remove the record of a file that a release without such records has used since. Raises OSError."""
+    with open(path, "r+b") as file:
+        if _read(file.fileno()):
+            os.pwrite(file.fileno(), bytes(_BYTES), _OFFSET)
+            sync_data(file.fileno())
+
+
+def _put_back(path: str, record: bytes) -> None:
+    if zlib.crc32(record[:-4]).to_bytes(4, "little") != record[-4:]:
+        raise OSError("the record of its last synced commit is damaged; restore the member from a snapshot")
+    _, page_bytes, first, second = _RECORD.unpack_from(record)
+    try:
+        handle = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+    except OSError as error:
+        raise OSError(
+            f"its member did not stop in order, and undoing its unsynced commits needs write access: {error}"
+        ) from error
+    try:
+        os.pwrite(handle, first, 0)
+        os.pwrite(handle, second, page_bytes)
+        sync_data(handle)
+        os.pwrite(handle, bytes(_BYTES), _OFFSET)
+        sync_data(handle)
+    finally:
+        os.close(handle)
+
+
+def _encode(handle: int, page_bytes: int) -> bytes:
+    metas = [os.pread(handle, _META_BYTES, offset) for offset in (0, page_bytes)]
+    fields = _RECORD.pack(_MAGIC, page_bytes, *metas)
+    return fields + zlib.crc32(fields).to_bytes(4, "little")
+
+
+def _read(handle: int) -> bytes:
+    """Return the record of a file, or nothing."""
+    record = os.pread(handle, _BYTES, _OFFSET)
+    return record if len(record) == _BYTES and record.startswith(_MAGIC) else b""
+
+
+def _try_lock(handle: int) -> bool:
+    try:
+        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _lock(handle: int) -> None:
+    if not _try_lock(handle):
+        raise OSError(errno.EBUSY, "another process has it open")
