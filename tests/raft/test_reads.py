@@ -121,6 +121,44 @@ def test_reads_are_confirmed_once_and_by_a_majority() -> None:
         leader.raft._raft.read_states.clear()
 
 
+def test_a_follower_of_three_confirms_its_own_read() -> None:
+    """It ignores the answer of an old leader once it has voted in a later term."""
+    cluster = led(3, check_quorum=False)
+    cluster.sent.clear()
+    assert read(cluster, 2, b"r") == cluster[1].raft.commit
+    assert [m.type for m in cluster.sent] == [MSG_READ_INDEX, MSG_READ_INDEX_RESP]
+    cluster.isolate(1)
+    cluster[2].raft.read_index(b"late")
+    (request,) = cluster[2].take()
+    cluster.campaign(3)
+    cluster.propose(3, b"new")
+    cluster.deliver(request)
+    (answer,) = cluster[1].take()
+    cluster.deliver(answer)
+    cluster.settle()
+    assert b"late" not in cluster[2].reads
+
+
+def test_a_follower_of_five_needs_a_third_member() -> None:
+    cluster = led(5)
+    cluster.isolate(1, 2)
+    assert read(cluster, 2, b"r") is None
+
+
+def test_heartbeats_for_reads_cause_one_append_in_a_tick() -> None:
+    cluster = led(3)
+    cluster.lost = lambda m: m.type == MSG_APP and m.to == 3
+    cluster.propose(1, b"x")
+    cluster.sent.clear()
+    for n in range(10):
+        read(cluster, 1, b"%d" % n)
+    assert [m.to for m in cluster.sent if m.type == MSG_APP] == [3]
+    cluster.heal()
+    cluster[1].raft.read_index(b"r")
+    cluster.tick()
+    assert cluster.agreed() == [b"x"]
+
+
 def test_reads_survive_a_lost_heartbeat() -> None:
     cluster = led(3)
     cluster.isolate(1)

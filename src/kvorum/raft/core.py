@@ -19,6 +19,7 @@ Intentional differences from etcd's library:
 - A single voter also answers ReadIndex only after the first commit of its term, because the commit index
   found at a restart may be lower than what was acknowledged.
 - Reads are numbered, and one round of heartbeats confirms all reads that arrived between two Readies.
+  A follower of three members needs none (``reads.py``).
 - Invalid messages are ignored, such as acknowledgements beyond the log or responses from unknown members.
 
 Sources: Raft (extended version) §5-§8, Ongaro's thesis §3, §4, §6.4, §9.6, §10.2; etcd ``raft/raft.go``.
@@ -33,7 +34,7 @@ from kvorum.raft.confchange import ConfChangeError, Configuration
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import NO_TERM, NOT_MATCHING, RaftLog
 from kvorum.raft.progress import PROBE, REPLICATE, SNAPSHOT, Inflights, Progress
-from kvorum.raft.reads import PendingReads, ReadState
+from kvorum.raft.reads import PendingReads, ReadState, confirm_each_other
 from kvorum.raft.types import (
     ENTRY_CONF_CHANGE_V2,
     ENTRY_NORMAL,
@@ -84,10 +85,6 @@ class ProposalDropped(Exception):  # noqa: N818 - the contract's name, and etcd'
 
     No part of it is in the log, so it can be retried.
     """
-
-
-def _leaves_joint(kind: int, data: bytes) -> bool:
-    return kind == ENTRY_CONF_CHANGE_V2 and decode_conf_change_v2(data).leaves_joint()
 
 
 @final
@@ -209,6 +206,8 @@ class Raft:
                 return
         if self.heartbeat_elapsed >= self._heartbeat_ticks:
             self.heartbeat_elapsed = 0
+            for pr in self.progress.values():
+                pr.may_repeat = True
             self._broadcast_heartbeat()
 
     def check_quorum(self) -> None:
@@ -537,15 +536,9 @@ class Raft:
             return
         # The leader's terms up to m.index are ≤ m.log_term, so the logs differ wherever ours are higher.
         hint = log.find_conflict_by_term(min(m.index, log.last_index), m.log_term)
+        term = max(log.term(hint), 0)
         self._send(
-            Message(
-                MSG_APP_RESP,
-                to=m.from_,
-                index=m.index,
-                reject=True,
-                reject_hint=hint,
-                log_term=max(log.term(hint), 0),
-            )
+            Message(MSG_APP_RESP, m.from_, index=m.index, reject=True, reject_hint=hint, log_term=term)
         )
 
     def _handle_snapshot(self, m: Message) -> None:
@@ -642,9 +635,10 @@ class Raft:
 
     def _handle_heartbeat_resp(self, m: Message, pr: Progress) -> None:
         pr.recent_active = True
-        pr.paused = False
-        if pr.match < self.log.last_index or pr.state == PROBE:
-            self._send_append(m.from_, pr)
+        if pr.may_repeat or not m.context:  # reads can cause thousands of heartbeats a second
+            pr.paused = pr.may_repeat = False
+            if pr.match < self.log.last_index or pr.state == PROBE:
+                self._send_append(m.from_, pr)
         if m.context:
             self.reads.acknowledge(m.from_, m.context)
             self._answer_confirmed_reads()
@@ -699,12 +693,7 @@ class Raft:
             return False
         self._send(
             Message(
-                MSG_APP,
-                to=to,
-                index=previous,
-                log_term=previous_term,
-                entries=entries,
-                commit=log.committed,
+                MSG_APP, to, index=previous, log_term=previous_term, entries=entries, commit=log.committed
             )
         )
         pr.sent_entries(len(entries), entries_size(entries))
@@ -814,7 +803,7 @@ class Raft:
 
     def _refuses_conf_change(self, kind: int, data: bytes, pending: int) -> str:
         """Return why a change is refused, or "": one is pending, or a joint one must be left first."""
-        leaves_joint = _leaves_joint(kind, data)
+        leaves_joint = kind == ENTRY_CONF_CHANGE_V2 and decode_conf_change_v2(data).leaves_joint()
         if pending > self.log.applied:
             return f"possible unapplied conf change at index {pending} (applied to {self.log.applied})"
         if self.config.is_joint and not leaves_joint:
@@ -836,6 +825,9 @@ class Raft:
             # Only a commit in this term shows which earlier entries are committed (thesis §6.4, step 1).
             self._awaiting_commit.append(m)
             return
+        if m.from_ != NONE and confirm_each_other(self.config, self.id, m.from_):
+            self._answer_read(self.log.committed, m)
+            return
         self.reads.add(self.log.committed, m)
         self.reads.acknowledge(self.id, self.reads.context())
         self.reads_unsent = True
@@ -843,14 +835,15 @@ class Raft:
 
     def _answer_confirmed_reads(self) -> None:
         for index, request in self.reads.take_confirmed(self.config):
-            if request.from_ == NONE or request.from_ == self.id:
-                self.read_states.append(ReadState(index, request.entries[0].data))
-            else:
-                self._send(
-                    Message(MSG_READ_INDEX_RESP, to=request.from_, index=index, entries=request.entries)
-                )
+            self._answer_read(index, request)
         if not self.reads:
             self.reads_unsent = False
+
+    def _answer_read(self, index: int, request: Message) -> None:
+        if request.from_ == NONE or request.from_ == self.id:
+            self.read_states.append(ReadState(index, request.entries[0].data))
+        else:
+            self._send(Message(MSG_READ_INDEX_RESP, to=request.from_, index=index, entries=request.entries))
 
     def send_reads(self) -> None:
         """Send the heartbeats that confirm all reads since the last round."""

@@ -79,6 +79,7 @@ class Progress:
         "inflights",
         "is_learner",
         "match",
+        "may_repeat",
         "next",
         "paused",
         "pending_snapshot",
@@ -96,6 +97,8 @@ class Progress:
         self.recent_active = False
         self.paused = False
         """Set after a probe, or when the window is full. A heartbeat response permits one more append."""
+        self.may_repeat = True
+        """Whether the next heartbeat response may cause an append, which finds lost ones; once a tick."""
         self.inflights = inflights
         self.is_learner = is_learner
 

@@ -5,6 +5,10 @@ requesting member may read its own state machine, once it has applied the record
 numbered. A heartbeat contains the newest number, and its response confirms that request and all earlier ones.
 So any number of reads costs one round of heartbeats.
 
+A follower's read needs no heartbeat if the follower and the leader are a majority. The answer has the
+leader's term, and the follower ignores it if its own term is higher. So both were still in that term after
+the read began, and no later leader can have committed anything by then.
+
 Clock-based leases are intentionally not supported: a paused process would return stale data.
 """
 
@@ -29,6 +33,12 @@ class ReadState:
 
     def __repr__(self) -> str:
         return f"ReadState({self.index}, {self.context!r})"
+
+
+def confirm_each_other(config: Configuration, leader: int, reader: int) -> bool:
+    """Return whether the leader and another member that reads are a majority."""
+    both = {leader: True, reader: True}
+    return quorum.joint_vote_result(config.voters, config.voters_outgoing, both) == quorum.VOTE_WON
 
 
 @final
