@@ -27,7 +27,7 @@ from kvorum.runtime.memory import Pool
 from kvorum.server import requests
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
-from kvorum.server.ready import ReadyLoop, Written
+from kvorum.server.ready import GATHER_SECONDS, ReadyLoop, Written
 from kvorum.state.apply.applier import Result
 from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
@@ -48,6 +48,7 @@ class Follower:
 
     def __init__(self, disk: MemoryDisk) -> None:
         self.steps: Final[deque[Callable[[], None]]] = deque()
+        self.timers: Final[list[Callable[[], None]]] = []
         self.raft: Final = RawNode(RaftConfig(1, lambda n: 0), conf_state=VOTERS)
         self.wal: Final[Wal] = create(disk)
         self.applied_index = 0
@@ -61,7 +62,7 @@ class Follower:
             self,
             transport=self,
             in_background=lambda work, done: None,
-            clock=lambda: self.now,
+            timers=self,
             call_soon=self.steps.append,
             fatal=self.fail,
             observe_fsync=lambda seconds: None,
@@ -115,6 +116,14 @@ class Follower:
 
     def next_commit(self) -> None:
         return None
+
+    # the timers
+
+    def time(self) -> float:
+        return self.now
+
+    def call_later(self, delay: float, callback: Callable[[], None]) -> None:
+        self.timers.append(callback)
 
     # the transport
 
@@ -254,6 +263,19 @@ def test_only_the_acknowledgement_waits_for_the_disk() -> None:
     assert {message.type for message in follower.sent} == {MSG_PROP, MSG_HEARTBEAT_RESP}
     write()
     assert (follower.sent[-1].type, follower.sent[-1].index) == (MSG_APP_RESP, 2)
+
+
+def test_proposals_gather_while_an_earlier_one_is_not_answered() -> None:
+    follower = Follower(MemoryDisk())
+    follower.raft.step(MESSAGES[0])
+    for body in (b"1", b"2", b"3"):
+        follower.proposals.propose(requests.PUT, body, lambda result: None)
+        follower.run()
+    assert follower.forwarded() == [b"1"]
+    follower.now += GATHER_SECONDS
+    follower.timers.pop()()
+    assert [len(message.entries) for message in follower.sent if message.type == MSG_PROP] == [1, 2]
+    assert not follower.timers
 
 
 def test_requests_that_arrive_during_a_snapshot_are_forwarded_after_it() -> None:

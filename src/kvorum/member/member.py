@@ -251,7 +251,7 @@ class Member:
             writer,
             parts.store.backend.syncs,
             transport=transport.notices,
-            clock=loop.time,
+            timers=loop,
             call_soon=loop.call_soon,
             in_background=self._in_background,
             fatal=self.fail,

@@ -470,6 +470,11 @@ class RawNode:
         return self._raft.lead == self._raft.id
 
     @property
+    def is_sole_voter(self) -> bool:
+        """Whether this member commits entries without any other."""
+        return self._raft.is_sole_voter
+
+    @property
     def conf_change_under_way(self) -> bool:
         """Whether this member, as leader, would now replace a membership change by an empty entry."""
         raft = self._raft

@@ -170,6 +170,11 @@ class Proposals:
         """Whether there are entries that ``take`` has not returned."""
         return bool(self._queue)
 
+    @property
+    def has_unanswered(self) -> bool:
+        """Whether calls wait for entries that ``take`` has returned."""
+        return len(self._pending) > len(self._queue)
+
     def take(self) -> list[bytes]:
         """Return the entries queued since the last call, as one batch for Raft, or the first of very many."""
         self.times.end_turn()

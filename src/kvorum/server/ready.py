@@ -37,6 +37,7 @@ from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode, Ready, Write
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Message, Snapshot
 from kvorum.runtime import failpoint
+from kvorum.runtime.timers import Timers
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
@@ -44,6 +45,10 @@ from kvorum.server.snapshots.local import InBackground
 from kvorum.storage.mvcc.syncs import Syncs
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.wal import Batch
+
+GATHER_SECONDS: Final = 0.005
+"""How long proposals gather at most, while earlier ones of this member are not answered. Each batch costs all
+members a wake-up, messages and a sync. A single client never waits, and others mostly would for that sync."""
 
 Written = Callable[[BaseException | None, float], None]
 """Called with the error, or None, and the duration in seconds."""
@@ -141,7 +146,7 @@ class ReadyLoop:
         database: Syncs,
         *,
         transport: MessageSender,
-        clock: Callable[[], float],
+        timers: Timers,
         call_soon: Callable[[Callable[[], None]], object],
         in_background: InBackground,
         fatal: Callable[[BaseException], None],
@@ -154,7 +159,8 @@ class ReadyLoop:
         self._plain_transport: Final = transport
         self._transport = transport
         self._observer: Observer | None = None
-        self._clock: Final = clock
+        self._timers: Final = timers
+        self._clock: Final = timers.time
         self._call_soon: Final = call_soon
         self._in_background: Final = in_background
         self._fatal: Final = fatal
@@ -165,6 +171,8 @@ class ReadyLoop:
         self._scheduled = False
         self._stopped = False
         self._failed = False
+        self._gather_until = 0.0
+        self._has_gather_timer = False
         self._is_writing = False
         self._snap_file_started_at: float | None = None
         self._database_sync_started_at: float | None = None
@@ -258,20 +266,25 @@ class ReadyLoop:
     def _run_round(self) -> None:
         raft = self._raft
         self._reads.run(self._machine.position.applied_index)  # those for which the last round had no time
-        self._pass_input_to_raft()
+        now = self._clock()
+        gathers = self._gathers(now)
+        self._pass_input_to_raft(now, gathers)
         while raft.has_ready() and not self._stopped:
             self._handle_ready(raft.ready())
         self._write_log()
         self._sync_database()
+        if gathers and self._proposals.has_queued and not self._proposals.has_unanswered:
+            self.schedule_round()
         if self._observer is not None:
             self._observer(())
 
-    def _pass_input_to_raft(self) -> None:
+    def _pass_input_to_raft(self, now: float, gathers: bool) -> None:
         """Pass the proposals and read requests queued since the last round to Raft.
 
         Proposals wait for the installation of a snapshot, because that ends the calls of all earlier ones.
         """
-        if not self._raft.is_restoring and (batch := self._proposals.take()):
+        if not gathers and not self._raft.is_restoring and (batch := self._proposals.take()):
+            self._gather_until = now + GATHER_SECONDS
             try:
                 self._raft.propose(batch)
             except ProposalDropped:
@@ -279,9 +292,22 @@ class ReadyLoop:
             else:
                 if self._proposals.has_queued:
                     self.schedule_round()
-        context = self._reads.next_request(self._clock())
+        context = self._reads.next_request(now)
         if context is not None:
             self._raft.read_index(context)
+
+    def _gathers(self, now: float) -> bool:
+        """Return whether the queued proposals wait for more. Then a round follows in time."""
+        if self._raft.is_sole_voter or now >= self._gather_until or not self._proposals.has_unanswered:
+            return False
+        if not self._has_gather_timer and self._proposals.has_queued:
+            self._has_gather_timer = True
+            self._timers.call_later(self._gather_until - now, self._gathered)
+        return True
+
+    def _gathered(self) -> None:
+        self._has_gather_timer, self._gather_until = False, 0.0
+        self._run()
 
     def _handle_ready(self, ready: Ready) -> None:
         """Handle one Ready; the numbers are the steps in the module's docstring."""
@@ -344,13 +370,13 @@ class ReadyLoop:
 
     def _synced(self, then: Callable[[], None], error: BaseException | None, fsync_seconds: float) -> None:
         """Handle the end of a write; called on the loop."""
-        self._is_writing = False
         if error is not None:
             # The kernel may have dropped the pages that it failed to write, so no later write is safe either.
             self._fail(error)
             return
         self._observe_fsync(fsync_seconds)
         self.run_or_stop_member(then)
+        self._is_writing = False
         if self._stopped:
             self._finish_log()
         else:
@@ -382,7 +408,8 @@ class ReadyLoop:
 
     def _finish_log(self) -> None:
         """Write the last entries of a member that stops, unless it has received a snapshot."""
-        if self._idle is not None and self._wal.failure is None and not self._raft.is_restoring:
+        can_write = not self._is_writing and self._wal.failure is None and not self._raft.is_restoring
+        if can_write and self._idle is not None:
             self.run_or_stop_member(self._write_rest)
         if not self._writer.busy:
             self._notify_idle()

@@ -251,7 +251,7 @@ class SimulatedMember:
             writer,
             parts.store.backend.syncs,
             transport=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
-            clock=process.time,
+            timers=process,
             call_soon=process.call_soon,
             in_background=self._sync_database,
             fatal=self.fail,
