@@ -102,13 +102,15 @@ class KeyHasher:
     def step(self, records: int = SLICE_RECORDS) -> bool:
         """Hash the next records; return True when done."""
         store, lower, upper = self._store, self._lower, self._upper
-        newest_before = store.index.newest_before
+        index, crc = store.index, self._crc
+        # Without a compaction, the index has every record. A key without a past then has only this one.
+        is_all_indexed = not store.compacting
         cursor = store.backend.txn.cursor(store.backend.key_db)
         more = cursor.set_range(self._position)
         self._position = upper
-        kept: list[bytes] = []
-        others: list[bytes] = []
         size = 0
+        packed: bytes
+        kv: bytes
         for packed, kv in cursor.iternext() if more else ():
             if packed >= upper:
                 break
@@ -117,23 +119,27 @@ class KeyHasher:
                 self._position = packed
                 break
             size += len(kv)
-            if packed >= self._tombstones_from and is_tombstone(packed):
-                self._keeps_tombstone = True
-            if packed >= lower:
-                if not self._keeps:
-                    self._keeps = not is_tombstone(packed) and newest_before(key_of(kv), upper) == packed
-                    others += (etcd_key(packed), kv)
-                kept += (etcd_key(packed), kv)
-            elif not is_tombstone(packed):
-                if newest_before(key_of(kv), upper) == packed:
-                    self._keeps = True
-                    kept += (etcd_key(packed), kv)
-                elif not self._keeps and newest_before(key_of(kv), lower) == packed:
-                    others += (etcd_key(packed), kv)
-        self._crc = crc32c(b"".join(kept), self._crc)
-        if not self._keeps:
-            self._crc_if_none_kept = crc32c(b"".join(others), self._crc_if_none_kept)
+            if not self._keeps:
+                self._look_for_kept(packed, kv)
+            if packed < lower:
+                if packed[11] & 1:
+                    continue
+                key = key_of(kv)
+                if (not is_all_indexed or index.has_past(key)) and index.newest_before(key, upper) != packed:
+                    continue
+            crc = crc32c(etcd_key(packed) + kv, crc)
+        self._crc = crc
         return self._position == upper
+
+    def _look_for_kept(self, packed: bytes, kv: bytes) -> None:
+        """Note whether a compaction would keep a record. If not, hash it for the case that none is kept."""
+        index, key, is_put = self._store.index, key_of(kv), not is_tombstone(packed)
+        if not is_put and packed >= self._tombstones_from:
+            self._keeps_tombstone = True
+        if is_put and index.newest_before(key, self._upper) == packed:
+            self._keeps = True
+        elif packed >= self._lower or (is_put and index.newest_before(key, self._lower) == packed):
+            self._crc_if_none_kept = crc32c(etcd_key(packed) + kv, self._crc_if_none_kept)
 
     @property
     def crc(self) -> int:

@@ -202,7 +202,7 @@ class KeyIndex:
 
     def newest_before(self, key: bytes, bound: bytes) -> bytes | None:
         """Return the key's newest packed revision before the bound, tombstone or not; None without one."""
-        state = self._head.get(key)
+        state = self._head.parts[hash(key) & MASK].get(key)
         if state is not None and state < bound:
             return state[:REVISION_BYTES]
         past = self._past.get(key)
@@ -210,6 +210,10 @@ class KeyIndex:
             return None
         at = _bisect(past, bound) * REVISION_BYTES
         return bytes(past[at - REVISION_BYTES : at]) if at else None
+
+    def has_past(self, key: bytes) -> bool:
+        """Return whether the index has a revision of the key besides its head. Few keys have one."""
+        return key in self._past.parts[hash(key) & MASK]
 
     def get_at(self, key: bytes, main: int) -> bytes | None:
         """Return the key's packed revision as of a main revision, None if the key did not exist then."""

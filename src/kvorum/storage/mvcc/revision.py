@@ -53,6 +53,8 @@ def after_main(main: int) -> bytes:
 
 def etcd_key(packed: bytes) -> bytes:
     """Return a revision in the form of etcd's ``key`` bucket."""
+    if packed.endswith(b"\0\0\0\0"):  # most transactions have one change
+        return packed[:8] + b"_\0\0\0\0\0\0\0\0"
     main, rest = _REVISION.unpack_from(packed)
     if rest & 1:
         return _ETCD_KEY.pack(main, b"_", rest >> 1) + b"t"
@@ -65,6 +67,8 @@ def from_etcd_key(key: bytes) -> bytes:
     Raises:
         ValueError: the bytes are not a revision, or it is too large.
     """
+    if len(key) == 17 and key.endswith(b"_\0\0\0\0\0\0\0\0") and key[0] == 0:
+        return key[:8] + b"\0\0\0\0"
     tombstone = len(key) == 18 and key[17:] == b"t"
     if not (len(key) == 17 or tombstone) or key[8:9] != b"_":
         raise ValueError(f"not a revision: {key!r}")
