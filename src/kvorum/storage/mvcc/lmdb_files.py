@@ -13,6 +13,7 @@ file is unusable.
 
 import os
 from collections.abc import Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final, NamedTuple, final
 
 import lmdb
@@ -32,6 +33,9 @@ from kvorum.storage.mvcc.unfinished import without_unfinished
 
 BULK_COMMIT_RECORDS: Final = 100_000
 """Records between two commits of a new database. LMDB keeps the pages of a write transaction in memory."""
+BULK_SYNC_BYTES: Final = 64 * 1024 * 1024
+"""After a new database has grown by this, a thread syncs it. So the disk works while more records come, and
+the last sync is short."""
 
 
 class FileReplacedError(Exception):
@@ -220,7 +224,7 @@ class BulkWriter:
         self._path: Final = path
         map_bytes = max(INITIAL_MAP_BYTES, 4 * expected_bytes + MAP_HEADROOM_BYTES)
         try:
-            # The only sync is at the end, because nothing uses the file before.
+            # Commits need no sync, because nothing uses the file before ``finish``.
             self._env: Final = lmdb.open(
                 os.fsencode(path),
                 map_size=map_bytes,
@@ -234,6 +238,9 @@ class BulkWriter:
         except lmdb.Error as error:
             raise self._failed(error) from error
         self._tables: Final[dict[bytes, lmdb._Database]] = {}
+        self._thread: Final = ThreadPoolExecutor(1)
+        self._syncing: Future[None] | None = None
+        self._synced_bytes = 0
 
     def table(self, name: bytes) -> BulkTable:
         """Return a table; create it if it does not exist."""
@@ -257,9 +264,21 @@ class BulkWriter:
                 total += added
                 self._txn.commit()
                 self._txn = self._env.begin(write=True)
-        except lmdb.Error as error:
+                self._sync_if_due()
+        except (lmdb.Error, OSError) as error:
             raise self._failed(error) from error
         return total
+
+    def _sync_if_due(self) -> None:
+        size = os.path.getsize(self._path)
+        if size >= self._synced_bytes + BULK_SYNC_BYTES and (self._syncing is None or self._syncing.done()):
+            self._wait_for_sync()
+            self._syncing, self._synced_bytes = self._thread.submit(sync_path, self._path), size
+
+    def _wait_for_sync(self) -> None:
+        """Raise the OSError of the thread's last sync. The kernel does not report it to a later one."""
+        if self._syncing is not None:
+            self._syncing.result()
 
     def get(self, table: bytes, key: bytes) -> bytes | None:
         """Return the value of a key, None without one."""
@@ -293,13 +312,16 @@ class BulkWriter:
         """
         try:
             self._txn.commit()
+            self._wait_for_sync()
             sync_path(self._path)
         except (lmdb.Error, OSError) as error:
             raise self._failed(error) from error
+        self._thread.shutdown()
         self._env.close()
 
     def abandon(self) -> None:
         """Close the unfinished file."""
+        self._thread.shutdown()
         self._txn.abort()
         self._env.close()
 

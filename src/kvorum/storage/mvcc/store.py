@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
-from itertools import chain
+from itertools import chain, islice
 from typing import Final, Unpack, final
 
 from kvorum.base.keyset import KeySet, group_keys
@@ -108,7 +108,7 @@ class Store:
         "txns",
     )
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, with_keys: bool = True) -> None:
         """Load the contents of the backend. ``Store.open`` creates both.
 
         Raises:
@@ -159,7 +159,8 @@ class Store:
         self._has_part = False
         """Whether the last commit contains a part of an unfinished revision."""
         remove_unfinished(backend)
-        records = backend.txn.cursor(backend.key_db).iternext()
+        cursor = backend.txn.cursor(backend.key_db)
+        records = cursor.iternext() if with_keys else islice(cursor.iterprev(), 1)
         last = self.index.load(records, self.restored_leases)
         self.index.load_finished()
         self._restored_keys = group_keys(self.restored_leases)
@@ -180,6 +181,7 @@ class Store:
         read_only: bool = False,
         synced: bool = True,
         member_sync: Sync | None = None,
+        with_keys: bool = True,
     ) -> Store:
         """Open or create the database file and build the index from it.
 
@@ -187,7 +189,7 @@ class Store:
         them would free nothing. With ``beside_loop``, an event loop runs on another thread: the collector
         stays on, and no single step takes long. With ``read_only``, the file stays as it is, unless the
         caller commits. Without ``synced``, commits do not wait for the disk. ``Backend`` explains
-        ``member_sync``.
+        ``member_sync``. Without ``with_keys``, only the last record is loaded, for a tool that reads no keys.
 
         Raises:
             BackendError: the file cannot be opened or contradicts itself.
@@ -206,7 +208,7 @@ class Store:
         )
         try:
             with nullcontext() if beside_loop else garbage.paused():
-                store = cls(backend)
+                store = cls(backend, with_keys)
             if backend.pending and not read_only:  # an unfinished revision was removed
                 backend.commit()
         except BaseException:

@@ -41,6 +41,7 @@ from kvorum.storage.snapshot.schema import (
 from kvorum.storage.snapshot.snap_file import SnapFileError, read_snap_file
 from kvorum.storage.v2.dump import TreeError, complete_up_to, copy_v2, lacks_after, load_v2
 
+_COUNTED_BYTES: Final = 1024 * 1024
 IMPORT_ERRORS: Final = (BboltError, SchemaError, TreeError, BackendError, OSError)
 """The errors that ``import_database`` raises for an unusable file."""
 
@@ -70,7 +71,7 @@ def import_database(
         target: a path where no file exists. After an error, the caller must remove the file.
         position: the snapshot's log position; None to use the file's own.
         v2: etcd's JSON of the v2 tree, empty for none; or the database to copy it from.
-        count: called with the size of each record that was read.
+        count: called now and then with the size of the records that were read since.
 
     Raises:
         BboltError, SchemaError, TreeError: the file or the tree is invalid, or at another position.
@@ -117,16 +118,21 @@ def write_database(
 def _counted(
     records: Iterable[tuple[bytes, bytes]], count: Callable[[int], None] | None
 ) -> Iterable[tuple[bytes, bytes]]:
-    """Return the records, and call ``count`` for each if there is one."""
+    """Return the records, and call ``count`` with their sizes if there is one."""
     return records if count is None else _counting(records, count)
 
 
 def _counting(
     records: Iterable[tuple[bytes, bytes]], count: Callable[[int], None]
 ) -> Iterator[tuple[bytes, bytes]]:
-    for key, value in records:
-        yield key, value
-        count(len(key) + len(value))
+    size = 0
+    for record in records:
+        yield record
+        size += len(record[0]) + len(record[1])
+        if size >= _COUNTED_BYTES:
+            count(size)
+            size = 0
+    count(size)
 
 
 def _complete_up_to(own: CommittedReader) -> int:

@@ -240,7 +240,7 @@ class Restore:
             ProgressLine("Restoring", source.stat().st_size, human_bytes) as progress,
         ):
             import_database(str(source), path, None, b"", progress.add)
-        store = Store.open(path, clock=time.monotonic)
+        store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
             for name in (b"members", b"members_removed"):
                 table = store.table(name)
