@@ -78,7 +78,7 @@ def test_written_files_are_read_back(file: Path, buckets: Buckets, page_bytes: i
         assert list(reader.records(b"a bucket that is not there")) == []
 
 
-# One element per leaf and three per branch make many levels with different ends.
+# Few elements per leaf and three per branch make many levels with different ends.
 @given(count=st.integers(1, 400), size=st.integers(900, 1100))
 @settings(max_examples=examples(20))
 def test_deep_trees(file: Path, count: int, size: int) -> None:

@@ -1,7 +1,9 @@
 """Databases exported as etcd's bbolt files and imported from them, compared with etcd 3.5.1."""
 
 import asyncio
+import errno
 import json
+import os
 import random
 import subprocess
 import sys
@@ -20,6 +22,7 @@ from kvorum.errors import ERR_NO_SPACE
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.raft.types import ConfState
+from kvorum.storage.mvcc import lmdb_files
 from kvorum.storage.mvcc.backend import BackendError
 from kvorum.storage.mvcc.check import check_database
 from kvorum.storage.mvcc.keyvalue import encode
@@ -31,7 +34,7 @@ from kvorum.storage.snapshot.bbolt_reader import BboltReader
 from kvorum.storage.snapshot.bbolt_writer import BboltWriter
 from kvorum.storage.snapshot.child import DATABASE_REPLACED
 from kvorum.storage.snapshot.export_bbolt import ExportResult, export
-from kvorum.storage.snapshot.import_bbolt import import_database
+from kvorum.storage.snapshot.import_bbolt import import_database, write_database
 from kvorum.storage.snapshot.schema import (
     SchemaError,
     SnapshotPosition,
@@ -432,3 +435,36 @@ def test_etcd_restores_an_export(connect: Callable[[Member], Client], tmp_path: 
         member.close()
     with opened(tmp_path / "back") as store:
         assert store.hash_kv()[:3] == (after.hash, after.compact_revision, after.header.revision)
+
+
+def test_etcd_changes_the_leaves_that_hold_values_of_half_a_page(
+    connect: Callable[[Member], Client], tmp_path: Path
+) -> None:
+    with opened(tmp_path / "db") as store:
+        for number in [*range(200), *range(0, 200, 3)]:
+            with store.write() as txn:
+                txn.put(b"%d" % number, bytes([number]) * 2100)
+        store.consistent_index, compacted = 1, store.revision
+    exported = export_to(tmp_path / "db", tmp_path / "bbolt")
+    assert exported.stat().st_size < 1.2 * 267 * 2100
+    member = Member(etcd(), tmp_path / "etcd")
+    restore(exported, member, "--skip-hash-check")
+    with member:
+        connect(member).compact(compacted, physical=True)
+        connect(member).put(b"new", bytes(2100))
+        client = connect(member.restart())
+        assert all(client.get(b"%d" % number) == bytes([number]) * 2100 for number in range(200))
+
+
+def test_a_failed_sync_during_an_import_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in Linux, only the first sync reports that pages were lost."""
+    failures = [OSError(errno.EIO, "pages were lost")]
+
+    def fsync(_handle: int) -> None:
+        if failures:
+            raise failures.pop()
+
+    monkeypatch.setattr(lmdb_files, "BULK_SYNC_BYTES", 1)
+    monkeypatch.setattr(os, "fsync", fsync)
+    with pytest.raises(BackendError, match="pages were lost"):
+        write_database(str(tmp_path / "db"), 0, [(b"alarm", [(b"key", b"value")])], None, b"")

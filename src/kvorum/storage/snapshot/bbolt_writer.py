@@ -28,6 +28,9 @@ from kvorum.storage.snapshot.bbolt_format import (
 
 _META_PAGES: Final = 2
 _MIN_CHILDREN: Final = 2
+_UNUSED_SHARE: Final = 16
+"""A leaf continues in overflow pages until at most one in this many of its bytes is unused. Otherwise a value
+of 2 kB would take a page of 4 kB. bbolt splits such a leaf when it changes it."""
 _LEAF_HEADS: Final[dict[int, Struct]] = {}
 """Packers for the heads of ``n`` elements at once."""
 
@@ -62,15 +65,15 @@ class BboltWriter:
         parts: list[bytes] = []
         sizes: list[int] = []
         size = PAGE_HEADER_BYTES
-        limit = self._page_bytes
         for key, value in records:
             key_size, value_size = len(key), len(value)
-            size += ELEMENT_BYTES + key_size + value_size
-            if size > limit and parts:
+            need, unused = ELEMENT_BYTES + key_size + value_size, -size % self._page_bytes
+            if need > unused and unused * _UNUSED_SHARE <= size + unused:
                 pages.append((parts[0], self._leaf(parts, sizes, 0)))
                 count += len(parts) >> 1
                 parts, sizes = [], []
-                size = PAGE_HEADER_BYTES + ELEMENT_BYTES + key_size + value_size
+                size = PAGE_HEADER_BYTES
+            size += need
             parts += (key, value)
             sizes += (key_size, value_size)
         if not parts:

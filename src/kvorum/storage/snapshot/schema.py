@@ -97,7 +97,7 @@ def _number(value: bytes | None) -> int:
 def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
     """Convert records of a Kvorum table to those of etcd's bucket."""
     if bucket == KEY:
-        return ((etcd_key(packed), kv) for packed, kv in records)
+        return map(_with_etcd_key, records)  # mypyc would turn a generator expression into a list
     if bucket == META:
         return (
             (key, conf_state_to_json(decode_conf_state(value)) if key == CONF_STATE else value)
@@ -108,6 +108,10 @@ def to_etcd(bucket: bytes, records: Iterable[tuple[bytes, bytes]]) -> Iterator[t
         names = ((key if is_whole_name(key) else _NAMED[bucket](value), value) for key, value in records)
         return iter(sorted(names))
     return iter(records)
+
+
+def _with_etcd_key(record: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+    return etcd_key(record[0]), record[1]
 
 
 def with_storage_version(
