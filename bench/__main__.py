@@ -19,7 +19,6 @@ from bench.run import Samples, missing, run
 from bench.servers import COMPILED, ETCD, FOLDERS, INTERPRETED, Server
 
 OUT: Final = Path(__file__).parent / "out"
-ROUNDS: Final = 2
 _TABLE_COLUMNS: Final = 150
 
 
@@ -49,7 +48,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="short loads, 20,000 keys, one round")
     usual = [part.name for part in USUAL]
     parser.add_argument("--only", type=_names, default=usual, help=f"parts or rows ({','.join(usual)})")
-    parser.add_argument("--rounds", type=int, help=f"how often each row is measured ({ROUNDS})")
+    parser.add_argument("--rounds", type=int, help="how often each row is measured (1 or 2, by its part)")
     parser.add_argument("--keys", type=int, help="keys in the large store (1,000,000)")
     parser.add_argument("--servers", type=_names, help=f"some of {ETCD},{','.join(FOLDERS)} and added ones")
     parser.add_argument(
@@ -105,7 +104,7 @@ def main() -> int:
     arguments = _arguments()
     sizes = QUICK if arguments.quick else FULL
     sizes = replace(sizes, keys=arguments.keys or sizes.keys)
-    rounds = arguments.rounds or (1 if arguments.quick else ROUNDS)
+    rounds = arguments.rounds or (1 if arguments.quick else None)
     measured = _servers(arguments.servers, arguments.folders)
     parts = chosen(arguments.only, measured)
     releases = (
@@ -113,7 +112,9 @@ def main() -> int:
         for server in measured
         if server.name == ETCD
     )
-    about = report.about("bench", f"rounds: {rounds}", *releases, build=f"{INTERPRETED} and {COMPILED}")
+    about = report.about(
+        "bench", f"rounds: {rounds or 'default'}", *releases, build=f"{INTERPRETED} and {COMPILED}"
+    )
     file, began = OUT / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json", time.monotonic()
     samples: Samples = {}
     failures: list[str] = []

@@ -132,7 +132,7 @@ class Part:
     """Rows that run one after the other on the same new members, and their section of the results.
 
     ``sync_ms`` has one number for each member: how much longer each of its syncs takes. ``prepare`` runs
-    before the first row. A part that ``is_long`` has only one round.
+    before the first row. A part that takes long, or whose values hardly vary, has fewer ``rounds``.
     """
 
     name: str
@@ -143,7 +143,7 @@ class Part:
     prepare: Callable[[Bench], None] | None = None
     has_tls: bool = False
     is_v2: bool = False
-    is_long: bool = False
+    rounds: int = 2
 
 
 def one_of(measure: Callable[[Bench], Mapping[str, Sample]], name: str) -> Callable[[Bench], Sample]:

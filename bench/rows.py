@@ -136,10 +136,10 @@ USUAL: Final = (
     Part("tls", "One member", _TLS, has_tls=True),
     Part("v2", "The v2 API", v2.MANY, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("cluster", "Three members", _CLUSTER, _THREE, prepare=_write_key),
-    Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key),
-    Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50)),
-    Part("shares", "Processor time of each process", cluster.SHARES, _THREE, prepare=_write_key),
-    Part("large", "A million values", large.LARGE, flags=large.FLAGS, prepare=large.load, is_long=True),
+    Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key, rounds=1),
+    Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50), rounds=1),
+    Part("shares", "Processor time of each process", cluster.SHARES, _THREE, prepare=_write_key, rounds=1),
+    Part("large", "A million values", large.LARGE, flags=large.FLAGS, prepare=large.load, rounds=1),
 )
 """The parts that run without ``--only``."""
 PARTS: Final = (

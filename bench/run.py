@@ -63,18 +63,19 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
 def run(
     parts: Sequence[Part],
     servers: Sequence[Server],
-    rounds: int,
+    rounds: int | None,
     sizes: Sizes,
     work: Path,
     failed: Callable[[str], None],
 ) -> Iterator[tuple[Row, Server, Sample]]:
     """Yield each sample when it is measured. The data of the members is below ``work`` while they run.
 
-    After a failure, ``failed`` gets its text, and the run continues with the next server.
+    ``rounds`` replaces those of the parts. After a failure, ``failed`` gets its text, and the run
+    continues with the next server.
     """
     work.mkdir(parents=True, exist_ok=True)
     for part in parts:
-        for server in turns(servers, 1 if part.is_long else rounds):
+        for server in turns(servers, rounds or part.rounds):
             try:
                 with (
                     TemporaryDirectory(dir=work) as folder,
