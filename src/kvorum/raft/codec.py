@@ -57,23 +57,11 @@ def encode_entry(entry: Entry) -> bytes:
     index = entry.index
     data = entry.data
     head = _TYPE_HEADS[entry.type] + (SHORT_VARINTS[term] if term < 0x4000 else varint(term))
-    # Most indexes are between 2**14 and 2**28. These cases are unrolled, because this runs for every put.
-    if 0x4000 <= index < 0x200000:
-        middle = bytes((0x18, index & 0x7F | 0x80, index >> 7 & 0x7F | 0x80, index >> 14))
-    elif 0x200000 <= index < 0x10000000:
-        middle = bytes(
-            (0x18, index & 0x7F | 0x80, index >> 7 & 0x7F | 0x80, index >> 14 & 0x7F | 0x80, index >> 21)
-        )
-    else:
-        middle = b"\x18" + varint(index)
     size = len(data)
     if size == 0:
-        return head + middle
-    if size < 0x80:
-        return head + middle + bytes((0x22, size)) + data
-    if size < 0x4000:
-        return head + middle + bytes((0x22, size & 0x7F | 0x80, size >> 7)) + data
-    return head + middle + b'"' + varint(size) + data
+        return head + b"\x18" + varint(index)
+    length = SHORT_VARINTS[size] if size < 0x4000 else varint(size)
+    return b"".join((head, b"\x18", varint(index), b'"', length, data))
 
 
 def decode_entry(data: Bytes) -> Entry:

@@ -22,7 +22,7 @@ from typing import Final, final
 
 from crc32c import crc32c
 
-from kvorum.proto.wire import LOW_14_BITS, read_varint, varint
+from kvorum.proto.wire import LOW_14_BITS, SHORT_VARINTS, read_varint, varint
 from kvorum.raft.codec import CodecError, encode_conf_state, encode_entry, encode_hard_state
 from kvorum.raft.types import ConfState, Entry, HardState
 
@@ -35,6 +35,8 @@ SNAPSHOT_TYPE: Final = 5
 FRAME_BYTES: Final = 8
 
 LENGTH: Final = Struct("<Q")
+_CRC_ENDS: Final = tuple(bytes((high, 0x1A)) for high in range(16))
+"""The last byte of a CRC's varint, and the tag of the data."""
 _PADDING: Final = tuple(bytes(n) for n in range(8))
 LENGTH_FLAGS: Final = (0, *(((0x80 | n) << 56) for n in range(1, 8)))
 _LAST_GROUP: Final = tuple(bytes((n,)) for n in range(16))
@@ -88,18 +90,15 @@ def encode_batch(entries: Sequence[Entry], state: HardState | None, crc: int) ->
             # 08 02 10 <5 bytes> 1a <2 bytes>: nearly every record of a busy log
             total = size + 11
             pad = -total & 7
-            add(
-                b"%b\x08\x02\x10%b%b%c\x1a%c%c%b%b"
-                % (
-                    pack(total | LENGTH_FLAGS[pad]),
-                    LOW_14_BITS[crc & 0x3FFF],
-                    LOW_14_BITS[crc >> 14 & 0x3FFF],
-                    crc >> 28,
-                    size & 0x7F | 0x80,
-                    size >> 7,
-                    data,
-                    _PADDING[pad],
-                )
+            parts += (
+                pack(total | LENGTH_FLAGS[pad]),
+                b"\x08\x02\x10",
+                LOW_14_BITS[crc & 0x3FFF],
+                LOW_14_BITS[crc >> 14 & 0x3FFF],
+                _CRC_ENDS[crc >> 28],
+                SHORT_VARINTS[size],
+                data,
+                _PADDING[pad],
             )
         else:
             add(encode_frame(ENTRY_TYPE, crc, data))
