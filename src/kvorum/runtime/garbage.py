@@ -21,9 +21,9 @@ from weakref import WeakSet
 
 from kvorum.base.limits import MIN_KEYS_TO_FREEZE
 
-COLLECTION_THRESHOLDS: Final = (700, 10, 3)
-"""Python's defaults, except that a full collection comes after 3 smaller ones, not 10. Then it has 30,000 new
-objects to scan, which takes some 20 ms."""
+COLLECTION_THRESHOLDS: Final = (10_000, 0, 0)
+"""The objects of a thousand waiting calls start no collection; with Python's 700, that took 7% of the time.
+Every third collection is a full one. It has 30,000 new objects to scan, which takes some 20 ms."""
 LONG_COLLECTION_SECONDS: Final = 0.010
 """After a full collection that took longer, the objects that are left are not scanned again."""
 MIN_BLOCKS_TO_SCAN_AGAIN: Final = 1_000_000
