@@ -1,4 +1,4 @@
-"""A mark for base classes in modules that mypyc compiles (ARCHITECTURE.md, "Compiled modules")."""
+"""Marks for classes in modules that mypyc compiles (ARCHITECTURE.md, "Compiled modules")."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
@@ -8,6 +8,8 @@ if TYPE_CHECKING:
 else:
     T = TypeVar("T")
 
-    def mypyc_attr(*, allow_interpreted_subclasses: bool) -> Callable[[T], T]:
+    def mypyc_attr(
+        *, allow_interpreted_subclasses: bool = False, native_class: bool = True
+    ) -> Callable[[T], T]:
         """Return the class unchanged. Only mypyc reads the mark."""
         return lambda cls: cls

@@ -361,3 +361,18 @@ def test_gzip_that_takes_long_for_nothing_is_refused() -> None:
         decompress(head + blocks * (4_000_000 // len(blocks)) + end, 100, time.thread_time)
     text = random.Random(1).randbytes(1_000_000).hex().encode()
     assert decompress(gzip.compress(text), len(text), time.thread_time) == text
+
+
+def test_a_stream_does_not_wait_behind_large_answers(server: Running) -> None:
+    """A watch shares its connection with large lists."""
+    with RawClient(server) as client:
+        echo = client.request("/test.Svc/Bidi", ended=False)
+        large = client.request("/test.Svc/Large", prefixed(b"4000000"))
+        while large not in client.bodies:
+            client.pump()
+        client.h2.send_data(echo, prefixed(b"event"))
+        client.flush()
+        while echo not in client.bodies:
+            client.pump()
+        assert client.bodies[echo] == prefixed(b"event")
+        assert len(client.bodies[large]) < 1_000_000

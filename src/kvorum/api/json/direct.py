@@ -14,15 +14,18 @@ from kvorum.api.json.loopback import TOO_LARGE, Metadata
 from kvorum.base.limits import MAX_HEADER_LIST_BYTES
 from kvorum.base.urls import format_remote_address
 from kvorum.errors import OK, RESOURCE_EXHAUSTED
-from kvorum.net.grpc.connection import NO_DEADLINE, CallConnection, CallEngine, CallPlan
+from kvorum.net.grpc.connection import NO_DEADLINE, CallConnection, CallPlan
 from kvorum.net.grpc.messages import check_prefix
 from kvorum.net.grpc.server import GrpcServer, StatusError, StreamCall, UnaryCall
 from kvorum.net.http2 import frames
+from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.header_blocks import ENTRY_OVERHEAD, HeaderDecoder
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
+from kvorum.net.http2.streams import ResponseTemplate, Stream
 
 OnEnd: TypeAlias = Callable[[int, str, list[bytes]], None]
 """Gets the status code, the error text and the answer in pieces."""
+_UNUSED_TEMPLATE: Final = ResponseTemplate(b"", b"", b"")
 
 
 def prepare(server: GrpcServer, path: str, metadata: Metadata) -> Request:
@@ -47,26 +50,23 @@ def _status_of(block: bytes) -> tuple[int, str]:
 
 
 @final
-class _Answers:
-    """What a ``UnaryCall`` uses of an HTTP/2 engine. One answer at a time never causes congestion."""
+class _Answers(ConnectionControl):
+    """The engine of a ``UnaryCall`` without HTTP/2. One answer at a time never causes congestion."""
 
-    congested = False
-    peer_header_list = frames.MAX_WINDOW
-    send_budget = 1
-    unsent = 0
+    __slots__ = ()
 
-    def __init__(self) -> None:
-        self.now = 0.0
-        self.streams: dict[int, UnaryCall] = {}
+    def respond(self, stream: Stream, message: bytes) -> None:
+        _connection_of(stream).ended(OK, "", [message])
 
-    def respond(self, call: UnaryCall, message: bytes) -> None:
-        cast("DirectConnection", call.connection).ended(OK, "", [message])
+    def respond_in_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+        _connection_of(stream).ended(OK, "", pieces)
 
-    def respond_in_pieces(self, call: UnaryCall, pieces: list[bytes], _length: int) -> None:
-        cast("DirectConnection", call.connection).ended(OK, "", pieces)
+    def send_trailers(self, stream: Stream, block: bytes) -> None:
+        _connection_of(stream).ended(*_status_of(block), [])
 
-    def send_trailers(self, call: UnaryCall, block: bytes) -> None:
-        cast("DirectConnection", call.connection).ended(*_status_of(block), [])
+
+def _connection_of(call: Stream) -> "DirectConnection":
+    return cast("DirectConnection", cast("UnaryCall", call).connection)
 
 
 @final
@@ -78,7 +78,7 @@ class DirectConnection(CallConnection):
         client_info: returns what the client's transport knows. Its certificate does not count, as in etcd.
     """
 
-    __slots__ = ("_answers", "_call", "_client_info", "_loop", "_on_end", "_server", "_timer")
+    __slots__ = ("_call", "_client_info", "_loop", "_on_end", "_server", "_timer")
 
     def __init__(self, server: GrpcServer, client_info: Callable[[str], Any]) -> None:
         super().__init__(
@@ -86,8 +86,7 @@ class DirectConnection(CallConnection):
         )
         self.peer = format_remote_address(client_info("peername"))
         self.flush_pending = True  # there is nothing to flush
-        self._answers: Final = _Answers()
-        self.engine = cast("CallEngine", self._answers)
+        self.engine = _Answers(_UNUSED_TEMPLATE, 0.0, 0.0)
         self._server: Final = server
         self._client_info: Final = client_info
         self._loop: Final = asyncio.get_running_loop()
@@ -97,7 +96,7 @@ class DirectConnection(CallConnection):
 
     def begin(self, request: Request, message: bytes, on_end: OnEnd) -> None:
         """Begin a call. ``on_end`` is called in a later turn of the loop, unless `cancel` is called."""
-        self._answers.now = now = self._loop.time()
+        self.engine.now = now = self._loop.time()
         self._on_end = on_end
         self._call = call = UnaryCall(1, request, 0, self)
         plan: CallPlan = request.plan

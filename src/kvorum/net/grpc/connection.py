@@ -5,7 +5,7 @@ import functools
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from time import thread_time
-from typing import TYPE_CHECKING, Any, Final, Protocol, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.base import limits
 from kvorum.base.subclasses import mypyc_attr
@@ -13,6 +13,7 @@ from kvorum.errors import OK
 from kvorum.net.grpc.call_counters import ClientCounters, MethodCounters, RpcCounters
 from kvorum.net.grpc.messages import PREFIX_BYTES, check_prefix, decompress, encode_status_message
 from kvorum.net.grpc.windows import RequestWindows
+from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.streams import OPEN, Stream
 
@@ -93,55 +94,8 @@ _NO_CLIENT: Final = ClientCounters()
 _ABSTRACT: Final = "GrpcProtocol implements this"
 
 
-class CallEngine(Protocol):
-    """What calls use of the HTTP/2 engine (``net/http2/engine.py``)."""
-
-    now: float
-    peer_header_list: int
-    send_budget: int
-    streams: dict[int, Stream]
-    unsent: int
-
-    @property
-    def congested(self) -> bool:
-        """Whether the client has too many unread answers."""
-
-    def respond(self, stream: Stream, message: bytes) -> None:
-        """Send a complete answer with status OK."""
-
-    def respond_in_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
-        """Send the same for a large message in pieces."""
-
-    def send_headers(self, stream: Stream, block: bytes) -> None:
-        """Send the headers of a streamed answer."""
-
-    def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
-        """Send messages of a streamed answer."""
-
-    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
-        """Send one large message of a streamed answer in pieces."""
-
-    def send_shared(self, stream: Stream, head: bytes, pieces: list[bytes], size: int) -> None:
-        """Send the same, if other streams may send its pieces as well."""
-
-    def send_trailers(self, stream: Stream, block: bytes) -> None:
-        """Send the status, which ends the stream."""
-
-    def unsent_of(self, stream: Stream) -> int:
-        """Return how many bytes of a stream wait for the client's window."""
-
-    def expect(self, stream: Stream, missing: int) -> None:
-        """Let the client send a message that needs ``missing`` more bytes."""
-
-    def consumed(self, stream: Stream, size: int) -> None:
-        """Let the client send as many bytes as the call has read."""
-
-    def grant(self, stream: Stream, size: int) -> None:
-        """Open a stream's window beyond its normal size."""
-
-
 @mypyc_attr(allow_interpreted_subclasses=True)
-class CallConnection:
+class CallConnection(asyncio.Protocol):
     """What a call needs from its connection. ``protocol.GrpcProtocol`` is the only implementation.
 
     ``held`` counts the bytes of messages that are incomplete or not read yet. ``grants`` are requests for
@@ -165,7 +119,7 @@ class CallConnection:
         "writers",
     )
 
-    engine: CallEngine
+    engine: ConnectionControl
     call_counters: RpcCounters
     peer: str
 

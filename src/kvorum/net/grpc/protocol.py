@@ -68,7 +68,7 @@ _CLOSE_SECONDS: Final = 1.0
 
 
 @final
-class GrpcProtocol(CallConnection, asyncio.Protocol):
+class GrpcProtocol(CallConnection):
     """One client connection.
 
     Another protocol may hand over its transport: it calls ``connection_made(transport)``, then
@@ -77,6 +77,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     __slots__ = (
         "_close_at",
+        "_engine",
         "_goaway_at",
         "_handlers",
         "_lanes",
@@ -146,16 +147,17 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self.peer = _address(transport.get_extra_info("peername"))
         self._transport.set_write_buffer_limits(high=limits.SEND_BUFFER_BYTES)
         _set_user_timeout(transport.get_extra_info("socket"), options)
-        self.engine: Engine = Engine(
+        self._engine = Engine(
             self,
             _TEMPLATE,
             min(options.max_concurrent_streams or sys.maxsize, limits.MAX_CONCURRENT_STREAMS),
             options.keepalive_min_time,
             now,
         )
-        self.engine.shared = self._server.memory.responses
+        self.engine = self._engine
+        self._engine.shared = self._server.memory.responses
         # etcd serves such a connection with Go's HTTP server, which does not have gRPC's rule for pings.
-        self.engine.pings.is_enforced = self.open_http is None
+        self._engine.pings.is_enforced = self.open_http is None
         self.flush_soon()
         first_ping = options.keepalive_interval if options.keepalive_interval > 0 else NO_DEADLINE
         self._arm(now + min(options.handshake_seconds, options.unfinished_request_seconds, first_ping))
@@ -172,7 +174,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self.flush_pending = True
         self._until = self._lanes.requests.end()
         if len(data) <= RECEIVE_PIECE_BYTES and now < self._until:
-            data = self.engine.receive(data, now, self._has_time)
+            data = self._engine.receive(data, now, self._has_time)
         if data:
             self._unhandled = bytes(data)
             self._submit()
@@ -180,7 +182,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._note_unfinished()
 
     def _has_time(self) -> bool:
-        return self._loop.time() < self._until and not self.engine.must_flush
+        return self._loop.time() < self._until and not self._engine.must_flush
 
     def _submit(self) -> None:
         """Continue with waiting requests and a long read, now or after other connections."""
@@ -199,11 +201,11 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _can_handle(self) -> bool:
         """Return whether there are bytes to handle now. Without flushes, refusals would take megabytes."""
-        return bool(self._unhandled) and not self.engine.must_flush
+        return bool(self._unhandled) and not self._engine.must_flush
 
     def _can_resume(self) -> bool:
         """Return whether requests have waited for the client to read, and it has."""
-        return bool(self.waiting) and not self.engine.congested
+        return bool(self.waiting) and not self._engine.congested
 
     def _handle_piece(self) -> None:
         at, end = self._unhandled_at, self._unhandled_at + RECEIVE_PIECE_BYTES
@@ -217,7 +219,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             now = self._loop.time()
             self._until = self._lanes.input.end()
             try:
-                rest = self.engine.receive(piece, now, self._has_time)
+                rest = self._engine.receive(piece, now, self._has_time)
             except Exception:
                 self.abort()
                 raise
@@ -228,7 +230,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _note_unfinished(self) -> None:
         """Report the size of the buffered requests to the server, if it has changed."""
-        engine = self.engine
+        engine = self._engine
         held = (
             self.held
             + engine.header_bytes
@@ -246,11 +248,11 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Note that the transport has buffered SEND_BUFFER_BYTES."""
-        self.engine.set_paused(True)
+        self._engine.set_paused(True)
 
     def resume_writing(self) -> None:
         """Continue to send, because the transport's buffer has drained."""
-        self.engine.set_paused(False)
+        self._engine.set_paused(False)
         if not self.flush_pending:
             self.flush_soon()
 
@@ -264,12 +266,12 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         self._server.memory.grpc_requests.forget(self)
         self._server.memory.responses.forget(self)
         self._server.memory.calls.forget(self)
-        self.engine.lost()
-        self.engine.out.clear()
+        self._engine.lost()
+        self._engine.out.clear()
         self.waiting.clear()
         self.grants.clear()
         self._server.windows.forget(self)
-        self.engine.stream_factory = cast("StreamFactory", None)  # a cycle: it is this object
+        self._engine.stream_factory = cast("StreamFactory", None)  # a cycle: it is this object
         self._server.closed(self)
 
     # -- StreamFactory -------------------------------------------------------------------------------------
@@ -300,7 +302,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         else:
             call = StreamCall(stream_id, request, send_window, self, self._lanes.requests)
         if plan.timeout < NO_DEADLINE:
-            call.deadline = deadline = self.engine.now + plan.timeout
+            call.deadline = deadline = self._engine.now + plan.timeout
             if deadline < self._next_deadline:
                 self._next_deadline = deadline
                 self._arm(deadline)
@@ -348,7 +350,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _note_calls(self) -> None:
         """Report the memory of the open calls to the server, also of those whose answers are not sent."""
-        size = len(self.engine.streams) * limits.CALL_BYTES + self._handlers * limits.STREAM_HANDLER_BYTES
+        size = len(self._engine.streams) * limits.CALL_BYTES + self._handlers * limits.STREAM_HANDLER_BYTES
         if size != self._noted_calls and self._transport is not None and not self._transport.is_closing():
             self._noted_calls = size
             self._server.memory.calls.note(self, size)
@@ -365,7 +367,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         transport = self._transport
         if transport is None:
             return
-        engine = self.engine
+        engine = self._engine
         out = engine.out
         if out and (not engine.paused or engine.terminated):
             data = b"".join(out)
@@ -374,7 +376,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             engine.flushed(engine.paused)
         if engine.terminated or engine.draining:
             self._close_when_done(transport)
-        if (self.waiting or self.writers) and engine.send_budget > 0:
+        if (self.waiting or self.writers) and engine.takes_stream_messages:
             self._resume_waiting()
         if self._unhandled and not engine.must_flush:
             self._submit()
@@ -400,20 +402,21 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def _wake_writers(self) -> None:
         """Resume the writers that have waited longest. A small window would wake thousands in vain."""
-        engine = self.engine
-        if self._transport is None or engine.send_budget <= 0:
+        if self._transport is None or not self._engine.takes_stream_messages:
             return
-        able = (call for call in self.writers if engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES)
-        first = list(islice(able, _WRITERS_AT_ONCE))
+        first = list(islice(filter(self._has_room, self.writers), _WRITERS_AT_ONCE))
         self._lanes.events.spend(WAKE_SECONDS)
         for call in first:
             call.writable()
         if len(first) == _WRITERS_AT_ONCE:
             self.flush_soon()
 
+    def _has_room(self, call: StreamCall) -> bool:
+        return self._engine.unsent_of(call) < limits.STREAM_SEND_BUFFER_BYTES
+
     def _pause_or_resume_reading(self, transport: asyncio.Transport) -> None:
         """Stop reading while bytes are unhandled, or the client doesn't read its answers."""
-        stop = self.engine.stop_reading or bool(self._unhandled)
+        stop = self._engine.stop_reading or bool(self._unhandled)
         if stop == self._reading and not transport.is_closing():
             self._reading = not stop
             if stop:
@@ -425,7 +428,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
 
     def drain(self) -> None:
         """Ask the client to use another connection, and close this one when its calls have ended."""
-        self.engine.goaway_begin()
+        self._engine.goaway_begin()
         self._goaway_at = self._loop.time() + GOAWAY_SECONDS
         self._arm(self._goaway_at)
         self.flush_soon()
@@ -434,18 +437,18 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """Cut the connection."""
         if self._transport is not None:
             self._transport.abort()
-            self.engine.unshare_all()
+            self._engine.unshare_all()
 
     def _close_when_done(self, transport: asyncio.Transport) -> None:
         """Close the connection after GOAWAY, when no calls or bytes are left."""
         if self._close_at < NO_DEADLINE:
             return
-        if not self.engine.terminated and (not self.engine.drained or self.engine.out):
+        if not self._engine.terminated and (not self._engine.drained or self._engine.out):
             return
-        if self.engine.terminated or not self._reading:
+        if self._engine.terminated or not self._reading:
             # Only the sending side is closed yet: unread bytes would turn a full close into a TCP reset,
             # and the client might never read the GOAWAY and the last answers.
-            self.engine.lost()  # it ignores these bytes
+            self._engine.lost()  # it ignores these bytes
             end_sending(transport)
         else:
             transport.close()
@@ -472,7 +475,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
             return
         if now >= self._goaway_at:
             self._goaway_at = NO_DEADLINE
-            self.engine.goaway_final()
+            self._engine.goaway_final()
         if now >= min(self._next_deadline, self._sweep_at):
             self._lanes.requests.submit(self, self._end_late_calls)
         when = min(self._close_at, self._goaway_at, self._next_deadline, self._sweep_at, self._alive_at())
@@ -494,7 +497,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         """End calls whose deadline has passed, and find the next deadline."""
         following = NO_DEADLINE
         left = _LATE_CALLS_AT_ONCE
-        for stream in list(self.engine.streams.values()):
+        for stream in list(self._engine.streams.values()):
             call = cast("UnaryCall | StreamCall", stream)
             deadline = call.deadline
             if deadline is None:
@@ -504,7 +507,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
                     following = now
                     break
                 call.expire()
-                self.engine.reset(call, frames.CANCEL)  # if its status waits behind data that is not read
+                self._engine.reset(call, frames.CANCEL)  # if its status waits behind data that is not read
                 left -= 1
             elif deadline < following:
                 following = deadline
@@ -516,24 +519,24 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
         Before the first SETTINGS, this checks the time limit of the handshake.
         """
         options = self._server.options
-        if not self.engine.seen_settings:
+        if not self._engine.seen_settings:
             return now < self._made_at + options.handshake_seconds
         if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
             return True
-        if self._unhandled and not self.engine.stop_reading:  # its answer may be behind these bytes
+        if self._unhandled and not self._engine.stop_reading:  # its answer may be behind these bytes
             self._last_read = now
         if self._last_read >= self._ping_at or self._ping_at == NO_DEADLINE:
             self._ping_at = NO_DEADLINE
             if now >= self._last_read + options.keepalive_interval:
                 self._ping_at = now
-                self.engine.keepalive_ping()
+                self._engine.keepalive_ping()
             return True
         return now < self._ping_at + options.keepalive_timeout
 
     def _alive_at(self) -> float:
         """Return when ``_alive`` has to be called again."""
         options = self._server.options
-        if not self.engine.seen_settings:
+        if not self._engine.seen_settings:
             return self._made_at + options.handshake_seconds
         if options.keepalive_interval <= 0 or options.keepalive_timeout <= 0:
             return NO_DEADLINE
@@ -544,7 +547,7 @@ class GrpcProtocol(CallConnection, asyncio.Protocol):
     def _sweep(self, now: float) -> None:
         """End requests that began before the last sweep and are still incomplete."""
         left = _LATE_CALLS_AT_ONCE
-        engine = self.engine
+        engine = self._engine
         if (engine.buffer or engine.block is not None) and engine.progress == self._sweep_progress:
             engine.terminate(frames.PROTOCOL_ERROR, "request never finished")
             return

@@ -198,7 +198,7 @@ class StreamCall(Stream):
 
     def _has_room(self) -> bool:
         engine = self.connection.engine
-        return engine.send_budget > 0 and engine.unsent_of(self) < limits.STREAM_SEND_BUFFER_BYTES
+        return engine.takes_stream_messages and engine.unsent_of(self) < limits.STREAM_SEND_BUFFER_BYTES
 
     def _sending(self, messages: int, size: int) -> None:
         """Count messages that are about to be sent, after the headers."""
@@ -206,6 +206,8 @@ class StreamCall(Stream):
         if not self._started:
             self._started = True
             connection.engine.send_headers(self, RESPONSE_HEADER_BLOCK)
+        if connection.engine.send_budget <= 0:
+            connection.engine.stream_credit -= size + MESSAGE_OVERHEAD * messages
         self.request.plan.counters.sent += messages
         connection.call_counters.sent_bytes += size
         if not connection.flush_pending:

@@ -106,7 +106,9 @@ class UnaryCall(Stream):
             return
         self.phase = ANSWERED
         connection = self.connection
-        self.request.plan.counters.handled[OK] += 1
+        plan: CallPlan = self.request.plan
+        handled = plan.counters.handled
+        handled[OK] = handled[OK] + 1  # mypyc has no native ``+=`` for an item
         counters = connection.call_counters
         counters.sent_bytes += len(message)
         if self.started < counters.reported_before:
@@ -159,6 +161,12 @@ class UnaryCall(Stream):
         """Whether the client has too many unread answers on its connection."""
         return self.connection.engine.congested
 
+    @property
+    def takes_answer(self) -> bool:
+        """Whether the client still waits, and has read enough of its earlier answers."""
+        engine = self.connection.engine
+        return self.phase == RUNNING and engine.send_budget > 0 and engine.unsent <= _CONGESTED
+
     def when_writable(self, work: Callable[[], None], request_bytes: int) -> None:
         """Run ``work``, which makes a large answer, as soon as the client has read the earlier ones.
 
@@ -177,7 +185,7 @@ class UnaryCall(Stream):
 
     def opened(self) -> None:
         """Answer a request that has no handler. The engine calls this only for such requests."""
-        plan = self.request.plan
+        plan: CallPlan = self.request.plan
         self.phase = ANSWERED
         self.connection.call_counters.failed[plan.refusal_code] += 1
         self.connection.engine.send_trailers(self, plan.refusal)
@@ -185,10 +193,13 @@ class UnaryCall(Stream):
 
     def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
         """Handle content; run the handler if the message is complete."""
+        size = stop - start - 5
         if (
             ended
             and self.incomplete is None
-            and int.from_bytes(buffer[start : start + 5], "big") == stop - start - 5
+            and 0 <= size < 0x10000
+            and not (buffer[start] or buffer[start + 1] or buffer[start + 2])
+            and buffer[start + 3] * 256 + buffer[start + 4] == size
         ):
             # One DATA frame with one uncompressed message. The flag for compression is the first byte.
             self.run(buffer[start + 5 : stop])
@@ -205,7 +216,7 @@ class UnaryCall(Stream):
         if engine.send_budget <= 0 or engine.unsent > _CONGESTED:
             self.wait(message)
             return
-        plan = self.request.plan
+        plan: CallPlan = self.request.plan
         self.phase = RUNNING
         plan.counters.started += 1
         plan.client.unary += 1
@@ -215,6 +226,7 @@ class UnaryCall(Stream):
             size <= REPORTED_REQUEST_BYTES and len(engine.streams) <= _CALLS_WITH_LONG_REQUESTS
         )
         self.message = message if is_kept else b""
+        assert plan.unary_handler is not None, "a call without a handler is answered when it opens"
         try:
             plan.unary_handler(self, message)
         except EtcdError as refusal:

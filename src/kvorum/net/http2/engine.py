@@ -188,7 +188,8 @@ class Engine(ConnectionControl):
         limit = end - HEADER_SIZE
         self.needed = HEADER_SIZE
         while pos <= limit:
-            word, flags, stream_id = _UNPACK_HEADER(data, pos)
+            header: tuple[int, int, int] = _UNPACK_HEADER(data, pos)
+            word, flags, stream_id = header
             start = pos + HEADER_SIZE
             stop = start + (word >> 8)
             if word > 0x4000FF:  # DEFAULT_MAX_FRAME_SIZE << 8 | any type
@@ -223,13 +224,10 @@ class Engine(ConnectionControl):
                     and not self.draining
                 ):
                     self.last_id = stream_id
-                    self.requests += 1
-                    stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window)
-                    streams[stream_id] = stream
-                    if request.announce:
-                        stream.opened()
-                    if flags & _END_STREAM and stream.state == OPEN:
-                        self._ended_without_content(stream)
+                    self._open(stream_id, request, flags)
+                    if not (request.announce or flags & _END_STREAM):  # no handler has run
+                        pos = stop
+                        continue
                 else:
                     self._headers(data, start, stop, flags, stream_id & 0x7FFFFFFF)
             elif kind == _CONTINUATION:
@@ -375,14 +373,18 @@ class Engine(ConnectionControl):
                 if len(self.blocks) >= limits.HEADER_CACHE_ENTRIES:
                     self.blocks.clear()
                 self.blocks[block] = request
+        if fields is not None and not cacheable:
+            self.hold_headers(stream_id, self.decoder.list_size + _FIELD_BYTES * len(fields))
+        self._open(stream_id, request, flags)
+
+    def _open(self, stream_id: int, request: Request, flags: int) -> None:
+        """Open the stream of an accepted request."""
         self.requests += 1
         stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window)
         self.streams[stream_id] = stream
-        if fields is not None and not cacheable:
-            self.hold_headers(stream_id, self.decoder.list_size + _FIELD_BYTES * len(fields))
         if request.announce:
             stream.opened()
-        if ended and stream.state == OPEN:
+        if flags & _END_STREAM and stream.state == OPEN:
             self._ended_without_content(stream)
 
     def _ended_without_content(self, stream: Stream) -> None:

@@ -7,6 +7,10 @@ its bytes wait in the stream's :class:`SendQueue`.
 the connection is congested, and the calls delay further requests. So a client that does not read its answers
 cannot make us do work or fill memory.
 
+Large answers use up every new budget, so a streaming call would wait until all of them are sent. Therefore
+queued bytes that are sent earn ``stream_credit``. With it, a streaming call may queue as many bytes without a
+budget. They take turns with the large answers, and the queues do not grow.
+
 A long event goes to many connections at once. Its pieces count once for all of them (``send_shared``), until
 so little of it is left that the stream takes the next message.
 """
@@ -77,7 +81,8 @@ class Outbound:
     __slots__ = (
         "answers", "header_bytes", "headers", "initial_send_window", "out", "paused", "peer_frame_size",
         "peer_header_list", "queued_control", "reset_ids", "send_budget", "send_window", "sendable",
-        "shared", "shared_bytes", "shared_saving", "streams", "table_announced", "template", "unsent",
+        "shared", "shared_bytes", "shared_saving", "stream_credit", "streams", "table_announced", "template",
+        "unsent",
     )  # fmt: skip
 
     def __init__(self, template: ResponseTemplate) -> None:
@@ -97,6 +102,7 @@ class Outbound:
         self.shared_bytes = 0
         self.shared_saving = 0
         self.send_budget: int = _SEND_BUDGET
+        self.stream_credit = 0
         self.paused = False
         self.table_announced = True
         self.out: list[bytes | memoryview] = []
@@ -290,6 +296,11 @@ class Outbound:
         return self.send_budget <= 0 or self.unsent > limits.CONGESTED_BYTES
 
     @property
+    def takes_stream_messages(self) -> bool:
+        """Whether streaming calls may queue messages."""
+        return self.send_budget > 0 or self.stream_credit > 0
+
+    @property
     def must_flush(self) -> bool:
         """Whether so many control frames are queued that the client's next frames should wait."""
         return self.queued_control > MAX_QUEUED_CONTROL_BYTES
@@ -367,6 +378,7 @@ class Outbound:
         self.send_budget -= size
         self.unsent -= size
         outgoing.size -= size
+        self.stream_credit = min(self.stream_credit + size, limits.STREAM_SEND_BUFFER_BYTES)
         self.answers += 1
         self.out.append(frames.FRAME_HEADER.pack(size << 8, 0, stream.id))
         chunks = outgoing.chunks

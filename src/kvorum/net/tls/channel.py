@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.base import limits
+from kvorum.base.subclasses import mypyc_attr
 
 MAX_TLS_RECORDS_WITHOUT_DATA: Final = 16
 """Among 1,000 records. They take 1 ms. Clients send one after millions of records (Go: 16 in a row)."""
@@ -37,18 +38,21 @@ MAX_CACHED_SESSIONS: Final = 256
 """Ended sessions of TLS 1.2 that a listener keeps, of up to 155 KiB each. OpenSSL would keep 20,480."""
 
 
+@mypyc_attr(native_class=False)
 class _TooManyRecordsError(ssl.SSLError):
     """The peer sends too many records without data."""
 
     reason = "TOO_MANY_NON_ADVANCING_RECORDS"
 
 
+@mypyc_attr(native_class=False)
 class _RenegotiationError(ssl.SSLError):
     """The peer begins another handshake. OpenSSL would refuse each of 4,096 in one record, and continue."""
 
     reason = "NO_RENEGOTIATION"
 
 
+@mypyc_attr(native_class=False)
 class _TooLargeHandshakeError(ssl.SSLError):
     """The peer sends too much before the end of its handshake, for example too many certificates."""
 
