@@ -24,10 +24,10 @@ from tests.support.peers import needs_interpreted_modules
 from tests.support.ports import free_port
 
 RECORDED = {
-    "put": 73,
-    "get": 41,
-    "compare_and_put": 146,
-    "watched_put": 129,
+    "put": 70,
+    "get": 28,
+    "compare_and_put": 96,
+    "watched_put": 126,
     "v2_put": 136,
     "replicated_put": 162,
 }

@@ -10,8 +10,8 @@ from typing import Final, final
 
 from kvorum.proto.wire import LOW_14_BITS, varint
 
-_HIGHEST_BIT: Final = 1 << 63
-_LOW_63_BITS: Final = _HIGHEST_BIT - 1
+_HIGHEST_BIT: Final = 1 << 49
+"""The highest bit of an ID without its lowest 14 bits."""
 
 
 def _first_eight(data: bytes) -> int:
@@ -42,22 +42,28 @@ class RequestIdGenerator:
     clock that stops or goes backwards can cause repetitions. The highest bit is always set, which gives all
     IDs the same length.
 
-    Invariant: ``_high`` is the varint of the current ID without its lowest 14 bits.
+    Invariant: the current ID is ``_high << 14 | _low``, and ``_high_varint`` is the varint of ``_high``. Both
+    parts are small integers, which are much faster than the whole.
     """
 
-    __slots__ = ("_high", "_number")
+    __slots__ = ("_high", "_high_varint", "_low")
 
     def __init__(self, random_start: int) -> None:
-        self._number = random_start & _LOW_63_BITS | _HIGHEST_BIT
-        self._high = varint(self._number >> 14)
+        self._low = random_start & 0x3FFF
+        self._set_high(random_start >> 14)
+
+    def _set_high(self, high: int) -> None:
+        self._high = high & _HIGHEST_BIT - 1 | _HIGHEST_BIT
+        self._high_varint = varint(self._high)
 
     def next(self) -> int:
         """Return the next ID, an unsigned 64-bit number."""
-        self._number = self._number + 1 & _LOW_63_BITS | _HIGHEST_BIT
-        if not self._number & 0x3FFF:
-            self._high = varint(self._number >> 14)
-        return self._number
+        self.next_varint()
+        return self._high << 14 | self._low
 
     def next_varint(self) -> bytes:
         """Return the next ID as a varint. Its two lowest bytes come from a table."""
-        return LOW_14_BITS[self.next() & 0x3FFF] + self._high
+        self._low = low = self._low + 1 & 0x3FFF
+        if not low:
+            self._set_high(self._high + 1)
+        return LOW_14_BITS[low] + self._high_varint

@@ -23,10 +23,8 @@ def varint(value: int) -> bytes:
         if value < 0:
             return varint(value & _MASK_64)
         return SHORT_VARINTS[value]
-    if value < 0x200000:
-        return bytes((value & 0x7F | 0x80, value >> 7 & 0x7F | 0x80, value >> 14))
-    head = bytes((value & 0x7F | 0x80, value >> 7 & 0x7F | 0x80, value >> 14 & 0x7F | 0x80))
-    return head + varint(value >> 21)
+    high = value >> 14
+    return LOW_14_BITS[value & 0x3FFF] + (SHORT_VARINTS[high] if high < 0x4000 else varint(high))
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
@@ -45,7 +43,7 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
         byte = data[at]
         value |= (byte & 0x7F) << shift
         if byte < 0x80:
-            return value & _MASK_64, at + 1
+            return value if shift < 63 else value & _MASK_64, at + 1
         shift += 7
         if shift > 63:
             raise IndexError("a varint is longer than ten bytes")

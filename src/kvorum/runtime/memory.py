@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from typing import Final, NamedTuple, Protocol, final
 
 from kvorum.base import limits
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
 
 REFUSE: Final = "refuse"
@@ -58,6 +59,7 @@ SHARES: Final = {
 _NOTHING: Final = 0, 0
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Pool:
     """Bytes in use, and their limit. Hot paths change ``used`` directly, which costs no call."""
 

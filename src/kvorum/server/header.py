@@ -2,7 +2,7 @@
 
 from typing import Final, final
 
-from kvorum.proto.wire import varint
+from kvorum.proto.wire import SHORT_VARINTS, varint
 
 
 @final
@@ -33,7 +33,8 @@ class Header:
         if term != self._term:
             self._term = term
             self._term_field = b"\x20" + varint(term)
-        payload = self._fixed + (b"\x18" + varint(revision) if revision else b"") + self._term_field
+        field = b"\x18" + varint(revision) if revision else b""
+        size = SHORT_VARINTS[len(self._fixed) + len(field) + len(self._term_field)]
         self._revision = revision
-        self._last = b"\x0a" + varint(len(payload)) + payload
+        self._last = b"".join((b"\x0a", size, self._fixed, field, self._term_field))
         return self._last

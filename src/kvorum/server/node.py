@@ -63,6 +63,7 @@ from kvorum.server.v2.store import V2Server
 from kvorum.server.watch_driver import WatchDriver
 from kvorum.state.apply.alarms import NOSPACE, Alarms
 from kvorum.state.apply.applier import Applier, Result
+from kvorum.state.apply.plain import PlainReads
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.hash import HashKvResult as HashKvResult
@@ -174,6 +175,7 @@ class Node:
         """Create the parts that apply entries, and those that keep the v2 store, the users and the leases."""
         position, store, cluster, timers = self.position, self.store, self.cluster, self.timers
         options, clock = self._options, self.lease_clock
+        self.plain_reads = PlainReads(store)
         self.v2 = V2Server(
             position, self.reads, self.background_jobs.reads, self.propose, self.linearizable_read, store,
             cluster, wall_clock, lambda: store.consistent_index,

@@ -100,8 +100,9 @@ _TAGS: Final = {
 }
 _HEADER_TAG: Final = varint(100 << 3 | 2)
 _ID_TAG: Final = b"\x08"
-_MORE_TO_COME: Final = tuple(int.from_bytes(b"\x80" * length + b"\0", "big") for length in range(10))
-"""By length minus one: a mask of the continuation bits in a varint of that length."""
+_HIGH_BITS: Final = bytes(byte >> 7 for byte in range(256))
+_VARINT_SHAPES: Final = tuple(b"\1" * length + b"\0" for length in range(10))
+"""By length minus one: the highest bits of the bytes of a varint."""
 _NUMBER_OF_FAST_TAG: Final = {
     _TAGS[number][0]: number for number in (RANGE, PUT, DELETE_RANGE, TXN, COMPACTION)
 }
@@ -122,12 +123,13 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     ``request_id`` is a varint. The header holds it, followed by the encoded ``Identity``. Fields are in the
     order of their numbers, as Go's generated code writes them.
     """
-    request = _TAGS[number] + varint(len(body)) + body
+    tag, size = _TAGS[number], varint(len(body))
     if number == V2:
-        return _ID_TAG + request_id + request + _EMPTY_RANGE
-    header = _HEADER_TAG + varint(len(request_id) + len(identity) + 1) + _ID_TAG + request_id + identity
+        return b"".join((_ID_TAG, request_id, tag, size, body, _EMPTY_RANGE))
+    header_size = varint(len(request_id) + len(identity) + 1)
     if number < _HEADER:
-        return request + header
+        return b"".join((tag, size, body, _HEADER_TAG, header_size, _ID_TAG, request_id, identity))
+    request, header = tag + size + body, _HEADER_TAG + header_size + _ID_TAG + request_id + identity
     as_v2_put = _AS_V2_PUT.get(number)
     if as_v2_put is None:
         return header + request
@@ -154,16 +156,13 @@ def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
                 return _NOTHING
         end = at + length
         # Kvorum's own format: the request, then a header with only an ID and a user.
-        if data[end : end + 2] == _HEADER_TAG and data[end + 3 : end + 4] == _ID_TAG:
-            start = end + 4
-            stop = len(data)
+        start, stop = end + 4, len(data)
+        if start < stop and data[end] == 0xA2 and data[end + 1] == 0x06 and data[end + 3] == 0x08:
             length = stop - start
             if data[end + 2] == length + 1 and data[stop - 1] < 128:
                 header = data[start:stop]
-                if 0 < length <= 10:
-                    more = _MORE_TO_COME[length - 1]
-                    if int.from_bytes(header, "big") & more == more:
-                        return header, number, data[at:end], b""
+                if length <= 10 and header.translate(_HIGH_BITS) == _VARINT_SHAPES[length - 1]:
+                    return header, number, data[at:end], b""
                 return _decode_header(header, number, data[at:end]) or _decode_slowly(data)
     return _decode_v2(data) or _decode_slowly(data)
 

@@ -575,8 +575,8 @@ def require_utf_8(original: Function) -> Function:
 
 
 def log_put_unchanged(_original: Function) -> Function:
-    """Log the bytes that the client sent."""
-    return lambda request, body: body
+    """Log the unknown fields that the client sent."""
+    return lambda request: request.SerializeToString()
 
 
 def call_back_unguarded(_original: Function) -> Function:

@@ -580,7 +580,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "wrong-wire-type": Bug(
         "a put enters the log with a field that members of etcd cannot read",
-        ((kv, "put_for_log", bug_patches.log_put_unchanged),),
+        ((kv, "known_fields", bug_patches.log_put_unchanged),),
         ("log-format",), 5, _UNUSUAL,
     ),
     "callback-ends-member": Bug(

@@ -3,20 +3,20 @@
 Source: etcd ``server/etcdserver/api/v3rpc/key.go``, ``v3_server.go``.
 """
 
-from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar, final
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
 from kvorum.api.v3.kept_values import ValueKeepingPuts
-from kvorum.api.v3.service import Methods, V3Service, known_fields, parse
+from kvorum.api.v3.range_stream import RangeStreams
+from kvorum.api.v3.service import Methods, Reply, V3Service, known_fields, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -24,26 +24,15 @@ from kvorum.proto.rpc_pb2 import (
     RangeRequest,
     TxnRequest,
 )
-from kvorum.proto.wire import varint
-from kvorum.runtime import failpoint
 from kvorum.server import requests
 from kvorum.server.node import Node
 from kvorum.server.timed_out import TimedOutProposals
+from kvorum.state.apply import plain, txn
 from kvorum.state.apply import range as ranges
-from kvorum.state.apply import txn
 from kvorum.state.apply.alarms import cost_of_put
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.txn import ParsedTxn, parse_txn
 from kvorum.state.auth.store import LENIENT_VERSIONS
-
-T = TypeVar("T")
-
-INITIAL_STREAM_CHUNK_LIMIT: Final = 10
-"""Keys in the first chunk of a RangeStream. Later ones grow towards max-request-bytes (``v3_server.go``)."""
-MAX_STREAM_CHUNK_LIMIT: Final = 8192
-"""Keys in the largest chunk, which is built in one turn of the event loop. etcd only limits its bytes."""
-
-_RANGE_RESPONSE_TAG: Final = b"\x0a"
 
 
 @final
@@ -62,7 +51,8 @@ class KvService(V3Service):
         self._times: Final = node.times.ranges
         node.reads.run_batch = self._times.run
         self._max_txn_ops: Final = max_txn_ops
-        self._chunk_bytes: Final = max_request_bytes
+        self._max_plain_ops: Final = min(max_txn_ops, plain.MAX_OPERATIONS)
+        self._streams: Final = RangeStreams(node, gate, max_request_bytes)
         timed_out = TimedOutProposals(node.position, node.reads)
         self._kept_values: Final = ValueKeepingPuts(
             timed_out, node.propose, node.quota_bytes, max_request_bytes
@@ -75,20 +65,29 @@ class KvService(V3Service):
         server.unary("/etcdserverpb.KV/DeleteRange", self.delete_range)
         server.unary("/etcdserverpb.KV/Txn", self.txn)
         server.unary("/etcdserverpb.KV/Compact", self.compact)
-        server.stream("/etcdserverpb.KV/RangeStream", self.range_stream)
+        server.stream("/etcdserverpb.KV/RangeStream", self._streams.range_stream)
 
     def range(self, call: UnaryCall, body: bytes) -> None:
         """Read the keys of a range. The read is linearizable unless the request says serializable."""
+        get = plain.read_get(body, 0, len(body))
+        if get is not None:
+            read = _PlainGet(self, call, get)
+            if get.serializable:
+                self._times.run(partial(read, None))
+            else:
+                self.node.reads.wait(read, len(body))
+            return
         request = parse(RangeRequest, body)
         error = kv_checks.check_range(request)
         if error is not None:
             call.fail(error.code, error.message)
         elif request.serializable:
-            self._times.run(partial(self._run_range, call, request, None))
+            self._times.run(partial(self.run_range, call, request, None))
         else:
-            self.node.reads.wait(partial(self._run_range, call, request), len(body))
+            self.node.reads.wait(partial(self.run_range, call, request), len(body))
 
-    def _run_range(self, call: UnaryCall, request: RangeRequest, error: EtcdError | None) -> None:
+    def run_range(self, call: UnaryCall, request: RangeRequest, error: EtcdError | None) -> None:
+        """Answer a checked range that needs no further confirmation, or fail with ``error``."""
         if error is not None:
             call.fail(error.code, error.message)
         elif request.range_end or call.is_congested:
@@ -130,6 +129,12 @@ class KvService(V3Service):
 
     def put(self, call: UnaryCall, body: bytes) -> None:
         """Write a key."""
+        put = plain.read_put(body, 0, len(body))
+        if put is not None:
+            if not self.node.has_room_for(cost_of_put(put.key, put.value)):
+                raise errors.ERR_NO_SPACE
+            self.propose_body(call, requests.PUT, body, Reply(self, call), put)
+            return
         request = parse(PutRequest, body)
         error = kv_checks.check_put(request)
         if error is None and not self.node.has_room_for(cost_of_put(request.key, request.value)):
@@ -137,9 +142,9 @@ class KvService(V3Service):
         if error is not None:
             call.fail(error.code, error.message)
         else:
-            done = partial(self.answer, call)
+            done = Reply(self, call)
             through = partial(self._kept_values.propose, 1) if request.ignore_value else None
-            self.propose_body(call, requests.PUT, put_for_log(request, body), done, request, through)
+            self.propose_body(call, requests.PUT, known_fields(request), done, request, through)
 
     def delete_range(self, call: UnaryCall, body: bytes) -> None:
         """Delete the keys of a range."""
@@ -152,6 +157,35 @@ class KvService(V3Service):
 
     def txn(self, call: UnaryCall, body: bytes) -> None:
         """Run a transaction. One that only reads needs no log entry."""
+        request = None if self.users.enabled else plain.read_txn(body, self._max_plain_ops)
+        if request is None:
+            self._any_txn(call, body)
+        elif request.cost_bytes:
+            if not self.node.has_room_for(request.cost_bytes):
+                raise errors.ERR_NO_SPACE
+            parsed = request if self.node.position.leader else None  # thousands may wait for a leader
+            self.propose_body(call, requests.TXN, body, Reply(self, call), parsed)
+        elif request.is_serializable:
+            self._times.run(partial(self._run_plain_txn, call, request, body, None))
+        else:
+            size = 2 * len(body) + request.memory_bytes
+            self.node.reads.wait(partial(self._run_plain_txn, call, request, body), size)
+
+    def _run_plain_txn(
+        self, call: UnaryCall, request: plain.Txn, body: bytes, error: EtcdError | None
+    ) -> None:
+        """Answer at once if nothing is in the way. Otherwise go on as for any transaction that only reads."""
+        if error is None and call.takes_answer and not self.users.enabled:
+            response = self.node.plain_reads.txn(request)
+            if response is not None:
+                self._times.txns += 1
+                self._times.txn_arrivals += call.started
+                self.reply(call, self.node.revision, response)
+                return
+        opened = parse_txn(TxnRequest.FromString(body))
+        self._run_txn(call, opened, len(body) + opened.memory_bytes, error)
+
+    def _any_txn(self, call: UnaryCall, body: bytes) -> None:
         max_total = self._max_txn_ops * limits.NESTED_TXN_OPS_FACTOR
         max_elements = max_total * limits.MAX_ELEMENTS_PER_OPERATION
         request = parse(TxnRequest, body, max_elements, errors.ERR_TOO_MANY_OPS)
@@ -170,7 +204,7 @@ class KvService(V3Service):
                 body = txn.for_lenient_members(body, opened)
             kept = opened.kept_values
             through = partial(self._kept_values.propose, kept) if kept else None
-            self.propose_body(call, requests.TXN, body, partial(self.answer, call), parsed, through)
+            self.propose_body(call, requests.TXN, body, Reply(self, call), parsed, through)
         else:
             size = len(body) + opened.memory_bytes
             run = partial(self._run_txn, call, opened, size)
@@ -202,7 +236,7 @@ class KvService(V3Service):
     def compact(self, call: UnaryCall, body: bytes) -> None:
         """Compact the history of keys. With ``physical``, answer after the revisions are deleted."""
         request = parse(CompactionRequest, body)
-        done = partial(self._compacted, call) if request.physical else partial(self.answer, call)
+        done = partial(self._compacted, call) if request.physical else Reply(self, call)
         self.propose(call, requests.COMPACTION, request, done)
 
     def _compacted(self, call: UnaryCall, result: Result) -> None:
@@ -212,118 +246,32 @@ class KvService(V3Service):
             answer = partial(self.answer, call, result)
             self.node.background_jobs.when_compacted(partial(call.run_deferred, answer))
 
-    async def range_stream(self, call: StreamCall) -> None:
-        """Stream a range in chunks, all at the revision of the first chunk.
 
-        The last chunk carries the header, ``more`` and the count.
+@final
+class _PlainGet:
+    """A plain get that waits for its confirmation."""
 
-        Raises:
-            EtcdError: as for Range; UNIMPLEMENTED for sort orders and revision bounds.
-        """
-        body = await call.read()
-        if body is None:
-            raise EtcdError(errors.INTERNAL, "grpc: client closed the stream without a request")
-        request = parse(RangeRequest, body)
-        error = kv_checks.check_range(request)
-        if error is not None:
-            raise error
-        if request.sort_order != RangeRequest.SortOrder.NONE and not (
-            request.sort_target == RangeRequest.SortTarget.KEY
-            and request.sort_order == RangeRequest.SortOrder.ASCEND
-        ):
-            raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
-        if ranges.is_bounded(request):
-            raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support revision filters")
-        if not request.serializable:
-            await self.node.linearizable_read(request_bytes=len(body))
-        with call.keeping(len(body)):
-            del body
-            await self._stream_range(call, request)
+    __slots__ = ("_call", "_get", "_service")
 
-    async def _stream_range(self, call: StreamCall, request: RangeRequest) -> None:
-        """Send the whole answer of a RangeStream."""
-        if request.range_end and (request.count_only or not ranges.is_by_key(request)):
-            # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
-            revision, pieces = await self._read(call, request, ranges.execute_in_steps)
-            pieces = [self.header.encode(revision, self.node.position.term), *pieces]
-            head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
-            call.queue_pieces([head, *pieces])
-            return
-        await self._stream(call, request)
+    def __init__(self, service: KvService, call: UnaryCall, get: plain.Get) -> None:
+        self._service: Final = service
+        self._call: Final = call
+        self._get: Final = get
 
-    async def _read(
-        self,
-        call: StreamCall,
-        request: RangeRequest,
-        read: Callable[[ranges.Readable, RangeRequest], Steps[T]],
-    ) -> T:
-        """Read one chunk in steps, so that other requests are answered meanwhile.
-
-        A client that doesn't read makes the member hold some chunks for each connection, not for each stream.
-        """
-
-        def begin() -> Steps[T | None]:
-            if call.is_congested:  # by the chunks of other streams, since this read waits
-                return _not_yet()
-            self.gate.check_range(call, request.key, request.range_end)  # the read may have waited for long
-            return read(self.node.view(), request)
-
-        while True:
-            await call.caught_up()
-            chunk = await self.node.background_jobs.reads.finish(call.connection, begin)
-            if chunk is not None:
-                return chunk
-
-    async def _stream(self, call: StreamCall, request: RangeRequest) -> None:
-        """Send the chunks. Double or halve their number of keys to keep their size near max-request-bytes."""
-        total_limit = request.limit
-        sent = 0
-        head_revision = 0
-        chunk = INITIAL_STREAM_CHUNK_LIMIT
-        request.sort_order = RangeRequest.SortOrder.NONE
-        request.sort_target = RangeRequest.SortTarget.KEY
-        select = partial(ranges.select_in_steps, max_bytes=self._chunk_bytes)
-        while True:
-            request.limit = min(chunk, total_limit - sent) if total_limit > 0 else chunk
-            if failpoint.enabled:
-                failpoint.hit("beforeRangeStreamChunk")
-            revision, kvs, count, more = await self._read(call, request, select)
-            if not head_revision:
-                head_revision = revision
-                request.revision = request.revision if request.revision > 0 else revision
-            done = not more or sent + len(kvs) == total_limit
-            out = ranges.encode(kvs, sent + count if done else 0, more and done)
-            if done:
-                out = self.header.encode(head_revision, self.node.position.term) + out
-            call.queue_pieces([_RANGE_RESPONSE_TAG + varint(len(out)), out])
-            if done:
+    def __call__(self, error: EtcdError | None) -> None:
+        """Answer at once if nothing is in the way. Otherwise go on as for any range."""
+        service, call, get = self._service, self._call, self._get
+        if error is None and call.takes_answer and not service.users.enabled:
+            node = service.node
+            response = node.plain_reads.get(get)
+            if response is not None:
+                times = node.times.ranges
+                times.answered += 1
+                times.arrivals += call.started
+                call.reply(node.header.encode(node.revision, node.position.term) + response)
                 return
-            sent += len(kvs)
-            request.key = ranges.key_of(kvs[-1]) + b"\0"
-            if len(out) < self._chunk_bytes // 2:
-                chunk = min(request.limit * 2, MAX_STREAM_CHUNK_LIMIT)
-            elif len(out) > self._chunk_bytes * 2:
-                chunk = max(1, request.limit // 2)
-            del kvs, out  # the client may never read on
+        service.run_range(call, RangeRequest(key=get.key, revision=get.revision), error)
 
 
 def _key_bytes(request: RangeRequest) -> int:
     return len(request.key) + len(request.range_end)
-
-
-def _not_yet() -> Steps[None]:
-    yield from ()
-
-
-def put_for_log(request: PutRequest, body: bytes) -> bytes:
-    """Return ``known_fields`` of a put that was parsed from ``body``.
-
-    Most bodies hold only a key and a value of up to 16 KiB. They are returned unchanged, which is four times
-    as fast. Both fields must have content: then their tags and lengths fill the rest of the body, and an
-    unknown field cannot fit.
-    """
-    key, value = len(request.key), len(request.value)
-    rest = len(body) - key - value
-    if 0 < key < 0x4000 and 0 < value < 0x4000 and rest == 4 + (key > 0x7F) + (value > 0x7F):
-        return body
-    return known_fields(request)

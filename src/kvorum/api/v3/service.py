@@ -3,13 +3,14 @@
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
 
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.base import limits
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import EtcdError, KnownError
 from kvorum.net.grpc.call_counters import BIDI_STREAM
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
@@ -18,6 +19,7 @@ from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
+from kvorum.server.reads.linearizable import Read
 from kvorum.state.apply.applier import Result
 
 M = TypeVar("M", bound=Message)
@@ -34,6 +36,7 @@ class Methods(Protocol):
         """Register a coroutine for "/service/method". ``kind`` is its ``grpc_type`` in metrics."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class V3Service:
     """Base class of the services. The subclasses contain the handlers."""
 
@@ -59,7 +62,7 @@ class V3Service:
         Raises:
             EtcdError: as ``Node.propose`` and ``Gate.log_identity``.
         """
-        self.propose_body(call, number, known_fields(request), done or partial(self.answer, call), parsed)
+        self.propose_body(call, number, known_fields(request), done or Reply(self, call), parsed)
 
     def propose_body(
         self,
@@ -74,11 +77,13 @@ class V3Service:
 
         ``through`` is called instead of ``Node.propose``.
         """
-        through = through or self.node.propose
         user = self.gate.log_identity(call) if self.users.enabled else b""
         if user and self.gate.must_check_entry(number, body, parsed, user):
+            through = through or self.node.propose
             propose = partial(self._propose_allowed, through, call, number, body, done, parsed)
-            self.node.reads.wait(lambda error: call.run_deferred(partial(propose, error)), len(body))
+            self.node.reads.wait(partial(_run_deferred, call, propose), len(body))
+        elif through is None:
+            self.node.propose(number, body, done, parsed, user)
         else:
             through(number, body, done, parsed, user)
 
@@ -110,6 +115,25 @@ class V3Service:
                 self.header.encode(result.revision or self.node.revision, self.node.position.term)
                 + result.body
             )
+
+
+@final
+class Reply:
+    """Answers a call with the result of its request. Compiled, it is faster than ``partial``."""
+
+    __slots__ = ("_call", "_service")
+
+    def __init__(self, service: V3Service, call: UnaryCall) -> None:
+        self._service: Final = service
+        self._call: Final = call
+
+    def __call__(self, result: Result) -> None:
+        """Send the answer."""
+        self._service.answer(self._call, result)
+
+
+def _run_deferred(call: UnaryCall, read: Read, error: EtcdError | None) -> None:
+    call.run_deferred(partial(read, error))
 
 
 async def apply_request(node: Node, number: int, body: bytes, user: bytes, parsed: object = None) -> Result:

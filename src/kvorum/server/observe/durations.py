@@ -178,7 +178,7 @@ class RangeTimes:
     Ranges that a majority has confirmed together are read one after the other, and count with their average.
     """
 
-    __slots__ = ("_clock", "answered", "arrivals", "ranges", "requests")
+    __slots__ = ("_clock", "answered", "arrivals", "ranges", "requests", "txn_arrivals", "txns")
 
     def __init__(self, requests: Durations, clock: Callable[[], float]) -> None:
         self._clock: Final = clock
@@ -188,6 +188,9 @@ class RangeTimes:
         """Ranges of the current group."""
         self.arrivals = 0.0
         """The sum of the times at which they arrived."""
+        self.txns = 0
+        self.txn_arrivals = 0.0
+        """The same for plain transactions that only read."""
 
     def run(self, read_all: Callable[[], None]) -> None:
         """Read a group of ranges."""
@@ -197,6 +200,11 @@ class RangeTimes:
             self.observe(time.perf_counter() - began, self.arrivals / self.answered, self.answered)
             self.answered = 0
             self.arrivals = 0.0
+        if self.txns:
+            seconds = max(self._clock() - self.txn_arrivals / self.txns, 0.0)
+            self.requests.observe(("true", "ReadonlyTxn"), seconds, self.txns)
+            self.txns = 0
+            self.txn_arrivals = 0.0
 
     def observe(self, seconds: float, arrived: float, count: int = 1, success: str = "true") -> None:
         """Observe some ranges that took ``seconds`` to read together, and arrived at a time on average."""

@@ -43,7 +43,7 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.runtime import failpoint
 from kvorum.runtime.out_of_memory import raise_if_out_of_memory
-from kvorum.state.apply import kv, txn
+from kvorum.state.apply import kv, plain, txn
 from kvorum.state.apply.alarms import NOSPACE, Alarms
 from kvorum.state.apply.auth import AuthApplier
 from kvorum.state.apply.v2 import V2Applier, V2Outcome
@@ -262,8 +262,8 @@ class Applier:
     def apply(self, number: int, body: bytes, parsed: object = None, identity: bytes = b"") -> Result:
         """Apply the request ``body`` from field ``number`` of an InternalRaftRequest.
 
-        ``parsed`` is the request of the member that proposed it: a PutRequest, a ParsedTxn or its bytes, or
-        None. ``identity`` is the user's encoded ``Identity``.
+        ``parsed`` is the request of the member that proposed it: a plain one (``plain.py``), a PutRequest,
+        a ParsedTxn or its bytes, or None. ``identity`` is the user's encoded ``Identity``.
 
         Raises:
             BackendError: the disk failed.
@@ -301,7 +301,7 @@ class Applier:
         except Exception as error:
             return self._failed(number, error)
         if isinstance(answer, tuple):
-            return Result(*answer)
+            return Result(answer[0], answer[1])
         return self._start(number, answer, _in_pieces)
 
     def _txn_if_permitted(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
@@ -310,7 +310,7 @@ class Applier:
         refusal = self._auth.refusal(_TXN, body, parsed, identity)
         if refusal is not None:
             raise refusal
-        return (yield from self._txn(body, parsed))
+        return (yield from self._txn_in_steps(body, parsed))
 
     def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
         """Run the first steps. Returns the result if there are no more."""
@@ -418,18 +418,43 @@ class Applier:
 
     def _put(self, body: bytes, parsed: object) -> Answer | LongAnswer:
         self.alarms.refuse_growth()
+        put = plain.read_put(body, 0, len(body)) if parsed is None else parsed
+        if isinstance(put, plain.Put):
+            return self._write_plain([put], b"")
         request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
         if request.lease or request.ignore_value or request.ignore_lease:
             # Outside a transaction, the lease is checked before the key, as in etcd.
             kv.check_lease(request, self._lessor)
             kv.check_put(self._store.read(), request, self._lessor)
         with self._store.write() as transaction:
-            answer = kv.put(transaction, request)
+            response = kv.put(transaction, request)[1]
             if failpoint.enabled:
                 failpoint.hit("beforeWritebackBuf")
+        return self._written(transaction, response)
+
+    def _write_plain(self, puts: list[plain.Put], response: bytes) -> Answer | LongAnswer:
+        """Write plain puts as one revision."""
+        for put in puts:
+            if put.lease and put.lease not in self._lessor:
+                raise errors.ERR_LEASE_NOT_FOUND
+        transaction = self._store.write()
+        try:  # as ``with``, but without its three calls
+            for put in puts:
+                transaction.put(put.key, put.value, put.lease)
+            if failpoint.enabled:
+                failpoint.hit("beforeWritebackBuf")
+        except BaseException as error:
+            transaction.__exit__(type(error))
+            raise
+        self._store.txn_ended(transaction)
+        return self._written(transaction, response)
+
+    def _written(self, transaction: WriteTxn, response: bytes) -> Answer | LongAnswer:
+        """Publish a transaction of a few puts, which has ended."""
         if failpoint.enabled:
             failpoint.hit("afterWritebackBuf")
         self._publish(transaction)
+        answer = self._store.revision, response
         return self._observed(transaction.changes, answer) if self._observers.size else answer
 
     def _observed(self, changes: Sequence[bytes], answer: Answer) -> LongAnswer:
@@ -442,7 +467,19 @@ class Applier:
         request = parse_from_go(DeleteRangeRequest, body)
         return self._write(lambda transaction: kv.delete_range(transaction, request))
 
-    def _txn(self, body: bytes, parsed: object) -> LongAnswer:
+    def _txn(self, body: bytes, parsed: object) -> Answer | LongAnswer:
+        request = plain.read_txn(body) if parsed is None else parsed
+        if isinstance(request, plain.Txn) and request.cost_bytes:
+            self.alarms.refuse_growth()
+            branch = request.choose(self._store)
+            is_needed = parsed is not None or self.is_awaited()
+            response = plain.answer_branch(self._store, request, branch) if is_needed else b""
+            if response is not None:
+                self._store.txns += is_needed and len(branch.gets) > 1
+                return self._write_plain(branch.puts, response)
+        return self._txn_in_steps(body, parsed)
+
+    def _txn_in_steps(self, body: bytes, parsed: object) -> LongAnswer:
         parsed_txn = yield from txn.txn_of_entry(body, parsed)
         self.alarms.refuse_corrupt()
         if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:

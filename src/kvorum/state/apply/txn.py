@@ -25,6 +25,7 @@ from kvorum.state.apply import kv
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.alarms import cost_of_put
 from kvorum.state.apply.compares import failing_over_ranges, holds_for_key
+from kvorum.state.apply.plain import response_op
 from kvorum.state.apply.range import Readable
 from kvorum.storage.mvcc.store import ReadView
 from kvorum.storage.mvcc.write import WriteTxn
@@ -259,8 +260,9 @@ def _decode_in_steps(body: bytes) -> Steps[ParsedTxn]:
 
 
 def _submessages(kind: type[Message], data: bytes) -> Iterator[tuple[int, bytes]]:
-    found = fields_before_unknown(kind.DESCRIPTOR, data)
-    return ((number, content) for number, content in found if isinstance(content, bytes))
+    for number, content in fields_before_unknown(kind.DESCRIPTOR, data):
+        if isinstance(content, bytes):
+            yield number, content
 
 
 def check(view: ReadView, transaction: ParsedTxn, leases: kv.LeaseSet) -> Steps[list[Operation]]:
@@ -445,8 +447,7 @@ def _group_compares(transaction: ParsedTxn) -> Steps[dict[bytes, _CompareGroup]]
     """Return the group of each serialized compare over a range, in all branches. Equal ones count once."""
     groups: dict[bytes, _CompareGroup] = {}
     group = _CompareGroup()
-    compares = (compare for one in transaction.with_nested() for compare in one.compares if compare.range_end)
-    for number, compare in enumerate(compares, 1):
+    for number, compare in enumerate(_compares_over_ranges(transaction), 1):
         if (name := compare.SerializeToString()) not in groups:
             if len(group.compares) == _GROUP_COMPARES:
                 group = _CompareGroup()
@@ -455,6 +456,13 @@ def _group_compares(transaction: ParsedTxn) -> Steps[dict[bytes, _CompareGroup]]
         if not number % _GROUP_COMPARES:
             yield
     return groups
+
+
+def _compares_over_ranges(transaction: ParsedTxn) -> Iterator[Compare]:
+    for one in transaction.with_nested():
+        for compare in one.compares:
+            if compare.range_end:
+                yield compare
 
 
 def _check_ranges(view: ReadView, operations: list[Operation]) -> Steps[None]:
@@ -499,7 +507,7 @@ def _run(
                 answer = _response_in_pieces(_PUT_TAG, revision, [body])
             else:
                 # All puts of a transaction have the same revision, so those without prev_kv share a response.
-                answer = plain_put = plain_put or _response(_PUT_TAG, revision, b"")
+                answer = plain_put = plain_put or response_op(_PUT_TAG, revision, b"")
             work += len(view.changes[-1]) // _BYTES_PER_OPERATION
             work += _UNMEASURED_WORK if part.ignore_lease else 0
         elif kind == RANGE:
@@ -601,16 +609,10 @@ def _wrap_nested(operations: list[Operation], answers: list[bytes | list[bytes]]
             sizes[-1] += _size(answers[at])
 
 
-def _response(tag: bytes, revision: int, body: bytes) -> bytes:
-    """Encode one ResponseOp of a TxnResponse; its inner header contains only the revision."""
-    header = delimited(b"\x0a", b"\x18" + varint(revision))
-    return delimited(_RESPONSES_TAG, delimited(tag, header + body))
-
-
 def _response_in_pieces(tag: bytes, revision: int, pieces: list[bytes]) -> bytes | list[bytes]:
-    """Encode a ResponseOp like ``_response``; its body may be too large to be joined."""
+    """Encode a ResponseOp like ``response_op``; its body may be too large to be joined."""
     if _size(pieces) <= _SHORT_BYTES:
-        return _response(tag, revision, b"".join(pieces))
+        return response_op(tag, revision, b"".join(pieces))
     header = delimited(b"\x0a", b"\x18" + varint(revision))
     size = len(header) + sum(map(len, pieces))
     head = tag + varint(size)

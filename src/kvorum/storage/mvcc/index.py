@@ -27,6 +27,7 @@ tombstone.
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import pairwise
+from struct import Struct
 from typing import Final, final
 
 from kvorum.base.keyset import KeySet
@@ -39,6 +40,8 @@ _PACKED_PAST_BYTES: Final = 16 * REVISION_BYTES
 """A past up to this size is ``bytes``: small, but copied to grow. A longer one is a ``bytearray``."""
 _SORTED_BYTES: Final = 16 * 1024 * 1024
 """Bytes of keys that one step sorts. Keys with a common start of a megabyte take 0.1 ms to compare."""
+unpack_origin: Final = Struct(">12xQQ").unpack
+"""Return the create revision and the version from the state of a key that was put again."""
 _VERSION_1: Final = (1).to_bytes(8, "big")
 _VERSION_2: Final = (2).to_bytes(8, "big")
 
@@ -120,7 +123,7 @@ class KeyIndex:
             state = b"".join((revision, state[:8], _VERSION_2))
         else:
             self._append_past(key, state[:12])
-            version = int.from_bytes(state[20:], "big") + 1
+            version: int = unpack_origin(state)[1] + 1
             state = b"".join((revision, state[12:20], version.to_bytes(8, "big")))
         head[key] = state
         return state
@@ -181,6 +184,10 @@ class KeyIndex:
         if state is None or len(state) == REVISION_BYTES:
             return state
         return state[:REVISION_BYTES]
+
+    def state(self, key: bytes) -> bytes | None:
+        """Return the key's current state, None if the key does not exist."""
+        return self._head.parts[hash(key) & MASK].get(key)
 
     def count(self, key: bytes, end: bytes | None) -> int:
         """Return how many keys of the range exist now."""

@@ -21,6 +21,7 @@ MAX_MAIN: Final = 1 << 62
 """The largest main revision accepted from elsewhere. Responses carry it in 63 bits, and it still grows."""
 
 _REVISION: Final = Struct(">QI")
+_unpack_main: Final = Struct(">Q").unpack_from
 _ETCD_KEY: Final = Struct(">QcQ")
 pack_revision: Final = _REVISION.pack
 """``pack_revision(main, sub << 1 | tombstone)``, for hot paths."""
@@ -33,7 +34,8 @@ def revision(main: int, sub: int, tombstone: bool = False) -> bytes:
 
 def main_of(packed: bytes | bytearray) -> int:
     """Return the main revision of a packed one."""
-    return int.from_bytes(packed[:8], "big")
+    main: int = _unpack_main(packed)[0]
+    return main
 
 
 def sub_of(packed: bytes | bytearray) -> int:

@@ -9,7 +9,8 @@ import lmdb
 from kvorum.base.keyset import count_fitting
 from kvorum.base.steps import Steps, finish
 from kvorum.storage.mvcc.backend import BackendError
-from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, revisions_field, varint
+from kvorum.storage.mvcc.index import unpack_origin
+from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, varint
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, Scan, fetch_batch
 from kvorum.storage.mvcc.view import RangeOptions, RangeResult, read_range, read_small_range
@@ -92,9 +93,8 @@ class WriteTxn:
                 number = varint(main)
                 revisions = self._fresh = b"".join((b"\x10", number, b"\x18", number, b"\x20\x01"))
         else:
-            revisions = revisions_field(
-                int.from_bytes(state[12:20], "big"), main, int.from_bytes(state[20:], "big")
-            )
+            created, version = unpack_origin(state)
+            revisions = b"".join((b"\x10", varint(created), b"\x18", varint(main), b"\x20", varint(version)))
         kv = encode_around(key, revisions, value, lease)
         self._append(packed, kv)
         changes.append(kv)
