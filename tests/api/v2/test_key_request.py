@@ -41,7 +41,7 @@ class NoExchange:
     def take_over(self, request: HttpRequest, protocol: object) -> bool:
         raise AssertionError("not answered")
 
-    async def read_body(self, request: HttpRequest) -> bytes:
+    async def read_body(self, request: HttpRequest, max_bytes: int) -> bytes:
         raise AssertionError("not streamed")
 
     def extra_info(self, name: str) -> None:

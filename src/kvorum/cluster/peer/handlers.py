@@ -7,6 +7,7 @@ stream, its connection is taken from the HTTP server and given to a `StreamWrite
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
+from functools import partial
 from typing import Any, Final, Protocol, final
 
 from kvorum import ETCD_VERSION
@@ -216,7 +217,7 @@ class RaftHandlers:
         await self._end_slow_uploads()
         if len(self._uploads) >= PEER_SNAPSHOT_UPLOADS:
             return self._error(503, "too many snapshots are being received")
-        body = _Body(request.read)
+        body = _Body(partial(request.read, limits.SNAPSHOT_PIECE_BYTES))
         # A separate task, because the connection's own task is cancelled when the connection closes.
         # A snapshot that was received completely is still used then.
         upload = self._tasks.spawn(self._upload(request, body))

@@ -308,7 +308,7 @@ class HttpConnection(asyncio.Protocol):
         """Return what the transport knows, or None."""
         return None if self._transport is None else self._transport.get_extra_info(name)
 
-    async def read_body(self, request: HttpRequest) -> bytes:
+    async def read_body(self, request: HttpRequest, max_bytes: int) -> bytes:
         """Return the next piece of a streamed body, or b"" at its end.
 
         Raises:
@@ -321,7 +321,7 @@ class HttpConnection(asyncio.Protocol):
             request.expects_continue = False
             self._write(wire.CONTINUE)
             self._flush()
-        piece = await reader.read()
+        piece = await reader.read(max_bytes)
         self._pause_or_resume_reading()
         return piece
 

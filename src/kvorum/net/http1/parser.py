@@ -457,15 +457,15 @@ class BodyReader:
         self._failed = not self._ended
         self._wake()
 
-    async def read(self) -> bytes:
+    async def read(self, max_bytes: int = limits.HTTP1_PIECE_BYTES) -> bytes:
         """Return the next piece, or b"" at the end. Raises ConnectionError if the rest will not come."""
         while not self._unread and not self._ended:
             if self._failed:
                 raise ConnectionError("the client disconnected during its request")
             self._waiter = asyncio.get_running_loop().create_future()
             await self._waiter
-        piece = bytes(self._unread[: limits.HTTP1_PIECE_BYTES])
-        del self._unread[: limits.HTTP1_PIECE_BYTES]
+        piece = bytes(memoryview(self._unread)[:max_bytes])
+        del self._unread[:max_bytes]
         self.hold(-len(piece))
         return piece
 

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Final, Protocol, TypeAlias, final
 
+from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
 from kvorum.net.http1.forms import Values, parse_query
 
@@ -39,7 +40,7 @@ class Exchange(Protocol):
     def end(self, request: "HttpRequest", piece: bytes = b"") -> None:
         """End a stream, with an optional last piece."""
 
-    async def read_body(self, request: "HttpRequest") -> bytes:
+    async def read_body(self, request: "HttpRequest", max_bytes: int) -> bytes:
         """Return the next piece of a streamed body, or b"" at its end."""
 
     def extra_info(self, name: str) -> Any:
@@ -226,13 +227,13 @@ class HttpRequest:
         """Drop the client's connection."""
         self._exchange.abort()
 
-    async def read(self) -> bytes:
+    async def read(self, max_bytes: int = limits.HTTP1_PIECE_BYTES) -> bytes:
         """Return the next piece of the body on a route that streams bodies, or b"" at the end.
 
         Raises:
             ConnectionError: the client disconnected.
         """
-        return await self._exchange.read_body(self)
+        return await self._exchange.read_body(self, max_bytes)
 
     def hold(self, more: int) -> None:
         """Count bytes that the handler keeps of a body, or frees if the number is negative."""
