@@ -413,6 +413,26 @@ def test_a_damaged_stream_is_refused(members: Callable[[], SnapshotMember], run_
     run_loop(asyncio.wait_for(test(), 60))
 
 
+def test_a_stream_that_does_not_fit_on_the_disk_leaves_no_files(
+    members: Callable[[], SnapshotMember],
+) -> None:
+    leader, follower = members(), members()
+    leader.fill(200)
+
+    async def with_little_room(content: bytes) -> AsyncIterator[bytes]:
+        (importing,) = exports("import_records")
+        importing.rlimit(psutil.RLIMIT_FSIZE, (20_000, 20_000))
+        yield content
+
+    async def test() -> None:
+        message, content = await sent(leader, direct=True)
+        with pytest.raises(TransferError, match="cannot write the database"):
+            await follower.sink.receive(message, with_little_room(content), direct=True)
+        assert follower.others() == []
+
+    run(test())
+
+
 def test_a_stream_begins_again_if_the_database_is_replaced(members: Callable[[], SnapshotMember]) -> None:
     leader, follower = members(), members()
     leader.fill(20)
@@ -612,7 +632,7 @@ def test_a_cancelled_export_leaves_no_process_and_no_reader(members: Callable[[]
 
 
 def exports(module: str = "export_bbolt") -> list[psutil.Process]:
-    """Return the export processes of this process."""
+    """Return the processes that this process has started with a module."""
     return [
         child
         for child in psutil.Process().children()
