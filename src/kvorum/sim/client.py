@@ -18,7 +18,7 @@ from kvorum.proto.rpc_pb2 import AuthenticateRequest, AuthenticateResponse
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.sim.history_checker import Operation
 from kvorum.sim.model_auth import OLD_REVISION, USER_EMPTY
-from kvorum.sim.services import Call
+from kvorum.sim.services import Call, new_connection
 from kvorum.sim.workload import Workload
 
 if TYPE_CHECKING:
@@ -85,6 +85,7 @@ class Connection:
         self._dice: Final = dice
         self.token = ""
         """Sent with each call after the client has logged in."""
+        self._connection: Final = new_connection()
         self.on_answer: Callable[[Running], None] = lambda running: None
         """Called at the moment when a member answers a call, to look at its state."""
 
@@ -143,7 +144,7 @@ class Connection:
                     answered(UNKNOWN if error in UNDECIDED else Outcome(True, body=response, error=error))
 
             arrived()
-            call = Call(method, self.token, self, answer, operation)
+            call = Call(method, self.token, self._connection, answer, operation)
             asked.append((running, call))
             running.services.call(call, body)
 

@@ -12,10 +12,12 @@ from kvorum.api.v3.install import install_services
 from kvorum.base import limits
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
-from kvorum.net.grpc.call_counters import BIDI_STREAM
-from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
+from kvorum.net.grpc.call_counters import BIDI_STREAM, RpcCounters
+from kvorum.net.grpc.connection import CANCELLED, RUNNING, CallConnection, StreamHandler, UnaryHandler
 from kvorum.net.grpc.server import GrpcServer, UnaryCall
-from kvorum.net.http2.streams import OPEN
+from kvorum.net.http2.control_frames import ConnectionControl
+from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
+from kvorum.net.http2.streams import ResponseTemplate
 from kvorum.proto.wire import read_varint
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.server.node import Node
@@ -27,14 +29,12 @@ Answer = Callable[[str, bytes], None]
 """Called with an error's text, or with an empty text and the response."""
 
 
-@final
-class _Metadata:
-    """The request headers: only the client's token."""
-
-    __slots__ = ("fields",)
-
-    def __init__(self, token: str) -> None:
-        self.fields: Final = [("authorization", token)] if token else []
+def new_connection() -> CallConnection:
+    """Return the connection of a simulated client, which is never congested."""
+    connection = CallConnection(RpcCounters(int), 0, 0)
+    connection.peer = "sim"
+    connection.engine = ConnectionControl(ResponseTemplate(b"", b"", b""), 0.0, 0.0)
+    return connection
 
 
 @final
@@ -60,45 +60,32 @@ class ObservedIds:
 
 
 @final
-class Call:
-    """A unary call as services see it (``net/grpc/unary_call.py``).
+class Call(UnaryCall):
+    """A unary call that passes its response to a simulated client: one, or none after a cancellation."""
 
-    It gets one response, or none after a cancellation.
-    """
-
-    peer: Final = "sim"
-    is_congested: Final = False
-    started: Final = 0.0
-    state: Final = OPEN
     ids: "ObservedIds"
 
     def __init__(
-        self, method: str, token: str, connection: Hashable, answer: Answer, operation: int = 0
+        self, method: str, token: str, connection: CallConnection, answer: Answer, operation: int = 0
     ) -> None:
         """``operation`` is the number of the request in the oracle, or 0 for an unchecked request."""
-        self.method: Final = method
+        fields = [("authorization", token)] if token else []
+        super().__init__(1, Request("POST", "http", method, None, fields, NO_CONTENT_LENGTH), 0, connection)
+        self.phase = RUNNING
         self.operation: Final = operation
-        self.request: Final = _Metadata(token)
-        self.connection: Final = connection
-        self.cancelled = False
-        self.on_cancel: Callable[[], None] | None = None
         self._answer: Answer | None = answer
 
-    def metadata(self) -> dict[str, list[str]]:
-        """Return the metadata that services read: none."""
-        return {}
-
-    def reply(self, body: bytes) -> None:
+    def reply(self, message: bytes) -> None:
         """Answer with a response."""
         answer, self._answer = self._answer, None
         if answer is not None:
-            answer("", body)
+            answer("", message)
 
     def reply_in_pieces(self, pieces: list[bytes]) -> None:
         """Answer with a response that comes in parts."""
         self.reply(b"".join(pieces))
 
-    def fail(self, _code: int, message: str) -> None:
+    def fail(self, code: int, message: str) -> None:
         """Answer with an error."""
         answer, self._answer = self._answer, None
         if answer is not None:
@@ -120,15 +107,11 @@ class Call:
             finally:
                 self.ids.operation = 0
 
-    def when_writable(self, work: Callable[[], None], request_bytes: int) -> None:
-        """Run ``work`` now: a simulated client always reads."""
-        self.run_deferred(work)
-
     def cancel(self) -> None:
         """Cancel the call, because the client gave up."""
         if self._answer is not None:
             self._answer = None
-            self.cancelled = True
+            self.phase = CANCELLED
             if self.on_cancel is not None:
                 self.on_cancel()
 
@@ -174,7 +157,7 @@ class Services:
     def call(self, call: Call, body: bytes) -> None:
         """Call a method with the request's bytes."""
         call.ids = self._ids
-        call.run_deferred(lambda: self._methods[call.method](cast("UnaryCall", call), body))
+        call.run_deferred(lambda: self._methods[call.method](call, body))
 
     def stop(self) -> None:
         """End all long-lived streams, because the member stops."""

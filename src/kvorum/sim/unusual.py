@@ -28,7 +28,7 @@ from kvorum.server import requests
 from kvorum.sim.client import METHODS
 from kvorum.sim.member import Running
 from kvorum.sim.parts import DELIBERATE_FAULT
-from kvorum.sim.services import Call
+from kvorum.sim.services import Call, new_connection
 
 if TYPE_CHECKING:
     from kvorum.sim.cluster import SimulatedCluster
@@ -84,7 +84,7 @@ def _add_names_that_are_not_text(at: Running) -> None:
 
 def _put_with_wrong_wire_type(at: Running) -> None:
     body = _PUT.SerializeToString() + delimited(_LEASE_AS_BYTES_TAG, b"1")
-    at.services.call(Call(METHODS["put"], "", "unusual", lambda _error, _response: None), body)
+    at.services.call(Call(METHODS["put"], "", new_connection(), lambda _error, _response: None), body)
 
 
 def _update_with_a_lone_surrogate(at: Running) -> None:

@@ -11,9 +11,10 @@ Only a RUNNING call can be answered. A second answer, or one that comes too late
 
 import functools
 from collections.abc import Callable, Mapping
-from typing import Final, final
+from typing import Final
 
 from kvorum.base import limits
+from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import CANCELLED as CODE_CANCELLED
 from kvorum.errors import (
     DEADLINE_EXCEEDED,
@@ -50,7 +51,7 @@ _CALLS_WITH_LONG_REQUESTS: Final = 16
 _CONGESTED: Final = limits.CONGESTED_BYTES
 
 
-@final
+@mypyc_attr(allow_interpreted_subclasses=True)  # for the simulator
 class UnaryCall(Stream):
     """A call with one request message and one answer.
 
