@@ -80,11 +80,14 @@ class EventHistory:
             raise V2Error(EVENT_INDEX_CLEARED, cause, store_index)
         if since > self.last_index:
             return iter(())
-        return (
-            event
-            for event in islice(self.events, since - start, None)
-            if not event.refresh and _concerns(event, key, recursive)
-        )
+        return _concerning(islice(self.events, since - start, None), key, recursive)
+
+
+def _concerning(events: Iterable[V2Event], key: str, recursive: bool) -> Iterator[V2Event]:
+    """Yield the events for a watcher of ``key``. Most watchers take only the first."""
+    for event in events:
+        if not event.refresh and _concerns(event, key, recursive):
+            yield event
 
 
 def _characters_of(event: V2Event) -> int:
