@@ -53,6 +53,7 @@ from kvorum.storage.mvcc.keyvalue import is_delete, key_of, parse
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.storage.mvcc.write import WriteTxn
+from kvorum.storage.v2.event import V2Event
 from kvorum.telemetry.logging import Logger
 
 T = TypeVar("T")
@@ -283,9 +284,9 @@ class Applier:
                 return self._start(number, parsed.begin(), _without_response)
             if number == _V2 and self._v2 is not None:
                 outcome = self._v2.begin(body, parsed)
-                if isinstance(outcome, Generator):
-                    return self._start(number, outcome, _of_v2)
-                return _of_v2(outcome)
+                if isinstance(outcome, V2Event) or not isinstance(outcome, Generator):  # the first is faster
+                    return _of_v2(outcome)
+                return self._start(number, outcome, _of_v2)
             operation = self._operations.get(number)
             if operation is None:
                 return self._refuse(number, "unknown request")
