@@ -83,4 +83,4 @@ def test_a_server_keeps_few_blocks_and_no_credentials():
     for number in range(plain._KNOWN_BLOCKS + 1):
         for name in (b"Id", b"Authorization", b"Cookie"):
             assert is_plain(server, b"GET /keys/ HTTP/1.1\r\nHost: x\r\n%b: %d\r\n\r\n" % (name, number))
-    assert list(server.plain._known) == [b"Host: x\r\nId: %d\r\n" % plain._KNOWN_BLOCKS]
+    assert list(server.plain._known) == [b"Host: x\r\nId: %d" % plain._KNOWN_BLOCKS]

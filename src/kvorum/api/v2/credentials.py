@@ -33,6 +33,7 @@ PREFIX: Final = "/2"
 
 
 _ENABLED: Final = PREFIX + "/enabled"
+_ENABLED_NAMES: Final = _ENABLED[1:].split("/")
 _READ: Final = frozenset(("GET", "HEAD"))
 _UPDATE_ATTEMPTS: Final = 100
 """Each round of concurrent updates of one user or role has one that succeeds."""
@@ -90,7 +91,7 @@ class Credentials:
     @property
     def enabled(self) -> bool:
         """Whether authentication is enabled."""
-        return self._v2.store.peek(_ENABLED) == "true"
+        return self._v2.store.peek_below(_ENABLED_NAMES) == "true"
 
     # --- reading ------------------------------------------------------------------------------------------
 

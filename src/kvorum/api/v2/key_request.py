@@ -45,7 +45,7 @@ def parse_key_request(request: HttpRequest, now_ns: int) -> tuple[V2Request, boo
         V2Error: the request is invalid.
     """
     try:
-        form = read_form(request)
+        form = read_form(request) if request.query_string or request.method != "GET" else {}
     except FormError as error:
         raise V2Error(INVALID_FORM, str(error)) from None
     path = store_path(request.path)

@@ -94,6 +94,7 @@ class KeysHandler:
         self._keys: Final = keys
         self._responses: Final = responses
         self._access: Final = access
+        self._is_open: Final = access.is_open
         self._up_to_date: Final = up_to_date
         self._clock: Final = clock
         self.max_form_bytes = sys.maxsize
@@ -117,9 +118,9 @@ class KeysHandler:
     def _run(
         self, request: HttpRequest, parsed: V2Request, no_value: bool
     ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
-        if not self._access.is_open():
+        if not self._is_open():
             return self._checked(request, parsed, no_value)
-        return self._keys.run(request, parsed, no_value, self._access.is_open)
+        return self._keys.run(request, parsed, no_value, self._is_open)
 
     async def _after_quorum(self, request: HttpRequest, parsed: V2Request) -> HttpResponse | None:
         """Catch up, then read locally. Permissions and the size of a directory may change meanwhile."""

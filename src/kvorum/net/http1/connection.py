@@ -131,15 +131,11 @@ class HttpConnection(asyncio.Protocol):
         if self._closing:
             return  # bytes are dropped until the client closes
         self._parser.ahead += data
-        self._submit()
-        if self._scheduled:
-            self._pause_or_resume_reading()
-
-    def _submit(self) -> None:
-        """Continue with the client's requests, now or after other connections."""
         if not self._scheduled:
             self._scheduled = True
             self._lanes.requests.submit(self, self._receive_first)
+        if self._scheduled:
+            self._pause_or_resume_reading()
 
     def _receive_first(self) -> None:
         if self.receive_piece():
@@ -417,8 +413,9 @@ class HttpConnection(asyncio.Protocol):
         if self._dispatching or self._feeding:
             return
         self._flush()
-        if (self._queue or self._parser.ahead) and self._is_free():
-            self._submit()
+        if (self._queue or self._parser.ahead) and self._is_free() and not self._scheduled:
+            self._scheduled = True
+            self._lanes.requests.submit(self, self._receive_first)
 
     def _answer_at_once(self, request: HttpRequest) -> None:
         """Answer a request that need not wait in the queue."""

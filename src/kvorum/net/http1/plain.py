@@ -19,7 +19,8 @@ _KNOWN_BLOCKS: Final = 512
 _BLOCK_BYTES: Final = 1024
 """The blocks that a server keeps, and the size of one. Together they take at most 2 MB."""
 
-_match_line: Final = re.compile(rb"(GET|PUT|POST|DELETE) (/[!-~]*) HTTP/1\.1\r\n").match
+_METHODS: Final = {method.encode(): method for method in ("GET", "PUT", "POST", "DELETE")}
+_match_line: Final = re.compile(rb"(%b) (/[!-~]*) HTTP/1\.1\r\n" % b"|".join(_METHODS)).match
 _match_block: Final = re.compile(rb"(?:[A-Za-z0-9-]+: [!-~][ -~]*(?<! )\r\n){1,16}").fullmatch
 _NOT_PLAIN: Final = frozenset(
     (b"connection", b"expect", b"proxy-connection", b"transfer-encoding", b"upgrade")
@@ -55,27 +56,23 @@ class PlainRequests:
         line = _match_line(data)
         if line is None:
             return None
-        start: int = line.end()
-        end = data.find(b"\r\n\r\n", start, start + _BLOCK_BYTES)
-        if end < 0:
-            return None
-        text = data[start : end + 2]
+        method, target = line.groups()
+        text, separator, body = data[line.end() :].partition(b"\r\n\r\n")
         block = self._known.get(text) or self._parse(text)
-        if block is None or len(data) != end + 4 + block.body_bytes:
+        if block is None or not separator or len(body) != block.body_bytes:
             return None
         request = HttpRequest(exchange)
-        method: bytes = line[1]
-        request.method = method.decode()
-        request.target = line[2]
+        request.method = _METHODS[method]
+        request.target = target
         request.headers = block.headers.copy()
-        request.body = data[end + 4 :]
+        request.body = body
         request.keep_alive = True
         request.size = len(request.target) + block.size + block.body_bytes
         return request
 
     def _parse(self, text: bytes) -> _Block | None:
         """Return the headers in these lines, or None if they are not those of a plain request."""
-        if _match_block(text) is None:
+        if len(text) > _BLOCK_BYTES or _match_block(text + b"\r\n") is None:
             return None
         headers: list[tuple[bytes, bytes]] = []
         size = hosts = 0

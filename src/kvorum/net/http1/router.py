@@ -62,7 +62,8 @@ class Router:
     def __init__(self) -> None:
         self._exact: dict[str, _Path] = {}
         self._prefixes: dict[str, _Path] = {}
-        self._longest_first: list[tuple[str, _Path]] = []
+        self._longest = 0
+        """The length of the longest prefix."""
         self._aliases: dict[str, str] = {}
 
     def add(
@@ -84,7 +85,7 @@ class Router:
             entry.by_method[method] = route
         if path.endswith("/"):
             self._prefixes[path] = entry
-            self._longest_first = sorted(self._prefixes.items(), key=lambda item: -len(item[0]))
+            self._longest = max(self._longest, len(path))
 
     def add_alias(self, prefix: str, target: str) -> None:
         """Serve the paths below ``prefix`` like those below ``target``; both end with a slash."""
@@ -127,16 +128,17 @@ class Router:
             if path.startswith(prefix):
                 path = target + path.removeprefix(prefix)
         request.path = path
-        clean = clean_path(path)
-        if clean != path:
+        if ("//" in path or "/." in path) and (clean := clean_path(path)) != path:
             return redirect(request.method, clean, question + request.query_string)
         entry = self._exact.get(path)
         if entry is not None:
             return entry.choose(request.method)
         if path + "/" in self._prefixes:
             return redirect(request.method, path + "/", question + request.query_string)
-        for prefix, entry in self._longest_first:
-            if path.startswith(prefix):
+        end = self._longest
+        while (end := path.rfind("/", 0, end)) >= 0:
+            entry = self._prefixes.get(path[: end + 1])
+            if entry is not None:
                 return entry.choose(request.method)
         return NOT_FOUND
 
@@ -151,8 +153,6 @@ def path_of_absolute(target: str) -> str:
 
 def clean_path(path: str) -> str:
     """Return the path without ``//``, ``.`` and ``..``, keeping a slash at its end (Go's ``cleanPath``)."""
-    if "//" not in path and "/." not in path:
-        return path
     clean = posixpath.normpath("/" + path.lstrip("/"))
     return clean + "/" if path.endswith("/") and clean != "/" else clean
 

@@ -41,10 +41,6 @@ def _is_plain_put(request: V2Request) -> bool:
     return request.method == "PUT" and not has_condition
 
 
-def _is_about_members(path: str) -> bool:
-    return (clean(path) + "/").startswith(_BELOW_MEMBERS_TREE)
-
-
 class MembershipRequests(Protocol):
     """The part of the member list that takes v2 requests (``cluster/membership.py``)."""
 
@@ -85,14 +81,16 @@ class V2Applier:
             MalformedRequestError, UnknownMethodError, ValueError: no member proposes such a request.
         """
         request = parsed if isinstance(parsed, V2Request) else V2Request.decode(body)
-        if request.method == "SYNC":
+        method = request.method
+        if method == "SYNC":
             return self._expire(request.time)
-        if request.method in ("PUT", "POST", "DELETE") and _is_about_members(request.path):
+        is_write = method in ("PUT", "POST", "DELETE")
+        if is_write and (clean(request.path) + "/").startswith(_BELOW_MEMBERS_TREE):
             return self._publish(request)
-        if request.method == "DELETE" and not (request.prev_index or request.prev_value):
+        if method == "DELETE" and not (request.prev_index or request.prev_value):
             return self._delete(request)
         try:
-            return self._apply(request)
+            return self._put(request) if method == "PUT" else self._apply(request)
         except V2Error as error:
             error.__traceback__ = None
             return error
@@ -120,8 +118,6 @@ class V2Applier:
     def _apply(self, request: V2Request) -> V2Event | None:
         method = request.method
         store = self._store
-        if method == "PUT":
-            return self._put(request)
         if method == "POST":
             return store.create(request.path, request.dir, request.val, True, request.expiration)
         if method == "DELETE":

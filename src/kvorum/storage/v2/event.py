@@ -70,7 +70,7 @@ class NodeView:
     def to_json(self, trim: str = "") -> str:
         """Return etcd's JSON of the node and its listed content. ``trim`` is a prefix to remove from keys."""
         if not self.nodes:
-            return self._leaf_json(trim)
+            return self.leaf_json(trim)
         # Directories may be nested deeper than Python's stack. A level is a directory and its remaining
         # nodes.
         parts = [self.opening(trim)]
@@ -88,11 +88,12 @@ class NodeView:
                 levels.append((child, iter(child.nodes)))
                 separator = ""
             else:
-                parts += (separator, child._leaf_json(trim))
+                parts += (separator, child.leaf_json(trim))
                 separator = ","
         return "".join(parts)
 
-    def _leaf_json(self, trim: str) -> str:
+    def leaf_json(self, trim: str) -> str:
+        """Return the JSON of the node without its content."""
         value = self.value
         if value is not None:
             key, expiry = self.key.removeprefix(trim), ""
@@ -167,7 +168,7 @@ class V2Event:
     ``refresh`` are in the history, but don't wake watchers.
     """
 
-    __slots__ = ("action", "etcd_index", "index", "node", "prev_node", "refresh", "value_size")
+    __slots__ = ("action", "characters", "etcd_index", "index", "node", "prev_node", "refresh", "value_size")
 
     def __init__(
         self,
@@ -186,6 +187,8 @@ class V2Event:
         """The index of the change."""
         self.value_size = len(node.value or "") + (0 if prev_node is None else len(prev_node.value or ""))
         """The number of characters of both values."""
+        self.characters = self.value_size + len(node.key) * (1 if prev_node is None else 2)
+        """The number of characters of the keys and values."""
 
     @property
     def is_created(self) -> bool:
@@ -212,5 +215,8 @@ class V2Event:
         ``trim`` (the store's prefix, "/1") is removed from keys.
         """
         prev_node = self.prev_node
-        prev = "" if prev_node is None else f',"prevNode":{prev_node.to_json(trim)}'
-        return f'{{"action":"{self.action}","node":{self.node.to_json(trim)}{prev}}}{end}'.encode()
+        node = self.node.to_json(trim) if self.node.nodes else self.node.leaf_json(trim)
+        if prev_node is None:
+            return f'{{"action":"{self.action}","node":{node}}}{end}'.encode()
+        prev = prev_node.leaf_json(trim)
+        return f'{{"action":"{self.action}","node":{node},"prevNode":{prev}}}{end}'.encode()

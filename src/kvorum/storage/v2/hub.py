@@ -57,12 +57,12 @@ class EventHistory:
         events = self.events
         assert not events or event.index == events[-1].index + 1, "indices follow each other"
         if len(events) == limits.V2_HISTORY_EVENTS:
-            self._characters -= _characters_of(events.popleft())
-        self._characters += _characters_of(event)
+            self._characters -= events.popleft().characters
+        self._characters += event.characters
         dropped = []
         while events and self._characters > limits.V2_HISTORY_CHARACTERS:
             dropped.append(events.popleft())
-            self._characters -= _characters_of(dropped[-1])
+            self._characters -= dropped[-1].characters
         events.append(event)
         return dropped
 
@@ -88,11 +88,6 @@ def _concerning(events: Iterable[V2Event], key: str, recursive: bool) -> Iterato
     for event in events:
         if not event.refresh and _concerns(event, key, recursive):
             yield event
-
-
-def _characters_of(event: V2Event) -> int:
-    """Return the number of characters of an event's keys and values."""
-    return event.value_size + len(event.node.key) * (1 if event.prev_node is None else 2)
 
 
 def _bytes_of(event: V2Event) -> int:

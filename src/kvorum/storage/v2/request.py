@@ -76,13 +76,16 @@ class V2Request:
     def encode(self) -> bytes:
         """Return the encoded request. Zero values are left out."""
         parts = [b"\x08" + varint(self.id)] if self.id else []
-        _add_text(parts, b"\x12", self.method)
-        _add_text(parts, b"\x1a", self.path)
-        _add_text(parts, b"\x22", self.val)
+        if self.method:
+            parts.append(_METHOD_FIELDS.get(self.method) or _text_field(b"\x12", self.method))
+        if self.path:
+            parts.append(_text_field(b"\x1a", self.path))
+        if self.val:
+            parts.append(_text_field(b"\x22", self.val))
         if self.dir:
             parts.append(b"\x28\x01")
         if self.prev_value:
-            _add_text(parts, b"\x32", self.prev_value)
+            parts.append(_text_field(b"\x32", self.prev_value))
         if self.prev_index:
             parts.append(b"\x38" + varint(self.prev_index))
         if self.prev_exist is not None:
@@ -131,10 +134,12 @@ class V2Request:
         return request
 
 
-def _add_text(parts: list[bytes], tag: bytes, text: str) -> None:
-    if text:
-        raw = text.encode("utf-8", "surrogateescape")
-        parts.append(tag + varint(len(raw)) + raw)
+def _text_field(tag: bytes, text: str) -> bytes:
+    raw = text.encode("utf-8", "surrogateescape")
+    return tag + varint(len(raw)) + raw
+
+
+_METHOD_FIELDS: Final = {method: _text_field(b"\x12", method) for method in ("PUT", "POST", "DELETE")}
 
 
 def _unsigned(value: int) -> int:

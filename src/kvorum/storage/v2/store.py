@@ -146,7 +146,7 @@ class V2Store:
     def get_if_short(self, path: str, recursive: bool, ordered: bool) -> V2Event | None:
         """Read like ``get``, but return None if the read takes several steps (``listing.py``)."""
         path = clean(path)
-        node = self._node_or_none(path)
+        node = self._node_or_none(path[1:].split("/"))
         if node is None or node.children is not None:
             return None if is_long(self, path, recursive) else self.get(path, recursive, ordered)
         self._count_read(counters.GET_SUCCESS, recursive)
@@ -169,17 +169,21 @@ class V2Store:
 
     def peek(self, path: str) -> str | None:
         """Return the value at a clean path, or None. Doesn't count as a read."""
-        node = self._node_or_none(path)
+        return self.peek_below(path[1:].split("/"))
+
+    def peek_below(self, names: list[str]) -> str | None:
+        """Do the same as ``peek``, with the parts of the path."""
+        node = self._node_or_none(names)
         return None if node is None or node.children is not None else node.value
 
     def names_in(self, path: str) -> Collection[str]:
         """Return the names in the directory at a clean path, also hidden ones. Doesn't count as a read."""
-        node = self._node_or_none(path)
+        node = self._node_or_none(path[1:].split("/"))
         return () if node is None or node.children is None else node.children.keys()
 
-    def _node_or_none(self, path: str) -> TreeNode | None:
+    def _node_or_none(self, names: list[str]) -> TreeNode | None:
         node = self._root
-        for name in path[1:].split("/"):
+        for name in names:
             child = None if node.children is None else node.children.get(name)
             if child is None:
                 return None
@@ -402,9 +406,8 @@ class V2Store:
         path = clean(path)
         if path in self._read_only:
             raise V2Error(ROOT_READ_ONLY, "/", self.index)
-        at = path.rindex("/")
-        name = path[at + 1 :]
-        directory = self._directory_at(path[:at], replace)
+        above, _, name = path.rpartition("/")
+        directory = self._directory_at(above, replace)
         assert directory.children is not None
         old = directory.children.get(name)
         if old is not None:
@@ -440,12 +443,9 @@ class V2Store:
     def _directory_at(self, path: str, replace: bool) -> TreeNode:
         """Return the directory at ``path``. Missing directories are created."""
         directory = self._root
-        at = 0
-        while at < len(path):
-            end = path.find("/", at + 1)
-            if end < 0:
-                end = len(path)
-            name = path[at + 1 : end]
+        end = 0
+        for name in path.split("/")[1:]:
+            end += 1 + len(name)
             assert directory.children is not None
             node = directory.children.get(name)
             if node is None:
@@ -454,12 +454,9 @@ class V2Store:
                 self._records.put_node(node)
             if node.children is None:
                 if not replace:
-                    self.stats.counts[counters.SET_FAIL] += (
-                        1  # as in etcd, in addition to the action's own counter
-                    )
+                    self.stats.counts[counters.SET_FAIL] += 1  # as in etcd, besides the action's counter
                 raise V2Error(NOT_DIR, path[:end], self.index)
             directory = node
-            at = end
         return directory
 
     def _put(self, directory: TreeNode, name: str, node: TreeNode | None) -> None:

@@ -52,7 +52,10 @@ _ACTIONS: Final = (
     events.EXPIRE,
 )
 """The actions. A record contains the position in this list."""
-_ACTION_NUMBERS: Final = {action: number for number, action in enumerate(_ACTIONS)}
+_EVENT_HEADS: Final = {
+    action: [_EVENT.pack(number, flags) for flags in range(4)] for number, action in enumerate(_ACTIONS)
+}
+"""The beginning of a record, by action and flags."""
 
 _REFRESH: Final = 1
 _HAS_PREV: Final = 2
@@ -124,7 +127,7 @@ class Records:
         """Store an event. It replaces the oldest one if the ring is full."""
         prev = event.prev_node
         flags = (_REFRESH if event.refresh else 0) | (0 if prev is None else _HAS_PREV)
-        record = _EVENT.pack(_ACTION_NUMBERS[event.action], flags) + _pack_view(event.node)
+        record = _EVENT_HEADS[event.action][flags] + _pack_view(event.node)
         if prev is not None:
             record += _pack_view(prev)
         self._event.put(_EVENT_KEY.pack(event.index % limits.V2_HISTORY_EVENTS), record, True)
