@@ -61,7 +61,8 @@ def made(text: st.SearchStrategy[str]) -> st.SearchStrategy[V2Request]:
 
 
 def slots(request: V2Request) -> dict[str, object]:
-    return {name: getattr(request, name) for name in V2Request.__slots__}
+    values = {name: getattr(request, name) for name in dir(request) if not name.startswith("_")}
+    return {name: value for name, value in values.items() if not callable(value)}
 
 
 def as_go_writes_it(request: V2Request, request_id: int) -> bytes:

@@ -146,7 +146,7 @@ def _unsigned(value: int) -> int:
     return value
 
 
-_FIELDS: Final[dict[int, tuple[str, int, Callable[[int], int | bool]]]] = {
+_FIELDS: Final[dict[int, tuple[str, int, Callable[[int], object]]]] = {
     1: ("id", _VARINT, _unsigned),
     2: ("method", _DELIMITED, _unsigned),
     3: ("path", _DELIMITED, _unsigned),
