@@ -28,7 +28,7 @@ RECORDED = {
     "get": 28,
     "compare_and_put": 96,
     "watched_put": 126,
-    "v2_put": 136,
+    "v2_put": 126,
     "replicated_put": 162,
 }
 """Calls for each request, with a margin for the order of syncs.
