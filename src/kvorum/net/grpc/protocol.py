@@ -44,9 +44,9 @@ from kvorum.runtime.scheduler import WAKE_SECONDS, scheduler_of
 if TYPE_CHECKING:
     from kvorum.net.grpc.server import GrpcServer
 
-RECEIVE_PIECE_BYTES: Final = 8192
+RECEIVE_PIECE_BYTES = 8192  # not final: tests change it
 """Bytes of a connection that are handled before another one has its turn: some hundred small requests."""
-GOAWAY_SECONDS: Final = 1.0
+GOAWAY_SECONDS = 1.0  # not final: tests change it
 """How long a graceful close waits for the answer to the PING that follows the first GOAWAY, before the second
 GOAWAY names the last stream."""
 
@@ -61,7 +61,7 @@ _TIMER_GRAIN_SECONDS: Final = 0.002
 """Deadlines closer together than this are checked together."""
 _WRITERS_AT_ONCE: Final = 16
 """Writers that a connection resumes together. More follow in the next turn, if these have left room."""
-_LATE_CALLS_AT_ONCE: Final = 200
+_LATE_CALLS_AT_ONCE = 200  # not final: tests change it
 """Calls that one search of a connection's streams ends, 30 µs each."""
 _CLOSE_SECONDS: Final = 1.0
 """How long a client may take to read a GOAWAY before its connection is cut (as in grpc-go)."""

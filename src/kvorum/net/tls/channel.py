@@ -34,7 +34,7 @@ _BROKEN_RECORD: Final = b"\x17\x03\x03\x00\x40" + bytes(0x40)
 _RECORDS_PER_CALL: Final = 64
 """Records that are decrypted at once. A read has 16 full ones, or 11,000 with one byte, which take 20 ms."""
 _COUNTED_RECORDS: Final = 1000
-MAX_CACHED_SESSIONS: Final = 256
+MAX_CACHED_SESSIONS = 256  # not final: tests change it
 """Ended sessions of TLS 1.2 that a listener keeps, of up to 155 KiB each. OpenSSL would keep 20,480."""
 
 

@@ -56,7 +56,7 @@ _SHORT_BYTES: Final = 64 * 1024
 """Responses up to this size are joined with their neighbours."""
 _DISCARDED_LEVELS: Final = 16
 """Nested transactions that one call of ``DiscardUnknownFields`` certainly reaches."""
-_ALLOWED_RESPONSE_BYTES: Final = 256 * 1024 * 1024
+_ALLOWED_RESPONSE_BYTES = 256 * 1024 * 1024  # not final: tests change it
 """A response may have this size, or twice the size of the database. Only one that repeats keys is larger."""
 ERR_RESPONSE_TOO_LARGE: Final = errors.known_error(
     errors.RESOURCE_EXHAUSTED, "grpc: trying to send message larger than max (the response of a transaction)"

@@ -28,7 +28,7 @@ _DELETE_TYPE: Final = b"\x08\x01"
 _KV_TAG: Final = b"\x12"
 _PREV_KV_TAG: Final = b"\x1a"
 
-_COPIED_BYTES: Final = 16 * 1024
+_COPIED_BYTES = 16 * 1024  # not final: tests change it
 """Events up to this size are copied for each watch ID. It is also the size of a frame of HTTP/2."""
 
 

@@ -37,7 +37,7 @@ _PREFIX_BYTES: Final = 5
 
 _WATCHER_BYTES: Final = 512
 """Memory that a watcher needs besides its key and range end."""
-_ASSURED_BYTES: Final = 1024 * 1024
+_ASSURED_BYTES = 1024 * 1024  # not final: tests change it
 """Memory for watchers that each connection gets from a full pool. Its buffers may need as much."""
 
 _FILTERS: Final[dict[int, int]] = {
