@@ -24,10 +24,10 @@ from tests.support.peers import needs_interpreted_modules
 from tests.support.ports import free_port
 
 RECORDED = {
-    "put": 70,
+    "put": 64,
     "get": 28,
-    "compare_and_put": 96,
-    "watched_put": 126,
+    "compare_and_put": 90,
+    "watched_put": 120,
     "v2_put": 126,
     "replicated_put": 162,
 }

@@ -320,7 +320,7 @@ class Node:
         """
         if self._stopped:
             raise ERR_STOPPED
-        if self._is_full():
+        if self._apply_queue.is_full:
             raise ERR_REQUEST_TOO_MANY_REQUESTS
         self.proposals.propose(
             number, body, done, self._raft.commit - self.position.applied_index, parsed, identity

@@ -257,7 +257,8 @@ class Proposals:
         waiting = self._pending.get(request_id)
         if waiting is not None and waiting[3] == data:
             del self._pending[request_id]
-            self._subtract(waiting)
+            if waiting[0] >= self._counted_from:  # as ``_subtract``
+                self._pool.used -= len(data)
             arrivals = waiting[4]
             if not arrivals.answered:
                 self.times.answered.append(arrivals)

@@ -15,7 +15,7 @@ apply:
 from typing import Final
 
 from kvorum.proto.go_strings import text
-from kvorum.proto.wire import fields, read_varint, varint
+from kvorum.proto.wire import SHORT_VARINTS, fields, read_varint, varint
 from kvorum.server import published
 from kvorum.state.apply.auth import (
     AUTH_DISABLE as AUTH_DISABLE,
@@ -123,10 +123,12 @@ def encode(number: int, body: bytes, request_id: bytes, identity: bytes = b"") -
     ``request_id`` is a varint. The header holds it, followed by the encoded ``Identity``. Fields are in the
     order of their numbers, as Go's generated code writes them.
     """
-    tag, size = _TAGS[number], varint(len(body))
+    length = len(body)
+    tag, size = _TAGS[number], SHORT_VARINTS[length] if length < 0x4000 else varint(length)
     if number == V2:
         return b"".join((_ID_TAG, request_id, tag, size, body, _EMPTY_RANGE))
-    header_size = varint(len(request_id) + len(identity) + 1)
+    length = len(request_id) + len(identity) + 1
+    header_size = SHORT_VARINTS[length] if length < 0x4000 else varint(length)
     if number < _HEADER:
         return b"".join((tag, size, body, _HEADER_TAG, header_size, _ID_TAG, request_id, identity))
     request, header = tag + size + body, _HEADER_TAG + header_size + _ID_TAG + request_id + identity
@@ -149,7 +151,9 @@ def decode(data: bytes) -> tuple[bytes, int, bytes, bytes]:
     if number is not None:
         at = 2
         length = data[1] if len(data) > 1 else 0
-        if length > 127:
+        if length > 127 and len(data) > 2 and data[2] < 128:
+            length, at = length - 128 + data[2] * 128, 3
+        elif length > 127:
             try:
                 length, at = read_varint(data, 1)
             except IndexError:

@@ -29,7 +29,7 @@ from kvorum.server.node import Node
 from kvorum.server.timed_out import TimedOutProposals
 from kvorum.state.apply import plain, txn
 from kvorum.state.apply import range as ranges
-from kvorum.state.apply.alarms import cost_of_put
+from kvorum.state.apply.alarms import KEY_OVERHEAD_BYTES, cost_of_put
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.txn import ParsedTxn, parse_txn
 from kvorum.state.auth.store import LENIENT_VERSIONS
@@ -131,7 +131,7 @@ class KvService(V3Service):
         """Write a key."""
         put = plain.read_put(body, 0, len(body))
         if put is not None:
-            if not self.node.has_room_for(cost_of_put(put.key, put.value)):
+            if not self.node.has_room_for(KEY_OVERHEAD_BYTES + len(put.key) + len(put.value)):
                 raise errors.ERR_NO_SPACE
             self.propose_body(call, requests.PUT, body, Reply(self, call), put)
             return

@@ -106,15 +106,7 @@ class V3Service:
 
     def answer(self, call: UnaryCall, result: Result) -> None:
         """Answer with the result of the applied request."""
-        if result.error is not None:
-            call.fail(result.error.code, result.error.message)
-        elif result.rest:
-            self.reply_in_pieces(call, result.revision, [result.body, *result.rest])
-        else:
-            call.reply(
-                self.header.encode(result.revision or self.node.revision, self.node.position.term)
-                + result.body
-            )
+        Reply(self, call)(result)
 
 
 @final
@@ -129,7 +121,14 @@ class Reply:
 
     def __call__(self, result: Result) -> None:
         """Send the answer."""
-        self._service.answer(self._call, result)
+        service, call = self._service, self._call
+        if result.error is not None:
+            call.fail(result.error.code, result.error.message)
+        elif result.rest:
+            service.reply_in_pieces(call, result.revision, [result.body, *result.rest])
+        else:
+            node = service.node
+            call.reply(node.header.encode(result.revision or node.revision, node.position.term) + result.body)
 
 
 def _run_deferred(call: UnaryCall, read: Read, error: EtcdError | None) -> None:
