@@ -288,7 +288,7 @@ BUGS: Final[dict[str, Bug]] = {
         "a new leader replaces entries during their sync, and that sync counts for the new ones",
         ((RaftLog, "append", storage_patches.count_replaced_entries),),
         ("commit-rule", "persist-before-send", "recovery"), 10,
-        {**_BUSY_CRASHES, "seconds": 12.0, "fault_seconds": 3.0, "faults": ("overwrite",)},
+        {**_CALM, "seconds": 10.0, "fault_seconds": 3.0, "faults": ("overwrite",), "snapshot_count": 9999},
     ),
     "database-ahead-of-log": Bug(
         "a commit of the database becomes durable before the log has its entries",
@@ -424,8 +424,8 @@ BUGS: Final[dict[str, Bug]] = {
         ((Node, "snapshot_sent", bug_patches.do_nothing),),
         ("liveness",), 10,
         {
-            **_IGNORED, "members": 3, "seconds": 45.0, "streams": True, "faults": ("isolate", "kill"),
-            "fault_seconds": 0.7, "leader_share": 0.0,
+            **_IGNORED, "members": 3, "seconds": 25.0, "streams": True, "faults": ("kill",), "clients": 2,
+            "fault_seconds": 0.5, "fault_lasts": 0.2, "leader_share": 0.0, "readers": 0, "snapshot_count": 5,
         },
     ),
     "watch-gap": Bug(
@@ -649,7 +649,11 @@ BUGS: Final[dict[str, Bug]] = {
     "v2-skips-a-deletion": Bug(
         "a v2 stream that begins during the deletion of a large directory does not get its event",
         ((WatcherHub, "watch", bug_patches.continue_after_store_index),),
-        ("v2-watch",), 15, {**_WATCHES, "watchers": 0, "v2_clients": 2, "small_steps": True},
+        ("v2-watch",), 15,
+        {
+            **_WATCHES, "watchers": 0, "v2_clients": 4, "clients": 0, "readers": 0, "think_seconds": 0.02,
+            "small_steps": True,
+        },
     ),
     "publish-gives-up": Bug(
         "a member that has many entries to apply cannot start",
