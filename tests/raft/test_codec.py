@@ -114,8 +114,7 @@ def test_entry(entry: Entry) -> None:
     data = codec.encode_entry(entry)
     assert data == pb_entry(entry).SerializeToString()
     assert codec.decode_entry(data) == entry
-    assert codec.decode_entry(memoryview(data)) == entry
-    assert type(codec.decode_entry(memoryview(data)).data) is bytes
+    assert codec.entry_at(b"\x08" + data + b"\x22\x00", 1, 1 + len(data)) == entry
 
 
 @given(HARD_STATES)

@@ -64,62 +64,45 @@ def encode_entry(entry: Entry) -> bytes:
     return b"".join((head, b"\x18", varint(index), b'"', length, data))
 
 
-def decode_entry(data: Bytes) -> Entry:
+def decode_entry(data: bytes) -> Entry:
     """Decode an entry.
 
     Raises:
         CodecError: the bytes are not an entry.
     """
-    end = len(data)
-    # 08 <type> 10 <term> 18 <index> [22 <length> <data>]; varints may be longer than necessary.
-    if end < 6 or data[0] != 0x08 or data[1] > 2 or data[2] != 0x10:
-        return _decode_entry_slowly(data)
-    try:
-        term = data[3]
-        at = 4
-        if term > 0x7F:
-            term, at = _varint(data, 3)
-        if data[at] != 0x18:
-            return _decode_entry_slowly(data)
-        at += 1
-        index = data[at]
-        at += 1
-        if index > 0x7F:
-            index, at = _varint(data, at - 1)
-        if at == end:
-            return Entry(term, index, data[1], b"")
-        if data[at] != 0x22:
-            return _decode_entry_slowly(data)
-        at += 1
-        size = data[at]
-        at += 1
-        if size > 0x7F:
-            size, at = _varint(data, at - 1)
-    except IndexError:
-        return _decode_entry_slowly(data)
-    if at + size != end:
-        return _decode_entry_slowly(data)
-    return Entry(term, index, data[1], bytes(data[at:]))
+    return entry_at(data, 0, len(data))
 
 
-def _varint(data: Bytes, at: int) -> tuple[int, int]:
+def entry_at(data: bytes, start: int, end: int) -> Entry:
+    """Decode the entry in ``data[start:end]``. Raises CodecError."""
+    # 08 <type> 10 <term> 18 <index> 22 <length> <data>; varints may be longer than necessary.
+    if end - start >= 9 and data[start] == 0x08 and data[start + 1] <= 2 and data[start + 2] == 0x10:
+        try:
+            term, at = _varint(data, start + 3)
+            if data[at] == 0x18:
+                index, at = _varint(data, at + 1)
+                if data[at] == 0x22:
+                    size, at = _varint(data, at + 1)
+                    if at + size == end:
+                        return Entry(term, index, data[start + 1], data[at:end])
+        except IndexError:
+            pass
+    return _entry_of(_parse(raft_pb2.Entry(), data[start:end], "an entry"))
+
+
+def _varint(data: bytes, at: int) -> tuple[int, int]:
     """Return the varint at ``at`` and the position after it. IndexError if it is truncated or too long."""
     byte = data[at]
     value = byte & 0x7F
     shift = 7
     while byte > 0x7F:
+        if shift > 56:  # the protobuf runtime decides whether a varint of ten or more bytes is valid
+            raise IndexError
         at += 1
         byte = data[at]
         value |= (byte & 0x7F) << shift
         shift += 7
-    if shift > 63:
-        # The protobuf runtime decides whether a varint of ten or more bytes is valid.
-        raise IndexError
     return value, at + 1
-
-
-def _decode_entry_slowly(data: Bytes) -> Entry:
-    return _entry_of(_parse(raft_pb2.Entry(), data, "an entry"))
 
 
 def _entry_of(message: raft_pb2.Entry) -> Entry:

@@ -25,10 +25,10 @@ from typing import Final, Protocol, final
 from kvorum.base import limits
 from kvorum.raft.codec import (
     CodecError,
-    decode_entry,
     decode_message,
     encode_entry,
     encode_message,
+    entry_at,
     message_parts,
 )
 from kvorum.raft.types import MSG_APP, MSG_HEARTBEAT, NONE, Entry, Message
@@ -156,7 +156,7 @@ class MsgAppEncoder:
             entries = message.entries
             if self._index == message.index and self._term == message.log_term == term:
                 parts.append(_ENTRIES_TAG + _pack(len(entries)))
-                parts.extend(map(self._frames.of, entries))
+                parts += [self._frames.of(entry) for entry in entries]
                 parts.append(_pack(message.commit))
                 self._index += len(entries)
             else:
@@ -319,7 +319,7 @@ class MsgAppDecoder:
                 if at + 8 + size > end:
                     return at, 8 + size
                 at += 8
-                entries.append(decode_entry(data[at : at + size]))
+                entries.append(entry_at(data, at, at + size))
                 at += size
                 awaited -= 1
         except CodecError as error:

@@ -19,8 +19,8 @@ from kvorum.runtime.tasks import lanes
 PEER_SNAPSHOT_PIECE_BYTES: Final = 256 * 1024
 """Bytes of an upload written before the connection's buffer is checked again."""
 
-_PIECE_BYTES: Final = 4096
-"""Bytes that are parsed at once. They can contain 500 empty messages, which take 6 ms."""
+_PIECE_BYTES: Final = 16384
+"""Bytes that are parsed at once. They can contain 300 heartbeats, which take 4 ms."""
 
 Headers: TypeAlias = Sequence[tuple[str, str]]
 Sink: TypeAlias = Callable[[bytes], None]
