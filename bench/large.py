@@ -2,8 +2,10 @@
 
 import os
 import shutil
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -84,7 +86,20 @@ def _restart(bench: Bench) -> Sample:
 
 
 def _new_member(bench: Bench) -> Sample:
-    return _start(bench, bench.cluster.announce(bench.server.program, learner=True))
+    """Add a learner beside two puts a second. After a snapshot, etcd's learner waits for another entry."""
+    member, served = bench.cluster.announce(bench.server.program, learner=True), threading.Event()
+
+    def write() -> None:
+        while not served.wait(0.5):
+            bench.client.put(b"beside", b"")
+
+    with ThreadPoolExecutor(1) as thread:
+        writing = thread.submit(write)
+        try:
+            return _start(bench, member)
+        finally:
+            served.set()
+            writing.result()
 
 
 _TOOLS: Final = (ETCDCTL_3_7, ETCDUTL_3_7)
