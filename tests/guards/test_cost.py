@@ -29,7 +29,7 @@ RECORDED = {
     "compare_and_put": 90,
     "watched_put": 120,
     "v2_put": 126,
-    "replicated_put": 162,
+    "replicated_put": 153,
 }
 """Calls for each request, with a margin for the order of syncs.
 
