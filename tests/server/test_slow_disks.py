@@ -41,6 +41,19 @@ def test_one_slow_member_hardly_slows_a_cluster_or_its_own_clients(tmp_path, is_
     simulate(scenario, tmp_path)
 
 
+def test_a_leader_whose_disk_stalls_hands_over_without_an_election_timeout(tmp_path):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        other = next(member for member in cluster.members if member is not leader)
+        leader.machine.stalled_until = cluster.loop.now + 10
+        for _ in range(100):
+            assert await seconds_of(cluster, lambda: put(other)) < 0.3
+            await asyncio.sleep(0.02)
+        assert cluster.leader() not in (leader, None)
+
+    simulate(scenario, tmp_path)
+
+
 def test_reads_do_not_wait_for_the_syncs_of_writes(tmp_path):
     async def scenario(cluster):
         leader = await leader_of(cluster)

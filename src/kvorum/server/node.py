@@ -586,12 +586,10 @@ class Node:
     def _check_disk(self) -> None:
         """Log once that the disk is slow, while a sync is still running: it may never return.
 
-        A leader whose disk stalls for a whole election timeout steps down, so that a member with a working
-        disk leads (etcd issue 13527).
+        A leader whose disk stalls for a whole election timeout gives up leadership (etcd issue 13527).
         """
         if self._raft.is_leader and self.stalled_seconds >= self._options.election_seconds:
-            self._raft.step_down()
-            self._log.warn("stepped down as leader, because the disk of the Raft log stalls")
+            self._give_up_leadership()
         of_log = self._loop.stalled_seconds
         stalled_seconds = max(of_log, self._loop.database_stalled_seconds)
         if stalled_seconds < limits.SLOW_FSYNC_SECONDS:
@@ -604,6 +602,18 @@ class Node:
                 else "slow fdatasync of the database; the Raft log grows until it returns",
                 {"waited": f"{stalled_seconds:.3f}s", "expected-duration": f"{limits.SLOW_FSYNC_SECONDS:g}s"},
             )
+
+    def _give_up_leadership(self) -> None:
+        """Transfer leadership to the voter with the longest log. Step down if that takes too long."""
+        status = self._raft.status()
+        voters = [member for member in status.conf_state.voters if member != self.member_id]
+        if not voters or self.stalled_seconds >= 2 * self._options.election_seconds:
+            self._raft.step_down()
+            self._log.warn("stepped down as leader, because the disk of the Raft log stalls")
+        elif not status.lead_transferee:
+            transferee = max(voters, key=lambda member: status.progress[member].match)
+            self._raft.transfer_leadership(transferee)
+            self._log.warn("transferring leadership, because the disk stalls", to=hex_id(transferee))
 
     def timeout_error(self, started: float) -> EtcdError:
         """Return the error for a proposal that timed out; ``started`` is its time.

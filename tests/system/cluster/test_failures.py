@@ -247,7 +247,7 @@ def test_a_leader_with_a_stalled_disk_steps_down(form: Form) -> None:
     took = first_acknowledged(survivors, b"after", b"the stall") - started
     assert took < 5 * ELECTION_SECONDS, took
     assert cluster.status(stalling) is not None, "it answers probes meanwhile"
-    assert cluster.leader() in others
+    wait_until(lambda: cluster.leader() in others, "another leader", 4 * ELECTION_SECONDS)
     cluster.check_equal()
 
 
