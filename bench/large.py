@@ -70,6 +70,8 @@ def _backup_and_restore(bench: Bench) -> dict[str, Sample]:
 
 
 def _hash(bench: Bench) -> Sample:
+    """Measure the second hash. The first one reads the pages that the backup has pushed out of the cache."""
+    bench.client.hash_kv()
     return _timed(bench.client.hash_kv)
 
 

@@ -27,7 +27,8 @@ var resources = []string{"/registry/pods/", "/registry/nodes/"}
 
 // shared is what all workers have in common.
 type shared struct {
-	operations, lease, compactAt, changes atomic.Int64
+	operations, lease, compactAt, compacted, changes atomic.Int64
+	seen                                             []*atomic.Int64 // the revision of each watcher's last event
 }
 
 // worker changes its own objects, so that all comparisons must succeed.
@@ -50,7 +51,9 @@ func kubernetes() []time.Duration {
 		client := connect()
 		clients = append(clients, client)
 		for _, resource := range resources {
-			go follow(watch(client, resource), &received)
+			seen := new(atomic.Int64)
+			all.seen = append(all.seen, seen)
+			go follow(watch(client, resource), &received, seen)
 		}
 	}
 	all.lease.Store(int64(must(clients[0].Grant(ctx, 3600)).ID))
@@ -75,13 +78,14 @@ func kubernetes() []time.Duration {
 	return took
 }
 
-func follow(responses clientv3.WatchChan, received *atomic.Int64) {
+func follow(responses clientv3.WatchChan, received, seen *atomic.Int64) {
 	for {
 		for _, event := range events(responses) {
 			if !event.IsCreate() && event.PrevKv == nil {
 				log.Fatalf("an event of %s lacks the previous value", event.Kv.Key)
 			}
 			received.Add(1)
+			seen.Store(event.Kv.ModRevision)
 		}
 	}
 }
@@ -141,7 +145,12 @@ func (w *worker) maintain(operation int64) {
 		w.note(started)
 	}
 	if operation%compactEvery == 0 {
-		if revision := w.compactAt.Swap(w.get("compact_rev_key").Header.Revision); revision != 0 {
+		revision := w.compactAt.Swap(w.get("compact_rev_key").Header.Revision)
+		for _, seen := range w.seen { // the interval is short here, and a watcher needs the previous values
+			revision = min(revision, seen.Load())
+		}
+		if revision > w.compacted.Load() {
+			w.compacted.Store(revision)
 			defer w.note(time.Now())
 			must(w.client.Compact(ctx, revision))
 		}
