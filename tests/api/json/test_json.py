@@ -157,3 +157,9 @@ def test_a_stream_of_objects_is_split_at_any_byte() -> None:
             at += size
         assert found == objects
         assert splitter.rest() == b' {"e"'
+
+
+def test_a_large_integer_without_quotes_keeps_all_digits() -> None:
+    """The compiled build must not turn it into a float."""
+    request = parse(rpc_pb2.LeaseGrantRequest, first_value(b'{"ID":7587869753214234891}'))
+    assert request.ID == 7587869753214234891

@@ -117,10 +117,13 @@ def _refuse_constant(name: str) -> None:
     raise JsonError(f"syntax error: unexpected token {name}")
 
 
-def _limited(convert: Callable[[str], float]) -> Callable[[str], float]:
-    """Return the function that converts the text of a number, but refuses a long one."""
+def _limited(convert: Callable[[str], object]) -> Callable[[str], object]:
+    """Return the function that converts the text of a number, but refuses a long one.
 
-    def number(text: str) -> float:
+    The result's type is not ``float``, because compiled code would then round large integers.
+    """
+
+    def number(text: str) -> object:
         if len(text) > _NUMBER_CHARACTERS:
             raise ValueError("a number with too many digits")
         return convert(text)
