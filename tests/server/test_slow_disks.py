@@ -54,6 +54,22 @@ def test_a_leader_whose_disk_stalls_hands_over_without_an_election_timeout(tmp_p
     simulate(scenario, tmp_path)
 
 
+def test_a_leader_hands_over_when_entries_begin_to_wait_for_an_old_sync_of_the_database(tmp_path):
+    async def scenario(cluster):
+        leader = await leader_of(cluster)
+        await asyncio.sleep(2)
+        running = leader.require()
+        running.node.store.table(b"unused").put(b"k", b"v")
+        leader.machine.stalled_until = cluster.loop.now + 10
+        await asyncio.sleep(3)
+        assert cluster.leader() is leader
+        running.node.store.backend.holds += 1  # as the last step of a defragmentation does
+        await asyncio.sleep(0.3)
+        assert cluster.leader() not in (leader, None)
+
+    simulate(scenario, tmp_path)
+
+
 def test_reads_do_not_wait_for_the_syncs_of_writes(tmp_path):
     async def scenario(cluster):
         leader = await leader_of(cluster)

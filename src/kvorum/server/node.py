@@ -163,7 +163,7 @@ class Node:
         self.times: Final = NodeTimes(self.proposals.times.durations, timers.time, log, options)
         self.background_jobs: Final = BackgroundJobs(store, self.watch_hub, timers, run, log, options)
         self._create_state(ids, wall_clock)
-        self._stopped = self._is_removed = self._warned_of_slow_disk = False
+        self._stopped = self._is_removed = self._warned_of_slow_disk = self._has_tried_transfer = False
         self._removed: Final = removed
         self.term_began: Callable[[], None] = _nothing
         """Called when this member leads and the first entry of its term is applied."""
@@ -590,6 +590,8 @@ class Node:
         """
         if self._raft.is_leader and self.stalled_seconds >= self._options.election_seconds:
             self._give_up_leadership()
+        else:
+            self._has_tried_transfer = False
         of_log = self._loop.stalled_seconds
         stalled_seconds = max(of_log, self._loop.database_stalled_seconds)
         if stalled_seconds < limits.SLOW_FSYNC_SECONDS:
@@ -604,13 +606,16 @@ class Node:
             )
 
     def _give_up_leadership(self) -> None:
-        """Transfer leadership to the voter with the longest log. Step down if that takes too long."""
+        """Transfer leadership to the voter with the longest log. Step down if that has failed."""
         status = self._raft.status()
         voters = [member for member in status.conf_state.voters if member != self.member_id]
-        if not voters or self.stalled_seconds >= 2 * self._options.election_seconds:
+        if status.lead_transferee:
+            return  # Raft ends a transfer after an election timeout
+        if not voters or self._has_tried_transfer:
             self._raft.step_down()
-            self._log.warn("stepped down as leader, because the disk of the Raft log stalls")
-        elif not status.lead_transferee:
+            self._log.warn("stepped down as leader, because the disk stalls")
+        else:
+            self._has_tried_transfer = True
             transferee = max(voters, key=lambda member: status.progress[member].match)
             self._raft.transfer_leadership(transferee)
             self._log.warn("transferring leadership, because the disk stalls", to=hex_id(transferee))
