@@ -28,7 +28,7 @@ class FakeEnvironment:
     def work_seconds(self) -> float:
         return 0.5
 
-    def run_program(self, arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
+    def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
         return 3, " ".join(arguments).encode(), b"no\n"
 
 
@@ -138,9 +138,9 @@ def test_a_killed_program_does_nothing(loop: SimulatedLoop) -> None:
     ran: list[Sequence[str]] = []
 
     class Recording(FakeEnvironment):
-        def run_program(self, arguments: Sequence[str]) -> tuple[int, bytes, bytes]:
+        def run_program(self, arguments: Sequence[str], given: bytes) -> tuple[int, bytes, bytes]:
             ran.append(arguments)
-            return super().run_program(arguments)
+            return super().run_program(arguments, given)
 
     async def scenario() -> int:
         program = await asyncio.create_subprocess_exec("python", stdout=asyncio.subprocess.PIPE)

@@ -466,5 +466,6 @@ def test_a_failed_sync_during_an_import_is_reported(tmp_path: Path, monkeypatch:
 
     monkeypatch.setattr(lmdb_files, "BULK_SYNC_BYTES", 1)
     monkeypatch.setattr(os, "fsync", fsync)
+    monkeypatch.setattr("kvorum.runtime.system.file_sync.FULL_SYNC", 0)  # macOS would not call fsync
     with pytest.raises(BackendError, match="pages were lost"):
         write_database(str(tmp_path / "db"), 0, [(b"alarm", [(b"key", b"value")])], None, b"")
