@@ -1,8 +1,6 @@
 """A member's database returns to its last synced commit, whatever a crash does to the later ones."""
 
 import random
-import subprocess
-import sys
 
 import pytest
 
@@ -10,7 +8,9 @@ from kvorum.base.limits import MAX_COMMIT_BYTES
 from kvorum.sim.database_disk import DatabaseDisk
 from kvorum.storage.mvcc.backend import BackendError
 from kvorum.storage.mvcc.check import check_database
+from kvorum.storage.mvcc.lmdb_files import CommittedReader
 from kvorum.storage.mvcc.store import Store
+from kvorum.storage.mvcc.sync_record import needs_roll_back, roll_back
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS
 
 
@@ -94,14 +94,28 @@ def test_no_program_rolls_back_the_file_of_a_running_member(tmp_path):
     store = open_deferred(path)
     apply(store)
     before = path.read_bytes()
-    code = f"from kvorum.storage.mvcc.sync_record import roll_back; roll_back({str(path)!r})"
-    subprocess.run([sys.executable, "-c", code], check=True)
+    assert not needs_roll_back(str(path))
+    with pytest.raises(OSError, match="another process has it open"):
+        roll_back(str(path))
     assert path.read_bytes() == before
+    store.backend.abandon()
+
+
+def test_a_reader_sees_the_synced_commit_and_leaves_the_file_alone(tmp_path):
+    """The file may be a backup, on storage that is read-only."""
+    path = tmp_path / "db"
+    store = open_deferred(path)
+    apply(store)
     sync(store)
+    apply(store)
     store.backend.abandon()
     before = path.read_bytes()
     assert check_database(str(path)).consistent_index == 1
-    assert path.read_bytes() == before, "a reader changes nothing if all commits are synced"
+    with CommittedReader(str(path), 1 << 20, None) as view:
+        assert len(list(view.records(b"key"))) == 1
+        view.copy_to(str(tmp_path / "copy"))
+    assert path.read_bytes() == before
+    assert index_after_restart(tmp_path / "copy") == 1
 
 
 def test_a_damaged_record_is_refused(tmp_path):

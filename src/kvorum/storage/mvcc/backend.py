@@ -31,10 +31,13 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from os import path as paths
+from tempfile import TemporaryDirectory
 from threading import Lock
 from typing import TYPE_CHECKING, Final, final
 
@@ -54,7 +57,7 @@ from kvorum.runtime.system.file_sync import FULL_SYNC, sync_path
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.layout import OLD_DATABASE_FILE
 from kvorum.storage.mvcc.lmdb_truncation import truncation_reason
-from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, roll_back
+from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, needs_roll_back, roll_back
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS, Syncs
 
 if TYPE_CHECKING:
@@ -205,7 +208,7 @@ def reject_newer_format(path: str, recorded: bytes | None) -> None:
         )
 
 
-def recover_file(path: str, *, to_write: bool = False) -> None:
+def recover_file(path: str) -> None:
     """Undo the unsynced commits of a crashed member, and check that the file is complete.
 
     Call it before LMDB opens a file, because LMDB would crash the process in either case.
@@ -214,12 +217,39 @@ def recover_file(path: str, *, to_write: bool = False) -> None:
         BackendError: the file is truncated.
         OSError: as ``roll_back``.
     """
-    if not paths.exists(path):
+    if _may_have_record(path):
+        roll_back(path)
+    _reject_truncated(path)
+
+
+def has_unsynced_commits(path: str) -> bool:
+    """Return whether ``recover_file`` would undo commits. Raises OSError."""
+    return _may_have_record(path) and needs_roll_back(path)
+
+
+@contextmanager
+def readable_file(path: str) -> Iterator[str]:
+    """Give a path that LMDB can open within the block: the unchanged file, or a recovered copy.
+
+    Raises: as ``recover_file``.
+    """
+    if not has_unsynced_commits(path):
+        _reject_truncated(path)
+        yield path
         return
-    check_regular(path)
-    if paths.basename(path) != OLD_DATABASE_FILE:  # a release of format 2 ignores the record, and outdates it
-        roll_back(path, to_write=to_write)
-    missing = truncation_reason(path)
+    with TemporaryDirectory(prefix="kvorum-") as folder:
+        copy = shutil.copyfile(path, paths.join(folder, "db"))
+        recover_file(copy)
+        yield copy
+
+
+def _may_have_record(path: str) -> bool:
+    """Return whether a file's record counts. A release of format 2 ignores it, and so makes it outdated."""
+    return paths.isfile(path) and paths.basename(path) != OLD_DATABASE_FILE
+
+
+def _reject_truncated(path: str) -> None:
+    missing = truncation_reason(path) if paths.exists(path) else None
     if missing is not None:
         raise BackendError(
             f"the database {path} is truncated: {missing}; restore the member's directory as a whole, or"
@@ -326,7 +356,7 @@ class Backend:
         self._record: SyncRecord | None = None
         self.syncs: Final = Syncs(clock, partial(self.fail, "commit"), self._report_commit)
         try:
-            recover_file(path, to_write=True)
+            recover_file(path)
             _reserve_lock_file(path)
             self._open(map_bytes, synced, record_format)
             if member_sync is not None:  # earlier releases must refuse the file before it has a record

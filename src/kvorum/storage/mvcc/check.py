@@ -25,7 +25,7 @@ from kvorum.storage.mvcc.backend import (
     META_TABLE,
     SCHEDULED_COMPACT,
     BackendError,
-    recover_file,
+    readable_file,
 )
 from kvorum.storage.mvcc.keyvalue import KeyValueView, parse
 from kvorum.storage.mvcc.revision import REVISION_BYTES, from_etcd_key, is_tombstone, main_of, sub_of
@@ -141,10 +141,10 @@ def check_database(path: str) -> Report:
         BackendError: the file cannot be opened or read.
     """
     try:
-        recover_file(path)
-        env = lmdb.open(
-            os.fsencode(path), subdir=False, readonly=True, lock=False, max_dbs=MAX_BACKEND_TABLES
-        )
+        with readable_file(path) as readable:
+            env = lmdb.open(
+                os.fsencode(readable), subdir=False, readonly=True, lock=False, max_dbs=MAX_BACKEND_TABLES
+            )
     except (lmdb.Error, OSError) as error:
         raise BackendError(f"cannot open the database {path}: {error}") from error
     try:

@@ -14,6 +14,7 @@ file is unusable.
 import os
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import nullcontext, suppress
 from typing import Final, NamedTuple, final
 
 import lmdb
@@ -25,7 +26,9 @@ from kvorum.storage.mvcc.backend import (
     META_TABLE,
     BackendError,
     NewerFormatError,
+    has_unsynced_commits,
     lock_path,
+    readable_file,
     recover_file,
     reject_newer_format,
 )
@@ -76,16 +79,15 @@ class CommittedReader:
         try:
             if expected is not None and FileIdentity.of(path) != expected:
                 raise FileReplacedError(path)
-            if expected is None:
-                recover_file(path)
-            self._env: Final = lmdb.open(
-                os.fsencode(path),
-                map_size=map_bytes,
-                subdir=False,
-                readonly=True,
-                max_dbs=MAX_BACKEND_TABLES,
-                lock=expected is not None,
-            )
+            with readable_file(path) if expected is None else nullcontext(path) as readable:
+                self._env: Final = lmdb.open(
+                    os.fsencode(readable),
+                    map_size=map_bytes,
+                    subdir=False,
+                    readonly=True,
+                    max_dbs=MAX_BACKEND_TABLES,
+                    lock=expected is not None,
+                )
             try:
                 self._env.reader_check()  # killed readers fill LMDB's table while the member commits nothing
                 self._txn: Final = self._env.begin()
@@ -154,7 +156,14 @@ class CommittedReader:
 
 
 def check_format(path: str) -> None:
-    """Raise NewerFormatError if a later release has written a database that no process has open."""
+    """Raise NewerFormatError if a later release has written a database that no process has open.
+
+    The caller holds the lock of the member's directory. So unsynced commits are undone in the file itself if
+    it is writable, which saves each reader a copy.
+    """
+    with suppress(BackendError, OSError):
+        if has_unsynced_commits(path):
+            recover_file(path)
     try:
         CommittedReader(path, INITIAL_MAP_BYTES, None).close()
     except NewerFormatError:

@@ -87,52 +87,42 @@ class SyncRecord:
                 self._handle = -1
 
 
-def roll_back(path: str, *, to_write: bool = False) -> None:
-    """Undo the commits that a member had not synced when it crashed. Call it before LMDB opens the file.
-
-    Without ``to_write``, the file only changes if it has such commits and no member runs on it.
-
-    Raises:
-        OSError: the record is damaged, the file cannot be written, or a writer finds it in use.
-    """
+def needs_roll_back(path: str) -> bool:
+    """Return whether a file has commits that are not synced, and no member runs on it. Raises OSError."""
     with open(path, "rb") as file:
         record = _read(file.fileno())
-        if not record or (not to_write and record == _encode(file.fileno(), _RECORD.unpack_from(record)[1])):
+        is_current = not record or record == _encode(file.fileno(), _RECORD.unpack_from(record)[1])
+        return not is_current and _try_lock(file.fileno())
+
+
+def roll_back(path: str) -> None:
+    """Undo the commits that a member had not synced when it crashed. Call it before LMDB opens the file.
+
+    Raises:
+        OSError: the record is damaged, the file cannot be written, or a member runs on it.
+    """
+    with open(path, "r+b") as file:
+        handle = file.fileno()
+        _lock(handle)
+        if not (record := _read(handle)):
             return
-        if to_write:
-            _lock(file.fileno())
-        elif not _try_lock(file.fileno()):
-            return
-        if record := _read(file.fileno()):  # the member may have run until now
-            _put_back(path, record)
+        if zlib.crc32(record[:-4]).to_bytes(4, "little") != record[-4:]:
+            raise OSError(
+                "the record of its last synced commit is damaged; restore the member from a snapshot"
+            )
+        _, page_bytes, first, second = _RECORD.unpack_from(record)
+        os.pwrite(handle, first, 0)
+        os.pwrite(handle, second, page_bytes)
+        sync_data(handle)
+    forget_record(path)
 
 
 def forget_record(path: str) -> None:
-    """Remove the record of a file that a release without such records has used since. Raises OSError."""
+    """Remove the record of a file that no member has open, and keep all commits. Raises OSError."""
     with open(path, "r+b") as file:
         if _read(file.fileno()):
             os.pwrite(file.fileno(), bytes(_BYTES), _OFFSET)
             sync_data(file.fileno())
-
-
-def _put_back(path: str, record: bytes) -> None:
-    if zlib.crc32(record[:-4]).to_bytes(4, "little") != record[-4:]:
-        raise OSError("the record of its last synced commit is damaged; restore the member from a snapshot")
-    _, page_bytes, first, second = _RECORD.unpack_from(record)
-    try:
-        handle = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-    except OSError as error:
-        raise OSError(
-            f"its member did not stop in order, and undoing its unsynced commits needs write access: {error}"
-        ) from error
-    try:
-        os.pwrite(handle, first, 0)
-        os.pwrite(handle, second, page_bytes)
-        sync_data(handle)
-        os.pwrite(handle, bytes(_BYTES), _OFFSET)
-        sync_data(handle)
-    finally:
-        os.close(handle)
 
 
 def _encode(handle: int, page_bytes: int) -> bytes:

@@ -4,7 +4,7 @@ Unlike ``snapshot save``, this backup contains the v2 keys. It has etcd's format
 on it. The command has three steps:
 
 1. It reads the log, and then copies the database. Together they contain every write that the member had
-   stored when the command began.
+   on its own disk when the command began.
 2. It applies the rest of the log to the copy. The commit index on disk may be older than the last answers, so
    no entry is left out, as with ``--force-new-cluster`` (``member/migrate/force_new_cluster.py``).
 3. It replaces the members by one with a new ID. So the old cluster refuses a member that starts on the
@@ -102,7 +102,12 @@ def _copy_once(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
         position = _position_of(copy)
         # The member has gone on since. It may have applied later entries, or those of a new leader.
         is_newer = position.index > log.last_index or position.term > log.state.term
-        if is_newer and folders.read_log().last_index >= position.index:
+        if is_newer:
+            if folders.read_log().last_index < position.index:
+                raise BackupError(
+                    f"the database has entry {position.index}, which the log lacks: back up another member if"
+                    " this one's disk stalls, or check --wal-dir"
+                )
             return log.metadata, []
         return log.metadata, _entries_after(position, log)
     except (BackupError, WalError, FileNotFoundError) as error:
