@@ -25,6 +25,7 @@ from kvorum.raft.types import (
 from kvorum.runtime import failpoint
 from kvorum.runtime.memory import Pool
 from kvorum.server import requests
+from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.ready import GATHER_SECONDS, ReadyLoop, Written
@@ -51,7 +52,7 @@ class Follower:
         self.timers: Final[list[Callable[[], None]]] = []
         self.raft: Final = RawNode(RaftConfig(1, lambda n: 0), conf_state=VOTERS)
         self.wal: Final[Wal] = create(disk)
-        self.applied_index = 0
+        self.position: Final = MemberPosition(1, self.raft, 0, 0.0)
         self.busy = False
         self.now = self.sync_seconds = 0.0
         self.sent: Final[list[Message]] = []
@@ -71,7 +72,6 @@ class Follower:
         self.proposals: Final = Proposals(
             ids, self.loop.schedule_round, pool=Pool(), timeout_seconds=7, clock=lambda: 0.0, log=silent_log()
         )
-        self.position = self
         self.loop.attach(
             self.proposals,
             LinearizableReads(
@@ -133,9 +133,9 @@ class Follower:
     # the state machine
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        self.applied_index = entries[-1].index
-        self.raft.applied_to(self.applied_index)
-        if self.applied_index == 2:  # the member takes a snapshot
+        self.position.applied_index = entries[-1].index
+        self.raft.applied_to(self.position.applied_index)
+        if self.position.applied_index == 2:  # the member takes a snapshot
             self.steps.append(lambda: self.loop.write_marker(WalSnapshot(2, 1, VOTERS), lambda: None))
 
     def leader_changed(self, leader: int) -> None:
@@ -145,9 +145,9 @@ class Follower:
         self.steps.append(lambda: self.steps.append(done))  # completes one step later
 
     def install_snapshot(self, snapshot: Snapshot) -> None:
-        self.applied_index = snapshot.metadata.index
+        self.position.applied_index = snapshot.metadata.index
         self.proposals.fail_after_snapshot()
-        self.raft.applied_to(self.applied_index)
+        self.raft.applied_to(self.position.applied_index)
 
 
 def from_leader(kind: int, index: int, commit: int, *entries: Entry, snapshot: int = 0) -> Message:
@@ -204,7 +204,7 @@ def stop_after(count: int, apart: int) -> int:
         snapshot=Snapshot(metadata=metadata),
         hard_state=found.state,
         entries=found.entries,
-        applied=max(follower.applied_index, newest.index),
+        applied=max(follower.position.applied_index, newest.index),
     )
     return again.status().last_index
 
@@ -243,7 +243,7 @@ def test_a_failpoint_can_stop_rounds_that_write_nothing() -> None:
         status = failpoint.status("raftBeforeSave")
         assert status is not None
         assert status[1] > 0
-        assert follower.applied_index == 2
+        assert follower.position.applied_index == 2
     finally:
         failpoint.configure("")
 
@@ -259,7 +259,7 @@ def test_only_the_acknowledgement_waits_for_the_disk() -> None:
     follower.raft.step(from_leader(MSG_APP, 2, 1))
     follower.raft.step(from_leader(MSG_HEARTBEAT, 0, 0))
     follower.run()
-    assert (follower.forwarded(), follower.applied_index) == ([b"during"], 1)
+    assert (follower.forwarded(), follower.position.applied_index) == ([b"during"], 1)
     assert {message.type for message in follower.sent} == {MSG_PROP, MSG_HEARTBEAT_RESP}
     write()
     assert (follower.sent[-1].type, follower.sent[-1].index) == (MSG_APP_RESP, 2)
