@@ -111,7 +111,7 @@ def test_any_message_is_survived(leads: bool) -> None:
             snapshot=Snapshot(metadata=metadata),
             hard_state=found.state,
             entries=found.entries,
-            applied=max(member.applied_index, newest.index),
+            applied=max(member.position.applied_index, newest.index),
         )
 
 
@@ -165,4 +165,4 @@ def test_a_snapshot_from_before_the_committed_term_is_ignored() -> None:
     snapshot = Snapshot(metadata=SnapshotMetadata(VOTERS, 1000, 1))
     member.raft.step(Message(MSG_SNAP, to=1, from_=2, term=2, snapshot=snapshot))
     member.run()
-    assert member.applied_index == 1
+    assert member.position.applied_index == 1
