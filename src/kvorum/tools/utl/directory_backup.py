@@ -105,8 +105,8 @@ def _copy_once(data: DataDir, copy: Path) -> tuple[Metadata, list[Entry]]:
         if is_newer:
             if folders.read_log().last_index < position.index:
                 raise BackupError(
-                    f"the database has entry {position.index}, which the log lacks: back up another member if"
-                    " this one's disk stalls, or check --wal-dir"
+                    f"the database does not belong to the log, which lacks its entry {position.index}: back"
+                    " up another member if this one's disk stalls, or check --wal-dir"
                 )
             return log.metadata, []
         return log.metadata, _entries_after(position, log)
