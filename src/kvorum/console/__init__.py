@@ -17,6 +17,7 @@ The process:
 
 For several pages:
     scan.py              a large range, read in slices
+    txn_limits.py        the largest transaction that a cluster accepts
     revisions.py         the oldest and the current revision
     polling.py           streams of repeated reads, for data without a watch
     inspect.py           calls of the service that only members of Kvorum have

@@ -5,56 +5,24 @@ which the page adds up. A batch has the ``items`` of one transaction. The page k
 them to ``bulk_write.py`` one by one. So the console keeps no state, and a compaction does no harm.
 """
 
-import re
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, final
 
-from kvorum.client import AsyncClient, EtcdError, KeyRange, KeyValue, PermissionDeniedError, missing, value
+from kvorum.client import AsyncClient, KeyRange, KeyValue, PermissionDeniedError
 from kvorum.console import limits
 from kvorum.console.bulk_write import new_name
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.scan import scan
 from kvorum.console.selection import SelectedKeys
-from kvorum.errors import ERR_TOO_MANY_OPS
-
-_GRPC_ALLOWANCE_BYTES: Final = 512 * 1024
-"""A message may be this much larger than ``--max-request-bytes``. Source: etcd ``grpcOverheadBytes``."""
-_OPERATION_BYTES: Final = 48
-"""Tags, lengths and numbers of one comparison and one operation."""
-_HEADER_BYTES: Final = 256
-"""What a member adds to a request before it checks the size: an ID and the name of the user."""
+from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
 
 
 async def request_limits(call: PageCall) -> Answer:
-    """Return the ``max_ops`` and ``max_bytes`` of a transaction.
-
-    No call reports these flags. Transactions that only compare show them, and need no permission for that.
-    """
-    accepted, refused = 1, limits.BATCH_OPERATIONS + 1
-    while accepted + 1 < refused:
-        tried = (accepted + refused) // 2
-        try:
-            with suppress(PermissionDeniedError):
-                await call.client.txn(when=[missing(b"\0")] * tried)
-            accepted = tried
-        except EtcdError as error:
-            if error.message != ERR_TOO_MANY_OPS.message:
-                raise
-            refused = tried
-    return {"max_ops": accepted, "max_bytes": await _request_bytes(call.client)}
-
-
-async def _request_bytes(client: AsyncClient) -> int:
-    try:
-        with suppress(PermissionDeniedError):
-            await client.txn(when=[value(b"\0") == bytes(limits.BATCH_BYTES + _GRPC_ALLOWANCE_BYTES)])
-    except EtcdError as error:
-        if not (refusal := re.search(r"larger than max \(\d+ vs\. (\d+)\)", error.message)):
-            raise
-        return max(1, min(int(refusal[1]) - _GRPC_ALLOWANCE_BYTES, limits.BATCH_BYTES))
-    return limits.BATCH_BYTES
+    """Return the ``max_ops`` and ``max_bytes`` of a transaction."""
+    max_ops, max_bytes = await txn_limits(call.client)
+    return {"max_ops": max_ops, "max_bytes": max_bytes}
 
 
 @final
@@ -74,7 +42,7 @@ class _Plan:
     def __init__(self, call: PageCall) -> None:
         self._most: Final = _Cost(
             call.number("max_ops", 1, limits.BATCH_OPERATIONS),
-            call.number("max_bytes", 1, limits.BATCH_BYTES) - _HEADER_BYTES,
+            call.number("max_bytes", 1, limits.BATCH_BYTES) - HEADER_BYTES,
             limits.BATCH_KEYS,
             limits.BATCH_STORED_BYTES,
         )
@@ -117,7 +85,7 @@ async def plan_delete(call: PageCall) -> AsyncGenerator[Answer, None]:
             plan.count("deleted", kv.key, _size(kv))
             if kv.lease:
                 plan.count("leased", kv.key, _size(kv))
-        cost = _Cost(1, 2 * len(start + end) + _OPERATION_BYTES, len(found), sum(map(_size, found)))
+        cost = _Cost(1, 2 * len(start + end) + OPERATION_BYTES, len(found), sum(map(_size, found)))
         plan.add({"key": start, "end": end, "revision": found.revision}, cost, found[0].key, found[-1].key)
         yield plan.message()
     yield plan.message(is_last=True)
@@ -141,7 +109,7 @@ async def plan_copy(call: PageCall) -> AsyncGenerator[Answer, None]:
                 continue
             if kv.lease:
                 plan.count("keeps_lease", copy.key, _size(copy))
-            size = _put_bytes(copy) + (1 + renames) * len(kv.key) + _OPERATION_BYTES
+            size = _put_bytes(copy) + (1 + renames) * len(kv.key) + OPERATION_BYTES
             item = {"key": kv.key, "revision": kv.mod_revision, "replaces": old.revision if old else 0}
             plan.add(item, _Cost(2, size, 1), kv.key, kv.key)
         yield plan.message()
@@ -210,4 +178,4 @@ def _size(kv: KeyValue) -> int:
 
 
 def _put_bytes(kv: KeyValue) -> int:
-    return len(kv.key) + _size(kv) + _OPERATION_BYTES
+    return len(kv.key) + _size(kv) + OPERATION_BYTES

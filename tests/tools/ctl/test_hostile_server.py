@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from kvorum.base.golang import MAX_INT64, MAX_UINT64, MIN_INT64
+from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.pool import POOL
 from kvorum.tools.ctl.commands import COMMANDS
 from tests.tools.ctl.conftest import Run
@@ -99,6 +100,7 @@ export
 history a
 history a --prefix
 diff --rev 3
+revert a --to-revision 3 --yes
 move-leader 5
 defrag
 endpoint health
@@ -117,6 +119,7 @@ lease keep-alive 5 --once
 alarm list
 alarm disarm
 snapshot save FILE
+snapshot save --stdout
 downgrade validate 3.5
 downgrade enable 3.5
 downgrade cancel
@@ -195,3 +198,13 @@ def test_absurd_answers_cause_no_traceback(
         done = kvorumctl("--endpoints", hostile.endpoint, *words, "-w", *form.split(), stdin=b"\n\n\n")
         assert len(done.error) <= 2, (line, done.error)
         assert done.status == 0 or done.error, line
+
+
+@pytest.mark.parametrize(("size", "problem"), [(544, "expected sha256"), (512, "sha256 checksum not found")])
+def test_a_damaged_snapshot_fails_and_gets_no_checksum(
+    hostile: Hostile, kvorumctl: Run, size: int, problem: str
+) -> None:
+    hostile.answer = lambda _: pb.SnapshotResponse(blob=bytes(size)).SerializeToString()
+    done = kvorumctl("--endpoints", hostile.endpoint, "snapshot", "save", "--stdout")
+    assert (done.status, len(done.stdout)) == (5, size - 32)
+    assert problem in done.error[0]

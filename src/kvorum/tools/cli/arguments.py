@@ -47,12 +47,12 @@ class CommandNode:
         *,
         help_text: str = "",
         words: str = "",
-        is_legacy: bool = False,
+        needs_full_name: bool = False,
     ) -> None:
         self.name: Final = name
         self.help: Final = help_text
         self.words: Final = words
-        self.is_legacy: Final = is_legacy
+        self.needs_full_name: Final = needs_full_name
         self.commands: Final = {command.name: command for command in commands}
         self._make_options: Final = options
 
@@ -97,7 +97,9 @@ def find_command(
 def _child(group: CommandNode, word: str) -> CommandNode | None:
     if word in group.commands:
         return group.commands[word]
-    found = [name for name, node in group.commands.items() if name.startswith(word) and not node.is_legacy]
+    found = [
+        name for name, node in group.commands.items() if name.startswith(word) and not node.needs_full_name
+    ]
     return group.commands[found[0]] if len(found) == 1 else None
 
 

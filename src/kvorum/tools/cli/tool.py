@@ -31,6 +31,8 @@ class Command(NamedTuple):
     options: Options = list
     is_legacy: bool = False
     """Whether only older releases of etcd's tool have it. Its name cannot be abbreviated."""
+    needs_full_name: bool = False
+    """Whether its name cannot be abbreviated, so that the abbreviations of etcd's commands stay valid."""
 
 
 class Group(NamedTuple):
@@ -122,8 +124,9 @@ class Tool:
             of, _, name = command.name.rpartition(" ")
             if of == group:
                 options = partial(self._options, command.options)
+                is_exact = command.is_legacy or command.needs_full_name
                 node = CommandNode(
-                    name, options, help_text=command.help, words=command.words, is_legacy=command.is_legacy
+                    name, options, help_text=command.help, words=command.words, needs_full_name=is_exact
                 )
                 found.append(node)
         return found

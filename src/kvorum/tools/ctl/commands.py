@@ -19,6 +19,7 @@ if TYPE_CHECKING:
         members,
         mirror,
         offline,
+        revert,
         transfer,
         txn,
         users,
@@ -45,6 +46,7 @@ else:
     members = _Late("members")
     mirror = _Late("mirror")
     offline = _Late("offline")
+    revert = _Late("revert")
     transfer = _Late("transfer")
     txn = _Late("txn")
     users = _Late("users")
@@ -92,6 +94,8 @@ COMMANDS: Final = (
     _C("history", "KEY", "Print all changes of a key.", transfer.run_history, transfer.history_options),
     _C("diff", "[PREFIX]", "Print which keys differ since a revision.", transfer.run_diff,
        transfer.diff_options),
+    _C("revert", "PREFIX", "Make the keys with a prefix as they were at a revision.", revert.run_revert,
+       revert.revert_options, needs_full_name=True),
     _C("move-leader", "MEMBER", "Transfer leadership to another member.", members.run_move_leader),
     _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag, offline.defrag_options),
     _C("endpoint health", "", "Check that endpoints are healthy.", endpoints.run_health,
@@ -113,9 +117,10 @@ COMMANDS: Final = (
        leases.keep_alive_options),
     _C("alarm list", "", "Print the alarms.", maintenance.run_alarm_list),
     _C("alarm disarm", "", "Disarm all alarms.", maintenance.run_alarm_disarm),
-    _C("snapshot save", "FILENAME", "Save a member's database.", maintenance.run_snapshot_save),
-    _offline("snapshot status", "BACKUP", "Describe a backup, as kvorumutl does."),
-    _offline("snapshot restore", "BACKUP", "Create a member's directory, as kvorumutl does."),
+    _C("snapshot save", "FILENAME|--stdout", "Save a member's database.", maintenance.run_snapshot_save,
+       maintenance.snapshot_save_options),
+    _offline("snapshot status", "BACKUP|-", "Describe a backup, as kvorumutl does."),
+    _offline("snapshot restore", "BACKUP|-", "Create a member's directory, as kvorumutl does."),
     _offline("backup", "", "Copy a member with its v2 keys, as kvorumutl does."),
     _C("downgrade validate", "VERSION", "Ask whether the cluster can be downgraded.",
        maintenance.run_downgrade_validate),

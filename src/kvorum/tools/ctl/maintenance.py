@@ -3,12 +3,15 @@
 Source of behaviour: etcdctl ``command/{snapshot,alarm,defrag,downgrade}_command.go``, ``client/v3/snapshot``.
 """
 
+import hashlib
 import os
+import sys
 import time
-from typing import Final
+from typing import BinaryIO, Final
 
 from kvorum.base.duration import Duration
 from kvorum.base.golang import human_bytes
+from kvorum.config.flags import BOOL, Flag
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CtlError
@@ -22,22 +25,38 @@ _SECTOR_BYTES: Final = 512
 _DIGEST_BYTES: Final = 32
 
 
+def snapshot_save_options() -> list[Flag]:
+    """Return the flags of ``snapshot save``."""
+    return [Flag("stdout", BOOL, "false", "write the snapshot to a pipe instead of a file")]
+
+
 def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
-    """Save a member's database. The file gets its name only when it is complete."""
-    if len(words) != 1:
+    """Save a member's database in a file, or write it to stdout."""
+    if params["stdout"] and words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "snapshot save takes either --stdout or a filename")
+    if not params["stdout"] and len(words) != 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "snapshot save expects one argument <filename>")
-    path = os.fsdecode(words[0])
     endpoints = session.settings.endpoints
     if len(endpoints) != 1:
         raise CtlError(
             EXIT_INTERRUPTED,
             f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]",
         )
+    if not params["stdout"]:
+        _save(session, os.fsdecode(words[0]))
+    elif sys.stdout.isatty():
+        raise CtlError(EXIT_BAD_ARGUMENTS, "stdout is a terminal: send the snapshot to a pipe or a file")
+    else:
+        _fetch(session, sys.stdout.buffer)
+
+
+def _save(session: Session, path: str) -> None:
+    """Write the snapshot to a file, which gets its name only when it is complete."""
     part = path + ".part"
     try:
-        size, version = _fetch(session, part)
-        if size % _SECTOR_BYTES != _DIGEST_BYTES:
-            raise CtlError(EXIT_INTERRUPTED, f"sha256 checksum not found [bytes: {size}]")
+        with open(part, "wb", opener=_private) as file:
+            version = _fetch(session, file)
+            sync_file(file.fileno())
         os.rename(part, path)
     except OSError as error:
         problem = (error.strerror or str(error)).lower()
@@ -50,24 +69,33 @@ def run_snapshot_save(session: Session, words: Words, params: Params) -> None:
         session.printer.line(f"Server version {version}")
 
 
-def _fetch(session: Session, path: str) -> tuple[int, str]:
-    """Write the snapshot durably to a file. Returns its size in bytes and the storage version."""
+def _fetch(session: Session, file: BinaryIO) -> str:
+    """Write the snapshot, and return its storage version.
+
+    The checksum at the end is written only if it is right. So the reader of a pipe notices a failure, too.
+    """
     _ = session.printer
-    version = ""
-    with open(path, "wb", opener=_private) as file:
-        pieces = session.client.stream("Maintenance/Snapshot", pb.SnapshotRequest(), pb.SnapshotResponse)
-        try:
-            with ProgressLine("Saving the snapshot", form=human_bytes) as progress:
-                for piece in pieces:
-                    file.write(piece.blob)
-                    version = piece.version or version
-                    progress.add(len(piece.blob))
-                    progress.total = progress.done + piece.remaining_bytes
-        except CallError as error:
-            raise CtlError(EXIT_INTERRUPTED, error.message) from None
-        file.flush()
-        sync_file(file.fileno())
-        return file.tell(), version
+    version, tail, digest = "", b"", hashlib.sha256()
+    pieces = session.client.stream("Maintenance/Snapshot", pb.SnapshotRequest(), pb.SnapshotResponse)
+    try:
+        with ProgressLine("Saving the snapshot", form=human_bytes) as progress:
+            for piece in pieces:
+                data = tail + piece.blob
+                body, tail = data[:-_DIGEST_BYTES], data[-_DIGEST_BYTES:]
+                digest.update(body)
+                file.write(body)
+                version = piece.version or version
+                progress.add(len(piece.blob))
+                progress.total = progress.done + piece.remaining_bytes
+    except CallError as error:
+        raise CtlError(EXIT_INTERRUPTED, error.message) from None
+    if progress.done % _SECTOR_BYTES != _DIGEST_BYTES:
+        raise CtlError(EXIT_INTERRUPTED, f"sha256 checksum not found [bytes: {progress.done}]")
+    if tail != digest.digest():
+        raise CtlError(EXIT_INTERRUPTED, f"expected sha256 {tail.hex()}, got {digest.hexdigest()}")
+    file.write(tail)
+    file.flush()
+    return version
 
 
 def _private(path: str, flags: int) -> int:

@@ -30,6 +30,7 @@ from kvorum.tools.utl.directory_backup import back_up_directory
 from kvorum.tools.utl.dump_keys import Selection, dump_history, dump_keys
 from kvorum.tools.utl.dump_wal import ENTRY_TYPES, Filter, dump_wal
 from kvorum.tools.utl.maintenance import check_migration, defragment, hash_file
+from kvorum.tools.utl.piped_backup import backup_file, backup_name
 from kvorum.tools.utl.status import read_status
 from kvorum.tools.utl.verify import verify_data_dir
 
@@ -349,7 +350,9 @@ def _backup(words: Words, params: Params) -> None:
 def _snapshot_status(words: Words, params: Params) -> None:
     """Print a backup's hash, revision, keys and size."""
     problem = "snapshot status requires exactly one argument"
-    shown = read_backup(_existing(_path(words, problem, EXIT_BAD_ARGUMENTS)))
+    _path(words, problem, EXIT_BAD_ARGUMENTS)
+    with backup_file(words[0]) as source:
+        shown = read_backup(_existing(source))
     _show(
         params,
         asdict(shown),
@@ -382,22 +385,23 @@ def _restore_options() -> list[Flag]:
 
 def _restore(words: Words, params: Params) -> None:
     """Restore a backup and print the result."""
-    source = _path(words, "snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
+    _path(words, "snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
     if (params["bump_revision"] > 0) != params["mark_compacted"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--mark-compacted required if --revision-bump > 0")
     target = Path(params["data_dir"] or f"{params['name']}.etcd")
-    member = Restore(
-        source,
-        target,
-        params["wal_dir"],
-        params["name"],
-        params["initial_cluster"],
-        params["initial_cluster_token"],
-        params["initial_advertise_peer_urls"],
-        skip_hash_check=params["skip_hash_check"],
-        bump_revision=params["bump_revision"],
-    ).run()
-    print(f"restored {source} to {target} for member {member.id:x}")
+    with backup_file(words[0], target, needs_checksum=not params["skip_hash_check"]) as source:
+        member = Restore(
+            source,
+            target,
+            params["wal_dir"],
+            params["name"],
+            params["initial_cluster"],
+            params["initial_cluster_token"],
+            params["initial_advertise_peer_urls"],
+            skip_hash_check=params["skip_hash_check"],
+            bump_revision=params["bump_revision"],
+        ).run()
+    print(f"restored {backup_name(words[0])} to {target} for member {member.id:x}")
 
 
 def _version(words: Words, params: Params) -> None:
@@ -436,8 +440,9 @@ TOOL: Final = Tool(
            _convert_options),
         _C("backup", "", "Copy a member with its v2 keys into the directory of a new cluster.", _backup,
            _backup_options),
-        _C("snapshot status", "BACKUP", "Print a backup's hash, revision, keys and size.", _snapshot_status),
-        _C("snapshot restore", "BACKUP", "Create a member's directory for a new cluster.", _restore,
+        _C("snapshot status", "BACKUP|-", "Print a backup's hash, revision, keys and size.",
+           _snapshot_status),
+        _C("snapshot restore", "BACKUP|-", "Create a member's directory for a new cluster.", _restore,
            _restore_options),
         _C("version", "", "Print the version.", _version),
         _C("completion", "bash|zsh|fish|powershell", "Print a script that completes commands.", _completion),
