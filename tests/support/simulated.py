@@ -19,11 +19,16 @@ _LONGEST_SECONDS: Final = 600.0
 """Simulated time after which a scenario fails. The calls of a member that has failed never return."""
 
 
-def simulate(scenario: Scenario, directory: Path, *, members: int = 3, streams: bool = False) -> None:
-    """Run a scenario on a cluster that has a leader. With ``streams`` the members use the peer protocol."""
+def simulate(
+    scenario: Scenario, directory: Path, *, members: int = 3, streams: bool = False, **more: Any
+) -> None:
+    """Run a scenario on a cluster that has a leader. With ``streams`` the members use the peer protocol.
+
+    ``more`` sets other fields of the profile.
+    """
     errors: list[BaseException] = []
     loop = SimulatedLoop(errors.append)
-    profile = Profile(members=members, snapshot_count=1000, clock_drift=0.0, streams=streams)
+    profile = Profile(members=members, snapshot_count=1000, clock_drift=0.0, streams=streams, **more)
     cluster = SimulatedCluster(profile, random.Random(1), str(directory), loop)
 
     async def run() -> None:

@@ -136,6 +136,9 @@ class Config:
     force_new_cluster: bool
     pre_vote: bool
     max_learners: int
+    auto_defrag: bool
+    auto_promote_learners: bool
+    leader_priority: int
     max_snapshots: int
     max_wals: int
     snapshot_catchup_entries: int

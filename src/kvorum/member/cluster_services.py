@@ -27,6 +27,7 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import pause
+from kvorum.server.care.routine import CareOptions, RoutineCare
 from kvorum.server.maintenance.corruption import CorruptionChecks
 from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
@@ -217,6 +218,7 @@ class ClusterServices:
             node.position, cluster, node.store, node.background_jobs, node.propose, node.linearizable_read,
             timers, client, log, timeout_seconds=timeout,
         )  # fmt: skip
+        self.care: Final = RoutineCare(node, raft, client, _care_options(config), log)
         node.term_began = self._monitor.term_began
         node.v2.peer_without_v2 = self._peer_without_v2
         node.auth.has_old_peers = connections.has_old_tokens
@@ -247,6 +249,7 @@ class ClusterServices:
         if config.features.is_enabled("CompactHashCheck"):
             monitors.append(self.corruption.run_after_compactions(config.compact_hash_check_time))
         self._monitoring.extend(map(Tasks(self._log).spawn, monitors))
+        self.care.begin(http)
         active_peers = self._connections.active_peers
         self._tree_recovery.start()
         node = self._node
@@ -275,5 +278,12 @@ class ClusterServices:
         """Stop the services. Call this before the transport is stopped."""
         for task in self._monitoring:
             task.cancel()
+        self.care.stop()
         self._tree_recovery.stop()
         self._leases.close()
+
+
+def _care_options(config: Config) -> CareOptions:
+    promotes = config.auto_promote_learners
+    stays_learner = config.is_given("auto-promote-learners") and not promotes
+    return CareOptions(config.auto_defrag, promotes, stays_learner, config.leader_priority)

@@ -418,6 +418,7 @@ class Member:
         self._transport.connections.metrics.bind(metrics)
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
+        self._cluster_services.care.bind(metrics)
         if config.enable_grpc_gateway:
             JsonGateway(grpc, self._gate_of_gateway, config.max_request_bytes).install(http)
         if config.enable_discovery_service:
@@ -499,6 +500,8 @@ class Member:
     async def stop(self, grace_seconds: float = limits.SHUTDOWN_GRACE_SECONDS) -> None:
         """Finish the running calls, then close everything. Acknowledged writes are already on disk."""
         self._health.shutdown()
+        if self._is_open:
+            self._cluster_services.care.stop()
         # Before the streams end: clients open them again at once, and must not do that here.
         self._ports.grpc.drain()
         if self._streams is not None:

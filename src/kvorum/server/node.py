@@ -433,8 +433,7 @@ class Node:
         """Handle the loss of the leader, or a new one."""
         if leader == self.position.leader:
             return
-        self.position.leader = leader
-        self.position.leader_since = self.timers.time()
+        self.position.set_leader(leader, self.timers.time())
         self.leader_changes_total += 1
         self.reads.leader_changed()
         self.proposals.leader_changed()

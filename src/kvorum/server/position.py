@@ -1,8 +1,12 @@
 """The position of a member in the cluster and in the log, which most parts of the server read."""
 
+from collections import deque
 from typing import Final, final
 
 from kvorum.raft.rawnode import RawNode
+
+_FORMER_LEADERS: Final = 32
+"""How many changes of the leader a member remembers."""
 
 
 @final
@@ -18,6 +22,17 @@ class MemberPosition:
         """The leader's ID, or 0 if there is no leader."""
         self.leader_since = now
         self.applied_index = applied_index
+        self.former_leaders: Final[deque[tuple[int, float]]] = deque(maxlen=_FORMER_LEADERS)
+        """The last leaders that another one has replaced, each with the time of that."""
+        self._last_leader = raft.lead
+
+    def set_leader(self, leader: int, now: float) -> None:
+        """Record a new leader, or with 0 the loss of the leader."""
+        self.leader, self.leader_since = leader, now
+        if leader and leader != self._last_leader:
+            if self._last_leader:
+                self.former_leaders.append((self._last_leader, now))
+            self._last_leader = leader
 
     @property
     def is_leader(self) -> bool:

@@ -128,6 +128,9 @@ class SimulatedCluster:
             "max-request-bytes": str(profile.request_bytes),
             "force-new-cluster": "true" if alone else "false",
         }
+        if profile.care:
+            priority = str(int(name.removeprefix("m")) - 1)
+            flags |= {"auto-defrag": "true", "auto-promote-learners": "true", "leader-priority": priority}
         return load([f"--{flag}={value}" for flag, value in flags.items()], {}, _SILENT)
 
     def _peer_url(self, name: str, state: str) -> str:

@@ -87,6 +87,8 @@ class Running:
             return "its end"
         if not self.published.is_set():
             return "its start"
+        if self.node.background_jobs.defragmenter.is_running:
+            return "a defragmentation"
         return "a compaction" if self.node.store.compacting else ""
 
 
@@ -188,6 +190,18 @@ class SimulatedMember:
         process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
         self.running.node.start()
         self.running.peers.begin()
+        if isinstance(self.running.peers, StreamPeers):
+            promotions = cluster.oracle.promotions
+            self.running.peers.care.learners.on_request = lambda member_id: promotions.update([member_id])
+        if cluster.is_closing:
+            self.end_care()
+
+    def end_care(self) -> None:
+        """Stop routine care. After the storm no request may fail, so the leader must not change."""
+        running = self.require()
+        if self._cluster.profile.care and isinstance(running.peers, StreamPeers):
+            with running.process.inside():
+                running.peers.care.stop()
 
     async def _publish(self, running: Running) -> None:
         """Publish the member's name. A real member exits if this fails."""
@@ -435,6 +449,7 @@ class SimulatedMember:
 
     async def _end(self, running: Running) -> None:
         """Stop in the order of ``stop`` in ``member/member.py``."""
+        self.end_care()
         running.services.stop()
         await asyncio.sleep(CLOSE_SECONDS)
         if not running.failed.done():

@@ -31,6 +31,7 @@ from kvorum.net.http1.server import HttpServer
 from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
+from kvorum.server.care.routine import RoutineCare
 from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim.handshakes import SimulatedTls
@@ -112,6 +113,11 @@ class StreamPeers:
     def connections(self) -> PeerConnections:
         """The product's transport."""
         return self._transport.connections
+
+    @property
+    def care(self) -> RoutineCare:
+        """The member's routine care."""
+        return self._services.care
 
     def attach(self, node: Node, schedule_round: Callable[[], None]) -> None:
         """Connect the node to the transport."""

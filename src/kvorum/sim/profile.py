@@ -100,6 +100,8 @@ class Profile:
     """Whether the cluster's version is 3.5. Some requests then enter the log in another form, or later."""
     tls: bool = False
     """Whether the connections of ``streams`` begin with a handshake. Not with ``colliding_ids``."""
+    care: bool = False
+    """Whether members do routine care, the later ones with higher priorities. Only with ``streams``."""
 
 
 USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
@@ -156,6 +158,7 @@ def draw(seed: int) -> Profile:
         old_release=dice.random() < 0.3,
         small_limits=dice.random() < 0.25,
         tls=dice.random() < 0.5,
+        care=dice.random() < 0.3,
     )
 
 

@@ -36,7 +36,7 @@ from kvorum.sim.model import message_of
 from kvorum.sim.nemesis import Nemesis
 from kvorum.sim.profile import Profile
 from kvorum.sim.raft_invariants import raft_of
-from kvorum.sim.small_steps import small_limits, small_steps
+from kvorum.sim.small_steps import hasty_care, small_limits, small_steps
 from kvorum.sim.trace import ViolationError
 from kvorum.sim.users import ROOT, WORKER, Administrator
 from kvorum.sim.v2 import V2Client
@@ -126,6 +126,7 @@ class Run:
             with (
                 small_steps() if self._profile.small_steps else nullcontext(),
                 small_limits() if self._profile.small_limits else nullcontext(),
+                hasty_care() if self._profile.care else nullcontext(),
             ):
                 self._loop.run_until_complete(self._guarded())
         except (ViolationError, AssertionError, DeadlockError) as error:
@@ -202,6 +203,8 @@ class Run:
         if profile.loses_majority:
             await self._lose_majority()
         cluster.is_closing = True
+        for member in cluster.up:
+            member.end_care()
         self._check_sizes()
         self._nemesis.end()
         await self._settle()

@@ -45,6 +45,14 @@ _SIZES: Final[dict[str, float]] = {
 }
 _SHARES: Final = {"consensus": scheduler.Share(0.0, 0.0), "long": scheduler.Share(0.0, 0.0, rest_turns=1)}
 _LIMITS: Final = {"MAX_GAP_BETWEEN_APPLY_AND_COMMIT": 10}
+_CARE: Final[dict[str, float]] = {
+    "CARE_STEADY_LOOKS": 1,
+    "AUTO_DEFRAG_BYTES": 4096,
+    "AUTO_DEFRAG_FREE_SHARE": 0.2,
+    "AUTO_DEFRAG_REST_SECONDS": 3.0,
+    "LEADERSHIP_REST_SECONDS": 3.0,
+    "LEADERSHIP_LOOP_SECONDS": 10.0,
+}
 
 
 @contextmanager
@@ -57,6 +65,11 @@ def small_steps() -> Iterator[None]:
 def small_limits() -> AbstractContextManager[None]:
     """Let a few entries reach the limits on the log while the context lasts."""
     return _replaced(_LIMITS)
+
+
+def hasty_care() -> AbstractContextManager[None]:
+    """Let routine care act within seconds, and on a small database, while the context lasts."""
+    return _replaced(_CARE)
 
 
 @contextmanager

@@ -525,6 +525,8 @@ _METRICS: Final = (
         "Calls that have begun.",
         labels=("grpc_method", "grpc_service", "grpc_type"),
     ),
+    Metric("kvorum_care_actions_total", COUNTER, "Completed actions of routine care.", ("action",), since=""),
+    Metric("kvorum_care_failures_total", COUNTER, "Failed actions of routine care.", ("action",), since=""),
     Metric("kvorum_memory_budget_bytes", GAUGE, "Memory for all pools of buffers and queues.", since=""),
     Metric(
         "kvorum_memory_pool_closed_connections_total",

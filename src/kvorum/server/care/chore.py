@@ -1,0 +1,81 @@
+"""What all chores share: the loop of looks, the log lines and the counters."""
+
+from abc import ABC, abstractmethod
+from typing import ClassVar, Final
+
+from kvorum.base import limits
+from kvorum.errors import EtcdError
+from kvorum.runtime.timers import pause
+from kvorum.server.care.notes import PeerNotes
+from kvorum.server.node import Node
+from kvorum.state.apply.alarms import NONE
+from kvorum.telemetry.logging import Logger
+
+
+class Chore(ABC):
+    """One kind of routine care."""
+
+    action: ClassVar[str]
+    """The name in metrics and log lines."""
+
+    def __init__(self, node: Node, peers: PeerNotes, log: Logger) -> None:
+        self._node: Final = node
+        self._peers: Final = peers
+        self._log: Final = log
+        self.done_total = self.failed_total = 0
+        self._steady_looks = 0
+        self._obstacles: Final[set[str]] = set()
+        """The obstacles that were logged since the last action."""
+
+    async def run(self) -> None:
+        """Look once in each election timeout, until the task is cancelled."""
+        while True:
+            await pause(self._node.timers, self._node.election_seconds)
+            try:
+                await self._look()
+            except EtcdError as error:
+                self._failed(error.message)
+
+    @abstractmethod
+    async def _look(self) -> None:
+        """Act if that is due. Raises EtcdError if the action fails."""
+
+    def _is_steady(self, holds: bool, factor: int = 1) -> bool:
+        """Count a look. Returns whether the condition has held for ``factor`` times the usual looks."""
+        self._steady_looks = self._steady_looks + 1 if holds else 0
+        return self._steady_looks > limits.CARE_STEADY_LOOKS * factor
+
+    async def _is_caught_up(self) -> bool:
+        """Return whether this member gets the leader's commit index and applies it in good time."""
+        node = self._node
+        if not node.leader:
+            return False
+        began = node.timers.time()
+        try:
+            await node.linearizable_read()
+        except EtcdError:
+            return False
+        return node.timers.time() - began < node.election_seconds * limits.CARE_LAG_SHARE
+
+    def _has_alarm(self, member_id: int, kind: int = NONE) -> bool:
+        """Return whether a member has an alarm of this kind, or of any kind."""
+        return any(alarm.memberID == member_id for alarm in self._node.alarms.of(kind))
+
+    def _done(self, message: str, reason: str, **fields: object) -> None:
+        self.done_total += 1
+        self._steady_looks = 0
+        self._obstacles.clear()
+        self._log.info(f"routine care: {message}", {"action": self.action, "reason": reason}, **fields)
+
+    def _failed(self, error: str) -> None:
+        self.failed_total += 1
+        self._steady_looks = 0
+        self._log.warn("routine care: an action failed", action=self.action, error=error)
+
+    def _held_back(self, reason: str, **fields: object) -> None:
+        """Log once why a due action does not happen."""
+        if reason not in self._obstacles:
+            self._obstacles.add(reason)
+            self._log.warn(
+                "routine care: an action waits", {"action": self.action, "reason": reason}, **fields
+            )

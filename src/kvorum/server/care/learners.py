@@ -1,0 +1,59 @@
+"""``--auto-promote-learners``: the leader promotes a learner that has stayed caught up."""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from kvorum.base import limits
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.raft.rawnode import RawNode
+from kvorum.server.care.chore import Chore
+from kvorum.server.care.notes import PeerNotes
+from kvorum.server.node import Node
+from kvorum.state.apply.alarms import CORRUPT
+from kvorum.telemetry.logging import Logger, hex_id
+
+
+@final
+class PromoteLearners(Chore):
+    """Promotes one learner at a time, while this member leads.
+
+    A learner is caught up if its disk has all that was committed at the last look. In an idle cluster that is
+    also true of a dead learner, whose vote the quorum might then need. So it must answer at each look, too.
+    """
+
+    action = "promote_learner"
+
+    def __init__(self, node: Node, peers: PeerNotes, log: Logger, raft: RawNode) -> None:
+        super().__init__(node, peers, log)
+        self._raft: Final = raft
+        self._committed = 0
+        self._good_looks: dict[int, int] = {}
+        """For each learner, the looks in a row at which it was ready."""
+        self.on_request: Callable[[int], None] = lambda _member_id: None
+        """Called with a learner's ID before its promotion is proposed."""
+
+    async def _look(self) -> None:
+        node = self._node
+        committed, self._committed = self._committed, node.committed_index
+        learners = [member for member in node.cluster.listed() if member.is_learner and node.is_leader]
+        ready = [learner.id for learner in learners if await self._is_ready(learner, committed)]
+        self._good_looks = {member_id: self._good_looks.get(member_id, 0) + 1 for member_id in ready}
+        due = [member_id for member_id in ready if self._good_looks[member_id] > limits.CARE_STEADY_LOOKS]
+        if due:
+            member_id = due[-1]  # it has answered last
+            seconds = (self._good_looks.pop(member_id) - 1) * node.election_seconds
+            self.on_request(member_id)
+            await node.reconfigure.promote_as_leader(member_id)
+            self._done(
+                "promoted a learner", f"it stayed caught up for {seconds:g}s", member_id=hex_id(member_id)
+            )
+
+    async def _is_ready(self, learner: MemberInfo, committed: int) -> bool:
+        progress = self._raft.status().progress.get(learner.id)
+        if progress is None or progress.match < committed or not learner.is_started:
+            return False
+        note = await self._peers.of(learner)
+        if note is not None and note.stays_learner:
+            self._held_back(f"learner {hex_id(learner.id)} runs with --auto-promote-learners=false")
+            return False
+        return note is not None and not self._has_alarm(learner.id, CORRUPT)

@@ -1,0 +1,76 @@
+"""What members tell each other for routine care, at ``/members/care`` of their peer URLs.
+
+Every member of Kvorum answers, also without a flag. etcd and older releases lack the path, which counts as an
+empty note. Notes only decide whether and when a chore acts. Raft's safety never depends on them.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from typing import Final, final
+
+from kvorum.base.golang import json_text
+from kvorum.cluster.conf_changes import MemberInfo, read_answer
+from kvorum.cluster.forward import PeerHttpClient
+
+PATH: Final = "/members/care"
+
+
+@final
+@dataclass(frozen=True)
+class Note:
+    """One member's answer."""
+
+    member_id: int
+    priority: int = 0
+    """The member's ``--leader-priority``, or 0 while it should not lead."""
+    is_defragmenting: bool = False
+    stays_learner: bool = False
+    former_leaders: tuple[tuple[int, int], ...] = ()
+    """The last leaders that the member saw replaced: the ID, and how many milliseconds ago."""
+
+    def encode(self) -> bytes:
+        """Return the note as JSON."""
+        return json_text(asdict(self)).encode()
+
+
+def decode(body: bytes) -> Note:
+    """Read a note, and ignore the fields of later releases. Raises ValueError."""
+    fields = read_answer(body)
+    try:
+        return Note(
+            int(fields["member_id"]),
+            int(fields["priority"]),
+            bool(fields["is_defragmenting"]),
+            bool(fields["stays_learner"]),
+            tuple((int(leader), int(age_ms)) for leader, age_ms in fields["former_leaders"]),
+        )
+    except (KeyError, TypeError, OverflowError) as error:
+        raise ValueError(f"not a note: {body[:100]!r}") from error
+
+
+@final
+class PeerNotes:
+    """Asks other members for their notes. ``timeout_seconds`` is the longest wait at one URL."""
+
+    def __init__(self, client: PeerHttpClient, timeout_seconds: float) -> None:
+        self._client: Final = client
+        self._timeout_seconds: Final = timeout_seconds
+
+    async def of_all(self, members: Sequence[MemberInfo]) -> list[Note]:
+        """Return the notes of those members that answer."""
+        return [note for note in await asyncio.gather(*map(self.of, members)) if note is not None]
+
+    async def of(self, member: MemberInfo) -> Note | None:
+        """Return a member's note, or None if it does not answer. A URL may lead to another server."""
+        empty: Note | None = None
+        for url in member.peer_urls:
+            try:
+                answer = await self._client.get(url, PATH, timeout_seconds=self._timeout_seconds)
+                if answer.status == 404:
+                    empty = Note(member.id)
+                elif answer.status == 200 and (note := decode(answer.body)).member_id == member.id:
+                    return note
+            except (OSError, ValueError):
+                continue
+        return empty

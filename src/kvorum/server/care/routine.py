@@ -1,0 +1,85 @@
+"""Runs the chores that the flags ask for, and answers the other members' questions."""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Final, final
+
+from kvorum.cluster.forward import PeerHttpClient
+from kvorum.cluster.peer.peer_context import Tasks
+from kvorum.net.http1.server import HttpServer
+from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.raft.rawnode import RawNode
+from kvorum.server.care.chore import Chore
+from kvorum.server.care.leadership import TakeLeadership
+from kvorum.server.care.learners import PromoteLearners
+from kvorum.server.care.notes import PATH, Note, PeerNotes
+from kvorum.server.care.space import Defragment, DisarmNoSpace
+from kvorum.server.node import Node
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.metrics import Metrics
+
+
+@final
+@dataclass(frozen=True)
+class CareOptions:
+    """The flags of routine care."""
+
+    auto_defrag: bool
+    promotes_learners: bool
+    stays_learner: bool
+    """Whether the operator has explicitly set ``--auto-promote-learners=false``."""
+    leader_priority: int
+
+
+@final
+class RoutineCare:
+    """The chores of one member."""
+
+    def __init__(
+        self, node: Node, raft: RawNode, client: PeerHttpClient, options: CareOptions, log: Logger
+    ) -> None:
+        self._node: Final = node
+        self._options: Final = options
+        self._log: Final = log
+        peers = PeerNotes(client, node.election_seconds)
+        self.defragment: Final = Defragment(node, peers, log)
+        self.disarm: Final = DisarmNoSpace(node, peers, log)
+        self.learners: Final = PromoteLearners(node, peers, log, raft)
+        self.leadership: Final = TakeLeadership(node, peers, log, raft, options.leader_priority)
+        self._is_enabled: Final[dict[Chore, bool]] = {
+            self.defragment: options.auto_defrag,
+            self.disarm: options.auto_defrag,
+            self.learners: options.promotes_learners,
+            self.leadership: options.leader_priority > 0,
+        }
+        self._tasks: Final[list[asyncio.Task[None]]] = []
+
+    def begin(self, http: HttpServer) -> None:
+        """Serve this member's note on the peer port, and start the chores."""
+        http.route("GET", PATH, self._answer)
+        spawn = Tasks(self._log).spawn
+        self._tasks.extend(spawn(chore.run()) for chore, is_on in self._is_enabled.items() if is_on)
+
+    def stop(self) -> None:
+        """Begin no further action."""
+        while self._tasks:
+            self._tasks.pop().cancel()
+
+    def bind(self, metrics: Metrics) -> None:
+        """Bind the metrics of routine care."""
+        chores = self._is_enabled
+        metrics.bind("kvorum_care_actions_total", lambda: {(one.action,): one.done_total for one in chores})
+        metrics.bind(
+            "kvorum_care_failures_total", lambda: {(one.action,): one.failed_total for one in chores}
+        )
+
+    def _answer(self, _request: HttpRequest) -> HttpResponse:
+        node, now = self._node, self._node.timers.time()
+        note = Note(
+            node.member_id,
+            self.leadership.claim if self._tasks else 0,
+            node.background_jobs.defragmenter.is_running,
+            self._options.stays_learner,
+            tuple((leader, round((now - at) * 1000)) for leader, at in node.position.former_leaders),
+        )
+        return HttpResponse(200, note.encode(), (APPLICATION_JSON,))

@@ -1,0 +1,113 @@
+"""``--auto-defrag``: gives free pages back to the disk, and ends the member's own NOSPACE alarm.
+
+The two chores are independent. The quota counts only pages in use, so a compaction is enough to end the
+alarm, also on a disk that has no room for a defragmentation.
+"""
+
+import asyncio
+import math
+import os
+from functools import partial
+from typing import final
+
+from kvorum.base import limits
+from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
+from kvorum.runtime.callbacks import settle
+from kvorum.server import requests
+from kvorum.server.care.chore import Chore
+from kvorum.state.apply.alarms import NOSPACE
+from kvorum.state.apply.applier import Result
+from kvorum.storage.snapshot.room import room_for_copy
+
+
+@final
+class Defragment(Chore):
+    """Defragments when enough of the file is free.
+
+    A compaction frees the same pages on all members. So they take turns, in the order of their IDs: they may
+    share a disk, or send their clients away meanwhile (``StopGRPCServiceOnDefrag``).
+    """
+
+    action = "defragment"
+    _rests_until = -math.inf
+    _unfreed_bytes = 0
+    """The free bytes after a defragmentation that did not shrink the file. They count as no gain."""
+
+    async def _look(self) -> None:
+        node = self._node
+        place = sum(member_id < node.member_id for member_id in node.cluster.members)
+        if not self._is_steady(self._is_worthwhile() and self._has_room(), 1 + place):
+            return
+        if any(note.is_defragmenting for note in await self._peers.of_all(node.cluster.others())):
+            self._steady_looks = 0  # else all waiting members would begin when that one ends
+            return
+        size, free = node.db_file_bytes, self._free_bytes()
+        try:
+            await node.background_jobs.defragmenter.run()
+        finally:
+            self._rests_until = node.timers.time() + limits.AUTO_DEFRAG_REST_SECONDS
+        # A compaction during the copy also leaves free pages, but the next run would free those.
+        self._unfreed_bytes = self._free_bytes() if node.db_file_bytes >= size else 0
+        reason = f"{free / size:.0%} of the file was free"
+        self._done("defragmented", reason, size_before_bytes=size, size_bytes=node.db_file_bytes)
+
+    def _free_bytes(self) -> int:
+        return max(0, self._node.db_file_bytes - self._node.db_size_in_use_bytes)
+
+    def _is_worthwhile(self) -> bool:
+        node = self._node
+        if node.timers.time() < self._rests_until or node.background_jobs.defragmenter.is_running:
+            return False
+        least = min(limits.AUTO_DEFRAG_BYTES, node.quota_bytes * limits.AUTO_DEFRAG_QUOTA_SHARE or math.inf)
+        gain = self._free_bytes() - self._unfreed_bytes
+        return gain >= max(least, node.db_file_bytes * limits.AUTO_DEFRAG_FREE_SHARE)
+
+    def _has_room(self) -> bool:
+        backend = self._node.store.backend
+        try:
+            with room_for_copy(os.path.dirname(backend.path), backend.size_in_use):
+                return True
+        except OSError as error:
+            self._held_back("the disk has no room for a copy of the database", error=error)
+            return False
+
+
+@final
+class DisarmNoSpace(Chore):
+    """Disarms this member's NOSPACE alarm. Only a member itself knows its size and its quota."""
+
+    action = "disarm_nospace"
+    _disarmed_at = -math.inf
+    _factor = 1
+    """Grows while the alarm returns at once: one request may be larger than the rest of the quota."""
+
+    async def _look(self) -> None:
+        node = self._node
+        is_raised = self._has_alarm(node.member_id, NOSPACE)
+        if is_raised and self._disarmed_at > -math.inf:
+            is_back = node.timers.time() - self._disarmed_at < limits.NOSPACE_RETURN_SECONDS
+            self._factor = min(2 * self._factor, limits.NOSPACE_MAX_WAIT_FACTOR) if is_back else 1
+            self._disarmed_at = -math.inf
+        if not self._is_steady(is_raised and await self._is_caught_up() and self._has_room(), self._factor):
+            return
+        request = AlarmRequest(
+            action=AlarmRequest.AlarmAction.DEACTIVATE, memberID=node.member_id, alarm=AlarmType.NOSPACE
+        )
+        applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
+        node.propose(requests.ALARM, request.SerializeToString(), partial(settle, applied))
+        if (error := (await applied).error) is not None:
+            self._failed(error.message)
+            return
+        self._disarmed_at = node.timers.time()
+        self._done(
+            "disarmed the NOSPACE alarm",
+            f"at least {limits.NOSPACE_FREE_SHARE:.0%} of the quota is free",
+            size_in_use_bytes=node.db_size_in_use_bytes,
+            quota_size_bytes=node.quota_bytes,
+        )
+
+    def _has_room(self) -> bool:
+        quota = self._node.quota_bytes
+        return not quota or self._node.store.backend.has_room_for(
+            int(quota * limits.NOSPACE_FREE_SHARE), quota
+        )
