@@ -334,6 +334,16 @@ LEADERSHIP_REST_SECONDS: Final = 600.0
 LEADERSHIP_LOOP_SECONDS: Final = 1800.0
 """A restarted member does not ask for the leadership if it lost that twice within this time."""
 
+# --- archive ------------------------------------------------------------------------------------------------
+ARCHIVE_FILE_BYTES: Final = 8 * 1024 * 1024
+"""A file of the archive ends with the batch or piece that reaches this size. A member holds it in memory."""
+ARCHIVE_REQUEST_SECONDS: Final = 60.0
+"""Longest time of a request to an object store. So a link must carry 140 kB a second."""
+ARCHIVE_SPARE_BYTES: Final = 256 * 1024 * 1024
+"""What an archive in a folder leaves free on its disk, which may also be a member's disk."""
+ARCHIVE_STOP_SECONDS: Final = 3.0
+"""How long a member that stops tries to upload its last changes."""
+
 # --- auth ---------------------------------------------------------------------------------------------------
 MAX_AUTH_NAME_BYTES: Final = 32_768
 """Longest name of a user or a role: the longest key of bbolt. Members of etcd panic at a longer one."""

@@ -104,6 +104,12 @@ class V2Members:
         with suppress(V2Error):
             self._store.set(_VERSION, False, version)
 
+    def clear(self) -> None:
+        """Remove all members and removed members, for a new cluster."""
+        for path in (_MEMBERS, _REMOVED):
+            if self._store.names_in(path):
+                self._store.delete(path, True, True)
+
     def clear_version(self) -> None:
         """Remove the cluster's version."""
         with suppress(V2Error):

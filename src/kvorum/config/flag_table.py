@@ -219,6 +219,16 @@ def _operation() -> list[Flag]:
     ]
 
 
+def _archive() -> list[Flag]:
+    group = "archive (Kvorum only)"
+    return [
+        Flag("archive-url", STRING, "", "Back up continuously to s3://BUCKET/PREFIX or file:///PATH.", group),
+        Flag("archive-max-lag", DURATION, "5s", "Time within which a change is uploaded.", group),
+        Flag("archive-snapshot-interval", DURATION, "6h", "Time between full snapshots.", group),
+        Flag("archive-retention", DURATION, "168h", "How far back a restore can go (0: no end).", group),
+    ]
+
+
 def _features() -> list[Flag]:
     group, unsafe = "features", "unsafe feature"
     return [
@@ -348,7 +358,7 @@ RENAMED_FLAGS: Final[Mapping[str, str]] = {
 """Old flag names and their new names. The old flag sets the new one, unless the new one is set as well."""
 _FROM_2_3: Final = frozenset(("experimental-auto-compaction-retention",))
 
-_FINAL: Final = [*_member(), *_clustering(), *_security(), *_auth(), *_operation(), *_features()]
+_FINAL: Final = [*_member(), *_clustering(), *_security(), *_auth(), *_operation(), *_features(), *_archive()]
 _KINDS: Final = {old: flag.kind for old, new in RENAMED_FLAGS.items() for flag in _FINAL if flag.name == new}
 _OLD_DEFAULTS: Final = {
     old: flag.default for old, new in RENAMED_FLAGS.items() for flag in _FINAL if flag.name == new

@@ -159,6 +159,10 @@ class Config:
     auto_compaction_mode: str
     auto_compaction_retention: str
     """The flag's value; see `compaction_retention`."""
+    archive_url: str
+    archive_max_lag: Duration
+    archive_snapshot_interval: Duration
+    archive_retention: Duration
     enable_v2: bool
     enable_grpc_gateway: bool
     console: bool

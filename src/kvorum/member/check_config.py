@@ -16,6 +16,7 @@ from kvorum.cluster.discovery.registry_client import settings_of
 from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
+from kvorum.member.archiving import Archiving
 from kvorum.member.security import Security, SecurityError
 from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
@@ -50,6 +51,8 @@ def run(load: Callable[[Logger], Config]) -> int:
     ]
     if config.is_given("auth-token"):
         checks.append(partial(Tokens, config.auth_token, log))
+    if config.archive_url:
+        checks.append(partial(Archiving, config))
     code = 0
     for check in checks:
         try:

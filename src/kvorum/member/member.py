@@ -28,12 +28,14 @@ from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.request_checks import CheckedMethods
 from kvorum.api.v3.tracing import Traces, open_traces
+from kvorum.archive.archiver import Archiver
 from kvorum.base import limits
 from kvorum.base.duration import MILLISECOND, Duration
 from kvorum.cluster.discovery import resolve_cluster
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import MILLION, Config
 from kvorum.errors import EtcdError
+from kvorum.member.archiving import Archiving
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
@@ -101,6 +103,7 @@ class Member:
         self._health: Final = HealthService()
         self._streams: LongLivedStreams | None = None
         self._auto_compaction: AutoCompaction | None = None
+        self._archiver: Archiver | None = None
         self._reports: CallReports | None = None
         self._recent: RecentPast | None = None
         self._traces: Traces | None = None
@@ -135,6 +138,7 @@ class Member:
                 config.distributed_tracing_instance_id,
                 config.distributed_tracing_sampling_rate / MILLION,
             )
+        archiving = Archiving(config) if config.archive_url else None
         security = self._security = Security(config, self.log)
         self._ports.bind(security)
         config = self.config = advertise_bound_ports(config, self._ports.peer_urls, self._ports.client_urls)
@@ -153,6 +157,9 @@ class Member:
         if had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
+        if archiving is not None:
+            source = self._transport.callbacks.source
+            self._archiver = archiving.archiver(self.node, self._parts.raft, source, self.log)
         self.node.start()
         self._start_auto_compaction()
         self._serve()
@@ -161,6 +168,8 @@ class Member:
         self._ports.serve_metrics()
         await Publisher(self.config, self.node.propose, self.node.cluster, self.failed, self.log).publish()
         join_check.finish()
+        if self._archiver is not None:
+            self._archiver.start()
         if self._recent is not None:
             self._recent.start()
         self.log.info("ready to serve client requests")
@@ -419,6 +428,8 @@ class Member:
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
         self._cluster_services.care.bind(metrics)
+        if self._archiver is not None:
+            self._archiver.bind(metrics)
         if config.enable_grpc_gateway:
             JsonGateway(grpc, self._gate_of_gateway, config.max_request_bytes).install(http)
         if config.enable_discovery_service:
@@ -532,6 +543,8 @@ class Member:
     async def _stop_node(self) -> None:
         if self._auto_compaction is not None:
             self._auto_compaction.stop()
+        if self._archiver is not None:
+            await self._archiver.stop()
         if not self.failed.done():
             await self._cluster_services.leader_transfer.before_stop()
         self.node.stop()

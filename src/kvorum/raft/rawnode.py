@@ -515,10 +515,10 @@ class RawNode:
         """The lowest index in memory; after receiving a snapshot, the index following the snapshot."""
         return self._raft.log.first_index
 
-    def committed_after(self, index: int) -> list[Entry]:
-        """Return the committed entries after an index that are still in the log."""
+    def committed_after(self, index: int, last: int = -1) -> list[Entry]:
+        """Return the committed entries after an index that are still in the log, all or up to ``last``."""
         start = max(index + 1, self.first_index)
-        return self._raft.log.slice(start, max(start, self.commit + 1))
+        return self._raft.log.slice(start, max(start, (self.commit if last < 0 else last) + 1))
 
     def entries_after(self, index: int) -> list[Entry]:
         """Return the same as ``committed_after``, and then the entries that are not committed."""

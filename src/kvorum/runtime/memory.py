@@ -22,7 +22,7 @@ PAUSE: Final = "pause"
 CLOSE: Final = "close"
 """The member closes connections or streams that hold the memory."""
 DROP: Final = "drop"
-"""The member drops data that Raft can do without."""
+"""The member drops data that Raft or the archive can do without."""
 
 
 class PoolShare(NamedTuple):
@@ -41,7 +41,7 @@ SHARES: Final = {
     "grpc_requests": PoolShare(12, 256 << 20, CLOSE, True),  # incomplete, or not read by their handlers
     "http_requests": PoolShare(4, 256 << 20, CLOSE, True),  # the same for HTTP routes
     "calls": PoolShare(8, 288 << 20, CLOSE),  # open calls and streams, without their messages
-    "responses": PoolShare(22, 2048 << 20, CLOSE),  # not read by their clients
+    "responses": PoolShare(18, 2048 << 20, CLOSE),  # not read by their clients
     "partial_responses": PoolShare(6, 1024 << 20, PAUSE),  # of ranges that are read in steps
     "proposals": PoolShare(8, 256 << 20, REFUSE, True),  # writes that wait for their results
     "forwarded": PoolShare(2, 256 << 20, DROP, True),  # writes from followers that Raft cannot take yet
@@ -54,6 +54,7 @@ SHARES: Final = {
     "election_values": PoolShare(1, 256 << 20, CLOSE, True),  # queued for observers
     "unapplied": PoolShare(4, 512 << 20, REFUSE, True),  # committed entries behind a slow one
     "raft_log": PoolShare(8, 512 << 20, DROP),  # applied entries, kept for slow followers
+    "archive": PoolShare(4, 256 << 20, DROP, True),  # applied entries that the archive lacks
 }
 
 _NOTHING: Final = 0, 0
@@ -230,6 +231,7 @@ class MemoryBudget:
         self.election_values: Final = Pool(limit("election_values"))
         self.unapplied: Final = Pool(limit("unapplied"))
         self.raft_log: Final = Pool(limit("raft_log"))
+        self.archive: Final = Pool(limit("archive"))
         self.pools: Final[dict[str, Pool]] = {name: getattr(self, name) for name in SHARES}
 
 

@@ -112,6 +112,8 @@ class ApplyQueue:
         self._request_id = b""
         """The ID of the last request that has begun."""
         applier.is_awaited = self._is_awaited
+        self.on_applied: Callable[[int], None] | None = None
+        """Called with the applied index after each batch, while the log in memory has the batch."""
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""
@@ -241,6 +243,8 @@ class ApplyQueue:
         """Report progress to Raft, and run the jobs that depend on the applied index."""
         self._times.end()
         self._proposals.times.observe_answered()
+        if self.on_applied is not None:
+            self.on_applied(index)
         self._raft.applied_to(index)
         self._store.commit_if_due(self._timers.time())
         self._background_jobs.compact()

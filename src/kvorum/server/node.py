@@ -359,6 +359,10 @@ class Node:
         """Return the index of the last unapplied request about a lease, or 0 (``LeaseBacklog.logged_at``)."""
         return self._apply_queue.lease_backlog.logged_at(number, lease_id, self.position.applied_index)
 
+    def when_applied(self, callback: Callable[[int], None]) -> None:
+        """Set the function that gets the applied index after each batch of entries."""
+        self._apply_queue.on_applied = callback
+
     def run_or_stop_member(self, work: Callable[[], None]) -> None:
         """Run a part of the member's own work, and stop the member if it raises."""
         self._loop.run_or_stop_member(work)

@@ -13,8 +13,8 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def in_own_thread(function: Callable[[], T], name: str) -> asyncio.Future[T]:
-    """Run a function in a new thread with this name. The program waits for the thread before it ends.
+def in_own_thread(function: Callable[[], T], name: str, *, daemon: bool = False) -> asyncio.Future[T]:
+    """Run a function in a new thread with this name. The program waits for it, unless it is a daemon.
 
     The function runs to its end, even if the returned future is cancelled.
 
@@ -31,5 +31,5 @@ def in_own_thread(function: Callable[[], T], name: str) -> asyncio.Future[T]:
         except BaseException as error:
             outcome.set_exception(error)
 
-    threading.Thread(target=run, name=name, daemon=False).start()
+    threading.Thread(target=run, name=name, daemon=daemon).start()
     return awaited

@@ -2,7 +2,7 @@
 
 The result of applying an entry depends only on the entries before it. So all members that apply the same log
 reach the same state, and no entry can prevent a member from starting. Tests of these two properties use
-``Replica``, which is the state machine of ``Node`` without its other parts. ``kvorumutl backup`` uses it too.
+``Replica``, which is the state machine of ``Node`` without its other parts. ``kvorumutl`` uses it too.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -115,10 +115,18 @@ class Replica:
         store: an empty store, or the result of an earlier part of the log.
         cluster_id, member_id: the IDs of the member that wrote the log.
         max_learners: ``--max-learners`` of that member.
+        with_responses: whether the ranges of transactions with writes are read.
     """
 
     def __init__(
-        self, store: Store, log: Logger, *, cluster_id: int = 1, member_id: int = 1, max_learners: int = 1
+        self,
+        store: Store,
+        log: Logger,
+        *,
+        cluster_id: int = 1,
+        member_id: int = 1,
+        max_learners: int = 1,
+        with_responses: bool = True,
     ) -> None:
         self.store: Final = store
         self.cluster: Final = Cluster(cluster_id, member_id, store, max_learners=max_learners)
@@ -149,6 +157,7 @@ class Replica:
             log,
             V2Applier(self.v2, self.cluster),
         )
+        self._applier.is_awaited = lambda: with_responses
         inert = _InertHost(store)
         self._reconfigure: Final = Reconfigure(
             _Configuration(decode_conf_state(store.conf_state)),

@@ -269,6 +269,10 @@ class SnapshotSource:
         """
         return await self._open(self._clients, partial(self._export_to_file, "none"))
 
+    async def open_with_v2(self) -> ExportedSnapshot:
+        """Do the same as ``open``, but with the v2 tree."""
+        return await self._open(self._clients, partial(self._export_to_file, "json"))
+
     async def _open(
         self, receivers: _Receivers, export: Callable[[], Awaitable[ExportedSnapshot]]
     ) -> ExportedSnapshot:

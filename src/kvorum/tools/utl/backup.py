@@ -15,7 +15,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +25,7 @@ from crc32c import crc32c
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from kvorum.base.urls import parse_cluster, parse_urls
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
@@ -140,11 +141,16 @@ def _damaged(path: Path, error: Exception) -> BackupError:
     return BackupError(str(error) if is_named else f"{path} has a damaged record: {error}")
 
 
+MakeDatabase = Callable[[Path], str]
+"""Creates a database at a path, in place of a backup. Returns a text that identifies its contents. The text
+is added to the cluster's token, so that members with other contents refuse each other."""
+
+
 @dataclass(frozen=True)
 class Restore:
     """One restoration, with the flags of ``etcdutl snapshot restore``."""
 
-    source: Path
+    source: Path | MakeDatabase
     data_dir: Path
     wal_dir: str = ""
     name: str = "default"
@@ -165,7 +171,7 @@ class Restore:
             BackupError: The backup or the flags are invalid. The directory is removed.
             BackendError, WalError, OSError: The disk failed. The directory is removed.
         """
-        members, local = self._members()
+        self._members()
         data = DataDir(self.data_dir, self.wal_dir)
         unfinished = layout.unfinished(data.member)
         if self.data_dir.exists() and (
@@ -174,7 +180,8 @@ class Restore:
             raise BackupError(f'data-dir "{self.data_dir}" not empty or could not be read')
         if self.wal_dir and data.wal.exists():
             raise BackupError(f'wal-dir "{data.wal}" exists')
-        self._check_digest()
+        if isinstance(self.source, Path) and not self.skip_hash_check:
+            _check_digest(self.source)
         snap = unfinished / data.snap.name
         member, log = Path(os.path.realpath(data.member)), Path(os.path.realpath(data.wal))
         is_inside = log.is_relative_to(member)
@@ -185,7 +192,8 @@ class Restore:
         try:
             for folder in (data.root, unfinished, snap):
                 OsDisk().make_dirs(str(folder))
-            self._make_database(snap / layout.DATABASE_FILE, members)
+            members, local = self._members(self._make_database(snap / layout.DATABASE_FILE))
+            self._make_new_cluster(str(snap / layout.DATABASE_FILE), members)
             _make_log(wal, snap, members, local)
             unfinished.rename(data.member)
             sync_path(data.root)
@@ -194,15 +202,16 @@ class Restore:
                 sync_path(data.wal.parent)
         except BaseException as error:
             _remove(data.wal, data.member, wal, unfinished)
-            if isinstance(error, _DAMAGE):
+            if isinstance(error, _DAMAGE) and isinstance(self.source, Path):
                 raise _damaged(self.source, error) from error
             raise
         return local
 
-    def _members(self) -> tuple[list[MemberInfo], MemberInfo]:
+    def _members(self, contents: str = "") -> tuple[list[MemberInfo], MemberInfo]:
         """Return the new cluster's members by ID, and the member of this directory."""
         try:
-            members = initial_members(parse_cluster(self.initial_cluster), self.initial_cluster_token)
+            token = self.initial_cluster_token + contents
+            members = initial_members(parse_cluster(self.initial_cluster), token)
             advertised = sorted(map(str, parse_urls(self.peer_urls.split(","))))
         except (ValueError, JoinError) as error:
             raise BackupError(str(error)) from error
@@ -216,38 +225,28 @@ class Restore:
             )
         return sorted(members, key=lambda member: member.id), local
 
-    def _check_digest(self) -> None:
-        """Check the SHA-256 after the database, unless ``--skip-hash-check`` is set."""
-        if self.skip_hash_check:
-            return
-        with self.source.open("rb") as file:
-            left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
-            if left < 0 or left % _SECTOR_BYTES:
-                raise BackupError("snapshot missing hash but --skip-hash-check=false")
-            digest = hashlib.sha256()
-            while left:
-                piece = file.read(min(left, _READ_BYTES))
-                digest.update(piece)
-                left -= len(piece)
-            expected = file.read()
-        if digest.digest() != expected:
-            raise BackupError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
-
-    def _make_database(self, target: Path, members: Sequence[MemberInfo]) -> None:
-        path = str(target)
+    def _make_database(self, target: Path) -> str:
+        """Create the database, as a ``MakeDatabase`` does. A backup adds nothing to the token, as in etcd."""
+        if not isinstance(self.source, Path):
+            return self.source(target)
         with (
             as_bbolt(self.source, target.parent) as source,
             ProgressLine("Restoring", source.stat().st_size, human_bytes) as progress,
         ):
-            import_database(str(source), path, None, b"", progress.add)
+            import_database(str(source), str(target), None, b"", progress.add)
+        return ""
+
+    def _make_new_cluster(self, path: str, members: Sequence[MemberInfo]) -> None:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
             for name in (b"members", b"members_removed"):
                 table = store.table(name)
                 for key, _ in list(table.iterate()):
                     table.delete(key)
+            store.table(CLUSTER_TABLE).delete(V2_MEMBERS_KEY)
             cluster = Cluster(request_ids.cluster_id(member.id for member in members), 0, store)
-            cluster.mirror = V2Members(V2Store(store, time.time_ns))
+            cluster.mirror = mirror = V2Members(V2Store(store, time.time_ns))
+            mirror.clear()
             for member in members:
                 cluster.add(member)
             if self.bump_revision and store.revision + self.bump_revision > _MAX_BUMPED_REVISION:
@@ -259,6 +258,22 @@ class Restore:
         finally:
             store.close()
         os.unlink(lock_path(path))
+
+
+def _check_digest(backup: Path) -> None:
+    """Check the SHA-256 after the database."""
+    with backup.open("rb") as file:
+        left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
+        if left < 0 or left % _SECTOR_BYTES:
+            raise BackupError("snapshot missing hash but --skip-hash-check=false")
+        digest = hashlib.sha256()
+        while left:
+            piece = file.read(min(left, _READ_BYTES))
+            digest.update(piece)
+            left -= len(piece)
+        expected = file.read()
+    if digest.digest() != expected:
+        raise BackupError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
 
 
 def _conf_state(members: Sequence[MemberInfo]) -> ConfState:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kvorum import ETCD_VERSION, __version__
+from kvorum.archive.errors import ArchiveError
 from kvorum.base.golang import human_bytes, json_text
 from kvorum.config.flags import BOOL, DURATION, INT, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
@@ -23,7 +24,8 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
-from kvorum.tools.utl.backup import BackupError, Restore, read_backup
+from kvorum.tools.utl import archive
+from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
 from kvorum.tools.utl.datadir import DataDir, DataDirError, LogScan
 from kvorum.tools.utl.directory_backup import back_up_directory
@@ -37,7 +39,8 @@ from kvorum.tools.utl.verify import verify_data_dir
 Words = Sequence[str]
 Params = Mapping[str, Any]
 
-_TROUBLE: Final = (DataDirError, BackupError, TakeoverError, BackendError, WalError)
+_TROUBLE: Final = (ArchiveError, DataDirError, BackupError, TakeoverError, BackendError, WalError)
+_LATEST: Final = "latest"
 _COMPACTED: Final = "mvcc: required revision has been compacted"
 _FUTURE: Final = "mvcc: required revision is a future revision"
 
@@ -386,22 +389,74 @@ def _restore_options() -> list[Flag]:
 def _restore(words: Words, params: Params) -> None:
     """Restore a backup and print the result."""
     _path(words, "snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
+    target = _restored_dir(params)
+    with backup_file(words[0], target, needs_checksum=not params["skip_hash_check"]) as source:
+        member = _restoration(source, target, params).run()
+    print(f"restored {backup_name(words[0])} to {target} for member {member.id:x}")
+
+
+def _restored_dir(params: Params) -> Path:
+    """Check the flags of a restoration, and return its directory."""
     if (params["bump_revision"] > 0) != params["mark_compacted"]:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--mark-compacted required if --revision-bump > 0")
-    target = Path(params["data_dir"] or f"{params['name']}.etcd")
-    with backup_file(words[0], target, needs_checksum=not params["skip_hash_check"]) as source:
-        member = Restore(
-            source,
-            target,
-            params["wal_dir"],
-            params["name"],
-            params["initial_cluster"],
-            params["initial_cluster_token"],
-            params["initial_advertise_peer_urls"],
-            skip_hash_check=params["skip_hash_check"],
-            bump_revision=params["bump_revision"],
-        ).run()
-    print(f"restored {backup_name(words[0])} to {target} for member {member.id:x}")
+    return Path(params["data_dir"] or f"{params['name']}.etcd")
+
+
+def _restoration(source: Path | MakeDatabase, target: Path, params: Params) -> Restore:
+    return Restore(
+        source,
+        target,
+        params["wal_dir"],
+        params["name"],
+        params["initial_cluster"],
+        params["initial_cluster_token"],
+        params["initial_advertise_peer_urls"],
+        skip_hash_check=params["skip_hash_check"],
+        bump_revision=params["bump_revision"],
+    )
+
+
+# --- the archive --------------------------------------------------------------------------------------------
+
+
+def _url(words: Words) -> str:
+    if len(words) != 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "give the URL of the archive, as --archive-url has it")
+    return words[0]
+
+
+def _archive_list(words: Words, params: Params) -> None:
+    archive.print_list(_url(words), as_json=_only(params, "simple", "json"))
+
+
+def _archive_verify(words: Words, params: Params) -> int:
+    return 0 if archive.print_check(_url(words), as_json=_only(params, "simple", "json")) else 1
+
+
+def _archive_restore_options() -> list[Flag]:
+    return [
+        Flag("to-revision", UINT, "", "stop at this revision  [the last change]"),
+        Flag("to-time", STRING, _LATEST, "stop at this time, with its zone: 2026-12-29T10:15:00Z"),
+        Flag("snapshot-file", STRING, "", "write a file as snapshot save does, in place of a directory"),
+        *_restore_options(),
+    ]
+
+
+def _archive_restore(words: Words, params: Params) -> None:
+    """Restore a moment and print the result. An empty variable in a script must not mean the last change."""
+    file, time = params["snapshot_file"], params["to_time"]
+    if params["to_revision"] == 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--to-revision must be at least 1")
+    if file and (params["data_dir"] or params["bump_revision"]):
+        raise CtlError(EXIT_BAD_ARGUMENTS, "give --data-dir and --bump-revision when you restore the file")
+    moment = archive.PastMoment(_url(words), params["to_revision"] or 0, None if time == _LATEST else time)
+    if file:
+        moment.write_backup(Path(file))
+        print(f"wrote {moment.description} to {file}")
+    else:
+        target = _restored_dir(params)
+        member = _restoration(moment.make_database, target, params).run()
+        print(f"restored {moment.description} to {target} for member {member.id:x}")
 
 
 def _version(words: Words, params: Params) -> None:
@@ -421,6 +476,7 @@ TOOL: Final = Tool(
     names=NAMES,
     help="Work on the files of a stopped member, and on backups.",
     groups={
+        "archive": Group("Inspect and restore the archive of --archive-url."),
         "dump": Group("Print the content of the files."),
         "snapshot": Group("Inspect and restore backups."),
     },
@@ -444,6 +500,10 @@ TOOL: Final = Tool(
            _snapshot_status),
         _C("snapshot restore", "BACKUP|-", "Create a member's directory for a new cluster.", _restore,
            _restore_options),
+        _C("archive list", "URL", "Print the revisions and times that can be restored.", _archive_list),
+        _C("archive verify", "URL", "Read all files, and name those that are damaged.", _archive_verify),
+        _C("archive restore", "URL", "Create a member's directory, or a backup, of a past moment.",
+           _archive_restore, _archive_restore_options),
         _C("version", "", "Print the version.", _version),
         _C("completion", "bash|zsh|fish|powershell", "Print a script that completes commands.", _completion),
     ),

@@ -1,0 +1,107 @@
+"""The entries that a member has applied, and has not seen in the archive yet. It does no input or output."""
+
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple, final
+
+from kvorum.archive.files import Batch, batches_in
+from kvorum.archive.names import Mark, Position
+from kvorum.runtime.memory import Pool
+
+_OVERHEAD_BYTES: Final = 500
+"""The memory of the objects around a batch."""
+
+
+class Kept(NamedTuple):
+    """An encoded batch, with the indexes of its entries."""
+
+    first: int
+    last: int
+    position: Position | None
+    """The state after it; None until the member has applied a request."""
+    data: bytes
+    since: float
+
+
+@final
+class Backlog:
+    """Batches without a gap. If its pool is full, it drops the oldest ones."""
+
+    def __init__(self, pool: Pool) -> None:
+        self._pool: Final = pool
+        self._kept: Final[deque[Kept]] = deque()
+        self._recorded: list[tuple[int, Position]] | None = None
+        self.last = 0
+        """The index of the last entry that was added."""
+        self.newest: Position | None = None
+        self.waiting_since: float | None = None
+        """When the oldest request was added that the archive lacks, even if it was dropped."""
+
+    @property
+    def first(self) -> int:
+        """The index of the first entry that is kept, or of the next one."""
+        return self._kept[0].first if self._kept else self.last + 1
+
+    def add(self, batch: Batch, now: float) -> None:
+        """Keep a batch. If it does not follow the last one, all others are dropped."""
+        first = batch.entries[0].index
+        if first != self.last + 1:
+            self.newest = None
+            self._drop_through(self.last)
+        self.last = batch.entries[-1].index
+        if (mark := batch.last_mark()) is not None:
+            self.newest = Position(batch.time_ms, batch.revision, mark)
+            if self.waiting_since is None:
+                self.waiting_since = now
+        kept = Kept(first, self.last, self.newest, batch.encode(), now)
+        self._kept.append(kept)
+        self._pool.used += len(kept.data) + _OVERHEAD_BYTES
+        while self._pool.is_full and len(self._kept) > 1:
+            self._drop_through(self._kept[0].last)
+        if self._recorded is not None and self.newest is not None:
+            self._recorded.append((self.last, self.newest))
+
+    def has(self, mark: Mark) -> bool:
+        """Return whether the entry of a mark is kept. Another cluster has another entry at its index."""
+        kept = next((kept for kept in self._kept if kept.last >= mark.entry), None)
+        return kept is not None and next(batches_in(kept.data)).mark_at(mark.entry) == mark
+
+    def release(self, index: int) -> None:
+        """Drop the batches before an entry that the archive has. Its own batch can begin a new history."""
+        self._drop_through(index - 1)
+        waiting = (each for each in self._kept if each.position and each.position.mark.entry > index)
+        self.waiting_since = next((each.since for each in waiting), None)
+
+    def take(self, index: int, max_bytes: int) -> tuple[list[bytes], Position] | None:
+        """Return the batches up to some request after ``index``, and the state after them. They stay here."""
+        pieces: list[bytes] = []
+        size, count, end = 0, 0, None
+        for kept in self._kept:
+            if kept.last <= index:
+                continue
+            pieces.append(kept.data)
+            size += len(kept.data)
+            if kept.position is not None and kept.position.mark.entry > max(index, kept.first - 1):
+                count, end = len(pieces), kept.position
+                if size >= max_bytes:
+                    break
+        return None if end is None else (pieces[:count], end)
+
+    def skip_to_newest(self) -> None:
+        """Drop the batches before the newest request, because a full snapshot will contain them."""
+        if self.newest is not None:
+            self._drop_through(self.newest.mark.entry - 1)
+
+    @contextmanager
+    def recording(self) -> Iterator[list[tuple[int, Position]]]:
+        """Give a list of the states from now on, each with the index of its last entry."""
+        self._recorded = [] if self.newest is None else [(self.last, self.newest)]
+        try:
+            yield self._recorded
+        finally:
+            self._recorded = None
+
+    def _drop_through(self, index: int) -> None:
+        while self._kept and self._kept[0].last <= index:
+            self._pool.used -= len(self._kept.popleft().data) + _OVERHEAD_BYTES

@@ -1,0 +1,184 @@
+"""What an archive can restore. It follows from the names of the files (``names.py``)."""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from itertools import groupby
+from typing import Final, NamedTuple, final
+
+from kvorum.archive import names
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.files import HistoryFiles
+from kvorum.archive.names import Changes, Position, Snapshot
+from kvorum.archive.stores import open_store
+
+
+class Target(NamedTuple):
+    """The moment to restore: a revision, or a time. Without either, it is the end of the history."""
+
+    revision: int = 0
+    time_ms: int = 0
+
+    def __str__(self) -> str:
+        if self.revision:
+            return f"revision {self.revision}"
+        return names.time_text(self.time_ms) if self.time_ms else "the last change"
+
+    def compare(self, position: Position) -> int:
+        """Return a number above 0 if the target is after a position, below 0 if it is before, or else 0."""
+        if self.revision:
+            return self.revision - position.revision
+        return self.time_ms - position.time_ms if self.time_ms else 1
+
+
+@dataclass(frozen=True)
+class Span:
+    """Moments that can all be restored: snapshots, and the changes from the first of them on."""
+
+    snapshots: list[Snapshot]
+    changes: list[Changes]
+
+    @property
+    def start(self) -> Position:
+        """The first state."""
+        return self.snapshots[0].position
+
+    @property
+    def end(self) -> Position:
+        """The last state."""
+        return self.changes[-1].end if self.changes else self.start
+
+
+@final
+class History:
+    """One history. ``listed`` are the names of its files."""
+
+    def __init__(self, files: HistoryFiles, listed: list[str]) -> None:
+        self.files: Final = files
+        self.listed: Final = listed
+        self.snapshots: Final = names.snapshots_in(listed)
+        self.changes: Final = names.changes_in(listed)
+        self.missing: Final[list[str]] = []
+        """A sentence for each part that was written and is gone."""
+        chains = list(self._chains())
+        spans = [span for chain in chains if (span := _span_of(chain, self.snapshots))]
+        used = {snapshot for span in spans for snapshot in span.snapshots}
+        spans += [Span([snapshot], []) for snapshot in self.snapshots if snapshot not in used]
+        self.spans: Final = sorted(spans, key=lambda span: span.end.mark.entry)
+        ends = [chain[-1].end for chain in chains] + [span.end for span in spans]
+        self.end: Final = max(ends, key=lambda end: end.mark.entry, default=None)
+        """The last state that the history mentions. It may be after the last span."""
+
+    def _chains(self) -> Iterator[list[Changes]]:
+        """Yield the longest series of changes in which each file begins where the one before ends."""
+        oldest = self.snapshots[0].position.mark.entry if self.snapshots else 0
+        for _, group in groupby(sorted(self.changes, key=lambda each: each.base), lambda each: each.base):
+            left = list(group)
+            by_end = {each.end.mark: each for each in left}
+            while left:
+                chain = [left[-1]]
+                while chain[-1].after in by_end:
+                    chain.append(by_end[chain[-1].after])
+                first = chain[-1]
+                while left and left[-1].end.mark.entry > first.after.entry:
+                    left.pop()  # in the chain, or a second upload of its entries
+                if first.after.entry > max(first.base, oldest):
+                    ending = f"*-{first.after.entry}-{first.after.digest}-after-*"
+                    self.missing.insert(0, f"the file {ending}, which precedes {first.name}, is missing")
+                yield chain[::-1]
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the last state can be restored."""
+        return bool(self.spans and self.end and self.spans[-1].end.mark == self.end.mark)
+
+    def span_at(self, target: Target) -> Span | None:
+        """Return the span that has a moment."""
+        if not any(target):
+            return self.spans[-1] if self.is_complete else None
+        inside = (span for span in self.spans if target.compare(span.start) >= 0 >= target.compare(span.end))
+        return next(inside, None)
+
+    def why_not(self, target: Target) -> str:
+        """Return why no span has a moment, and which moments near it can be restored."""
+        before = [span.end for span in self.spans if target.compare(span.end) > 0]
+        after = [span.start for span in self.spans if target.compare(span.start) < 0]
+        is_after_end = self.is_complete and len(before) == len(self.spans)
+        reasons = list(self.missing) if before and not is_after_end else []
+        if not self.spans:
+            reasons.append("it has no full snapshot")
+        elif is_after_end:
+            reasons.append(f"its last change is {before[-1]}; without a target, that is restored")
+        elif before:
+            reasons.append(f"the last moment before it that can be restored is {before[-1]}")
+        if after:
+            reasons.append(f"the first moment after it is {after[0]}")
+        return f"cannot restore {target} from {self.files.url}: {'; '.join(reasons)}"
+
+
+def _span_of(chain: Sequence[Changes], snapshots: Sequence[Snapshot]) -> Span | None:
+    """Return the part of a chain from its first snapshot on."""
+    digests = dict([chain[0].after, *(each.end.mark for each in chain)])
+    inside = [
+        snapshot
+        for snapshot in snapshots
+        if chain[0].after.entry <= (mark := snapshot.position.mark).entry <= chain[-1].end.mark.entry
+        and digests.get(mark.entry, mark.digest) == mark.digest
+    ]
+    return Span(inside, changes_after(chain, inside[0])) if inside else None
+
+
+def changes_after(chain: Sequence[Changes], snapshot: Snapshot) -> list[Changes]:
+    """Return the files that have entries after a snapshot."""
+    return [each for each in chain if each.end.mark.entry > snapshot.position.mark.entry]
+
+
+def parse_time(text: str) -> int:
+    """Return the milliseconds of ``--to-time``. Raises ArchiveError."""
+    example = "such as 2026-12-29T10:15:00Z or 2026-12-29T11:15:00+01:00"
+    try:
+        moment = datetime.fromisoformat(re.sub(r"\s*(?:UTC|GMT)$", "Z", text.strip().upper()))
+    except ValueError:
+        raise ArchiveError(f"--to-time takes a time {example}") from None
+    if moment.tzinfo is None:
+        raise ArchiveError(f"--to-time may be UTC or local time: give its zone, {example}")
+    return max(1, (moment - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1))
+
+
+def read_histories(url: str, cluster_id: int = 0) -> list[History]:
+    """Return the histories of an archive, oldest first, or the one that ends the URL. Raises ArchiveError.
+
+    With ``cluster_id``, a URL of a whole archive gives only the histories of that cluster.
+    """
+    store = open_store(url)
+    parent, _, last = store.url.rpartition("/")
+    if names.cluster_of(last) is not None:
+        store, found = open_store(parent), [last]
+    else:
+        found = sorted(name for name in store.folders() if names.cluster_of(name) is not None)
+        own = [name for name in found if not cluster_id or names.cluster_of(name) == cluster_id]
+        if found and not own:
+            urls = ", ".join(f"{store.url}/{name}" for name in found)
+            raise ArchiveError(f"the archive has no history of cluster {cluster_id:x}; name one of {urls}")
+        found = own
+    histories = [History(files, files.names()) for files in (HistoryFiles(store, name) for name in found)]
+    if not any(history.end for history in histories):
+        raise ArchiveError(f"there is no archive at {open_store(url).url}")
+    return [history for history in histories if history.end]
+
+
+def choose(histories: Sequence[History], target: Target) -> tuple[History, Span]:
+    """Return the one history that has a moment, and its span. Raises ArchiveError.
+
+    The newest history is never preferred. After the loss of its disks, a cluster may have started empty.
+    """
+    spans = [(history, history.span_at(target)) for history in histories]
+    found = [(history, span) for history, span in spans if span is not None]
+    rivals = [history for history, _ in found] if any(target) else histories
+    if len(rivals) > 1:
+        listed = "".join(f"\n  {history.files.url}  (up to {history.end})" for history in rivals)
+        raise ArchiveError(f"several histories have {target}; give the URL of one:{listed}")
+    if not found:
+        raise ArchiveError("\n".join(history.why_not(target) for history in histories))
+    return found[0]

@@ -1,0 +1,147 @@
+"""The names in an archive. They tell what can be restored, so a listing replaces an index.
+
+    HISTORY/blocks/SNAPSHOT/000000    the data of a snapshot
+    HISTORY/changes/HOUR/CHANGES      log entries
+    HISTORY/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
+
+A *history* is the life of one cluster, from its start or its restoration on. No file is ever changed, and no
+two members write different entries under one name. So the store needs no locks and no conditional writes.
+
+A *mark* identifies a log entry and all entries before it, also among clusters: it has the index and the
+digest of a request, and each request has a unique ID. Index and term would not do, because a restored cluster
+uses them again. Each file of changes names the mark after which it begins, and the mark at which it ends.
+
+Changes sort by time, and before the snapshots. So one listing from the newest known name on has all news.
+"""
+
+import hashlib
+import re
+import secrets
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+BLOCKS: Final = "blocks"
+CHANGES: Final = "changes"
+SNAPSHOTS: Final = "snapshots"
+NO_DIGEST: Final = "0" * 16
+"""The digest before the first changes of a history, and before those that follow a gap."""
+
+_LAST_SECOND: Final = 253_402_300_799
+"""The end of the year 9999."""
+_HISTORY: Final = re.compile(r"\d{8}T\d{6}Z-([0-9a-f]{1,16})-[0-9a-f]{4}")
+_MARK: Final = r"(\d+)-([0-9a-f]{16})"
+_POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
+_CHANGES: Final = re.compile(rf"{CHANGES}/[-0-9T]+/{_POSITION}-after-{_MARK}-from-(\d+)")
+_SNAPSHOT: Final = re.compile(rf"{SNAPSHOTS}/{_POSITION}-([0-9a-f]{{8}})")
+_ANY_FILE: Final = re.compile(rf"(?:{BLOCKS}|{CHANGES}/[-0-9T]+|{SNAPSHOTS})/{_POSITION}-")
+
+
+class Mark(NamedTuple):
+    """A log entry with a request."""
+
+    entry: int
+    """Its index in the log."""
+    digest: str
+
+
+class Position(NamedTuple):
+    """A state of the cluster. Entries without a request may follow its mark; they change no key."""
+
+    time_ms: int
+    """When a member reached it, since 1970."""
+    revision: int
+    mark: Mark
+
+    def __str__(self) -> str:
+        return f"revision {self.revision} at {time_text(self.time_ms)}"
+
+
+class Changes(NamedTuple):
+    """A file with the entries after one mark, up to another one."""
+
+    end: Position
+    after: Mark
+    base: int
+    """The index after which the files without a gap begin. So a gap and a lost file look different."""
+
+    @property
+    def name(self) -> str:
+        """The name within the history."""
+        after = f"after-{self.after.entry}-{self.after.digest}"
+        return f"{changes_from(self.end.time_ms)}-{_rest(self.end)}-{after}-from-{self.base}"
+
+
+class Snapshot(NamedTuple):
+    """A full snapshot."""
+
+    position: Position
+    tag: str
+    """A random part of the name, because two members may write the same state with different bytes."""
+
+    @property
+    def name(self) -> str:
+        """The name of the description within the history."""
+        return f"{SNAPSHOTS}/{self._own_name()}"
+
+    def block(self, number: int) -> str:
+        """Return the name of a block."""
+        return f"{BLOCKS}/{self._own_name()}/{number:06}"
+
+    def _own_name(self) -> str:
+        return f"{self.position.time_ms:013}-{_rest(self.position)}-{self.tag}"
+
+
+def _rest(position: Position) -> str:
+    return f"r{position.revision}-{position.mark.entry}-{position.mark.digest}"
+
+
+def mark_of(index: int, request: bytes) -> Mark:
+    """Return the mark of an entry."""
+    return Mark(index, hashlib.sha256(request).hexdigest()[:16])
+
+
+def changes_from(time_ms: int) -> str:
+    """Return the beginning of the names of changes at a time. A folder for each hour keeps listings short."""
+    return f"{CHANGES}/{_utc(time_ms):%Y-%m-%dT%H}/{time_ms:013}"
+
+
+def changes_in(names: list[str]) -> list[Changes]:
+    """Return the changes among some names, in the order of the log."""
+    found = filter(None, map(_CHANGES.fullmatch, names))
+    changes = (Changes(_position(each), Mark(int(each[5]), each[6]), int(each[7])) for each in found)
+    return sorted(changes, key=lambda each: each.end.mark.entry)
+
+
+def snapshots_in(names: list[str]) -> list[Snapshot]:
+    """Return the complete snapshots among some names, in the order of the log."""
+    snapshots = (Snapshot(_position(each), each[5]) for each in filter(None, map(_SNAPSHOT.fullmatch, names)))
+    return sorted(snapshots, key=lambda each: each.position.mark.entry)
+
+
+def ending_before(names: list[str], index: int) -> list[str]:
+    """Return the names of all files, also unfinished ones, that end before the entry at ``index``."""
+    return [name for name in names if (found := _ANY_FILE.match(name)) and int(found[3]) < index]
+
+
+def _position(found: re.Match[str]) -> Position:
+    return Position(int(found[1]), int(found[2]), Mark(int(found[3]), found[4]))
+
+
+def new_history(cluster_id: int, time_ms: int) -> str:
+    """Return the name of a history that begins now."""
+    return f"{_utc(time_ms):%Y%m%dT%H%M%SZ}-{cluster_id:x}-{secrets.token_hex(2)}"
+
+
+def cluster_of(history: str) -> int | None:
+    """Return the cluster ID in the name of a history; None for other names."""
+    found = _HISTORY.fullmatch(history)
+    return None if found is None else int(found[1], 16)
+
+
+def time_text(time_ms: int) -> str:
+    """Return a time as ``--to-time`` takes it."""
+    return f"{_utc(time_ms):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
+
+
+def _utc(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(min(time_ms // 1000, _LAST_SECOND), UTC)

@@ -1,0 +1,52 @@
+"""Creates a member's archiver from the flags ``--archive-*``."""
+
+from contextlib import suppress
+from typing import Final, final
+
+from kvorum.archive.archiver import ArchiveOptions, Archiver
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.names import cluster_of
+from kvorum.archive.stores import open_store
+from kvorum.config.flags import FlagError
+from kvorum.config.settings import Config
+from kvorum.raft.rawnode import RawNode
+from kvorum.server.node import Node
+from kvorum.server.snapshots.transfer import SnapshotSource
+from kvorum.telemetry.logging import Logger
+
+_HISTORY_FILE: Final = "archive-history"
+_LEAST_LAG_SECONDS: Final = 0.1
+
+
+@final
+class Archiving:
+    """The checked flags. Create it before the member opens its log. Raises FlagError."""
+
+    def __init__(self, config: Config) -> None:
+        try:
+            self._store: Final = open_store(config.archive_url)
+        except ArchiveError as error:
+            raise FlagError(f"--archive-url: {error}") from None
+        if cluster_of(self._store.url.rpartition("/")[2]) is not None:
+            raise FlagError("--archive-url names one history of an archive: leave out its last part")
+        if config.archive_max_lag.seconds < _LEAST_LAG_SECONDS:
+            raise FlagError("--archive-max-lag must be at least 100ms")
+        if config.archive_snapshot_interval <= 0 or config.archive_retention < 0:
+            raise FlagError("--archive-snapshot-interval must be above 0, and --archive-retention not below")
+        self._config: Final = config
+        self._log_written_ms = 0
+        with suppress(OSError, ValueError):  # a new member has no log
+            self._log_written_ms = (
+                max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
+            )
+
+    def archiver(self, node: Node, raft: RawNode, source: SnapshotSource, log: Logger) -> Archiver:
+        """Return the archiver of a node that has not started yet."""
+        config = self._config
+        options = ArchiveOptions(
+            config.archive_max_lag.seconds,
+            config.archive_snapshot_interval.seconds,
+            config.archive_retention.seconds,
+            config.member_path / _HISTORY_FILE,
+        )
+        return Archiver(self._store, options, node, raft, source, log, log_written_ms=self._log_written_ms)

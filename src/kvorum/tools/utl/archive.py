@@ -1,0 +1,150 @@
+"""``archive list``, ``verify`` and ``restore``, and the old keys for ``kvorumctl revert``."""
+
+import hashlib
+import json
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NamedTuple, final
+
+from kvorum.archive import replay
+from kvorum.archive.catalogue import History, Target, choose, parse_time, read_histories
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.names import Position, time_text
+from kvorum.archive.verify import verify
+from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.proto.kv_pb2 import KeyValue
+from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.lmdb_files import CommittedReader
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot.export_bbolt import export
+from kvorum.tools.cli.terminal import ProgressLine, coloured
+
+
+def print_list(url: str, *, as_json: bool) -> None:
+    """Print what each history can restore. Raises ArchiveError."""
+    _print([(history, history.missing) for history in read_histories(url)], as_json)
+
+
+def print_check(url: str, *, as_json: bool) -> bool:
+    """Read all files, print what is damaged and what can be restored. Returns whether all is well."""
+    checked = [(history, *verify(history, ProgressLine)) for history in read_histories(url)]
+    for history, problems, intact in checked:
+        if not problems and not intact.is_complete:
+            problems.append(
+                f"no full snapshot leads to the last change, {history.end}; one may be on its way"
+            )
+    _print([(intact, problems) for _, problems, intact in checked], as_json)
+    is_well = not any(problems for _, problems, _ in checked)
+    if is_well and not as_json:
+        print(f"all is well: {sum(len(history.listed) for history, _, _ in checked)} files")
+    return is_well
+
+
+def _print(histories: Sequence[tuple[History, list[str]]], as_json: bool) -> None:
+    if as_json:
+        print(json.dumps({"histories": [_as_json(*each) for each in histories]}))
+        return
+    for history, problems in histories:
+        print(history.files.url)
+        for number, span in enumerate(history.spans):
+            if number:
+                print("  gap")
+            print(f"  {span.start}  to  {span.end}  (full snapshots: {len(span.snapshots)})")
+        if history.end and not history.is_complete:
+            print(f"  gap, up to {history.end}")
+        for problem in problems:
+            print(f"  {coloured(problem, 'red', sys.stdout)}")
+
+
+def _as_json(history: History, problems: list[str]) -> dict[str, object]:
+    def moment(position: Position) -> dict[str, object]:
+        return {"revision": position.revision, "time": time_text(position.time_ms)}
+
+    spans = [
+        {"from": moment(span.start), "to": moment(span.end), "snapshots": len(span.snapshots)}
+        for span in history.spans
+    ]
+    return {"url": history.files.url, "spans": spans, "complete": history.is_complete, "problems": problems}
+
+
+@final
+class PastMoment:
+    """A moment that an archive has. Its methods raise ArchiveError, and the errors of the disk."""
+
+    def __init__(self, url: str, revision: int, time_flag: str | None, cluster_id: int = 0) -> None:
+        if revision and time_flag is not None:
+            raise ArchiveError("give either --to-revision or --to-time")
+        self._target: Final = Target(revision, 0 if time_flag is None else parse_time(time_flag))
+        self._history, self._span = choose(read_histories(url, cluster_id), self._target)
+        self.description = ""
+        """What was restored."""
+
+    def make_database(self, path: Path) -> str:
+        """Create the database, as a ``MakeDatabase`` does."""
+        files = self._history.files
+        done = replay.restore(files, self._span, self._target, path, ProgressLine, _warn)
+        self.description = f"revision {done.revision} at {time_text(done.time_ms)} of {files.url}"
+        return f" {files.name} {done.entry}"
+
+    def write_backup(self, path: Path) -> None:
+        """Write a file as ``snapshot save`` does. It appears only when it is complete."""
+        if os.path.lexists(path):
+            raise ArchiveError(f"{path} exists")
+        with tempfile.TemporaryDirectory(prefix=f"{path.name}.", dir=path.parent) as folder:
+            database, backup = Path(folder, "db"), Path(folder, "backup")
+            self.make_database(database)
+            backup.touch(0o600)
+            with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view, backup.open("r+b") as file:
+                with ProgressLine(f"Writing {path}"):
+                    export(view, file)
+                file.seek(0)
+                file.write(hashlib.file_digest(file, "sha256").digest())
+                file.flush()
+                sync_file(file.fileno())
+            backup.rename(path)
+        sync_path(path.parent)
+
+
+def _warn(text: str) -> None:
+    print(f"warning: {text}", file=sys.stderr)
+
+
+class PastKeys(NamedTuple):
+    """The keys of a range at a past revision, in order."""
+
+    revision: int
+    keys: Iterator[KeyValue]
+
+
+@contextmanager
+def keys_in_archive(
+    url: str, key: bytes, end: bytes, *, revision: int = 0, time: str = "", cluster_id: int = 0
+) -> Iterator[PastKeys]:
+    """Restore a moment into ``TMPDIR``, and give the keys of a range. Raises ArchiveError."""
+    moment = PastMoment(url, revision, time or None, cluster_id)
+    with tempfile.TemporaryDirectory(prefix="kvorumctl-") as folder:
+        try:
+            store = _opened(moment, Path(folder, "db"))
+        except (BackendError, OSError) as error:
+            raise ArchiveError(f"cannot restore into {folder}, which TMPDIR chooses: {error}") from None
+        try:
+            yield PastKeys(store.revision, _keys(store, key, end))
+        finally:
+            store.close()
+
+
+def _opened(moment: PastMoment, path: Path) -> Store:
+    moment.make_database(path)
+    return Store.open(str(path), clock=time.monotonic, synced=False)
+
+
+def _keys(store: Store, key: bytes, end: bytes) -> Iterator[KeyValue]:
+    with store.read().scan(key, end) as scan:
+        while not scan.done:
+            yield from map(KeyValue.FromString, scan.read())
