@@ -30,6 +30,14 @@ def test_a_storm(seed: int) -> None:
     assert verdict.entries
 
 
+def test_a_storm_with_routine_care() -> None:
+    """No fault ends a term here, so the second one comes from the member with the highest priority."""
+    profile = Profile(care=True, streams=True, seconds=10.0, think_seconds=0.2, faults=("add",))
+    verdict = run(1, profile)
+    assert not verdict.checker, verdict.what
+    assert verdict.terms > 1
+
+
 def test_a_storm_with_many_faults() -> None:
     """This storm takes longest, so it must have had several terms and restarts."""
     profile = adjusted(Profile(), {"members": 5, "faults": draw(3).faults, "snapshot_count": 15})
