@@ -6,6 +6,7 @@ import subprocess
 import sys
 from base64 import b64decode
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from functools import partial
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 from tests.support import process
 from tests.support.client import Client, op_put
 from tests.support.process import Member, clean_environment
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -189,7 +191,8 @@ def test_a_revision_that_cannot_be_read_is_explained(ctl, client):
         (["a", then], 1, "has been compacted; if the cluster has an archive, add --archive-url"),
         (["a", "--to-revision=999999"], 1, f"is in the future: the cluster is at {now}"),
         (["a", "--to-revision=-1"], 128, "1 or more"),
-        (["a"], 128, "--to-revision"),
+        (["a"], 128, "either --to-revision or --to-time"),
+        (["a", "--to-time=2026-01-01T00:00:00Z"], 128, "needs --archive-url"),
         ([then], 128, "one prefix"),
     ]:
         done = ctl("revert", *words, "--yes")
@@ -214,6 +217,32 @@ def test_a_user_needs_only_permission_for_the_prefix(ctl, client):
     finally:
         assert ctl("--user=root:secret", "auth", "disable").status == 0
     assert state(client) == {b"a/1": (b"old", 0)}
+
+
+def test_the_archive_has_the_keys_past_a_compaction(kvorumctl, tmp_path):
+    archive = f"--archive-url={(tmp_path / 'archive').as_uri()}"
+    flags = [archive, "--archive-max-lag=1s"]
+    with (
+        Member(process.kvorum(), tmp_path / "data", flags=flags) as member,
+        Client(member.endpoint) as client,
+    ):
+        revert = partial(kvorumctl, "--endpoints", member.endpoint, "revert", archive)
+
+        def wait_archived(flag):
+            wait_until(lambda: revert("", flag, "--dry-run").status == 0, flag, poll_seconds=0.2)
+
+        then = put_all(client, [b"a/1", b"a/2", b"b"])
+        old = state(client)
+        wait_archived(then)
+        moment = f"--to-time={datetime.now(UTC).isoformat()}"
+        wait_archived(put_all(client, [b"a/3"]))
+        client.compact(client.delete(b"\0", b"\0").header.revision)
+
+        assert revert("a/", then, "--yes").status == 0
+        assert list(state(client)) == [b"a/1", b"a/2"]
+        assert (revert("", moment, "--yes").status, state(client)) == (0, old)
+        future = revert("", "--to-revision=999", "--yes")
+        assert (future.status, "999" in future.error[0], state(client)) == (1, True, old)
 
 
 def test_the_abbreviation_of_role_still_works(kvorumctl):

@@ -12,9 +12,11 @@ from typing import Final
 
 from kvorum.base.golang import json_text, quote
 from kvorum.client import KeyRange, KeyValue, prefix
-from kvorum.config.flags import BOOL, INT, Flag
+from kvorum.client.results import key_value
+from kvorum.config.flags import BOOL, INT, STRING, Flag
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
+from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.errors import CallError
@@ -28,10 +30,10 @@ from kvorum.tools.ctl.revert_plan import (
     RESET,
     RESTORE,
     TOO_LARGE,
-    Changes,
+    Differences,
     Revert,
     differences,
-    temporary_changes,
+    temporary_differences,
 )
 from kvorum.tools.ctl.session import Session
 
@@ -52,6 +54,8 @@ def revert_options() -> list[Flag]:
     """Return the flags of ``revert``."""
     return [
         Flag("to-revision", INT, "0", "make the keys as they were at this revision"),
+        Flag("to-time", STRING, "", "or at this time, such as 2026-12-29T10:15:00Z (with --archive-url)"),
+        Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
         Flag("yes", BOOL, "false", "write the changes without a question", short="y"),
         Flag("dry-run", BOOL, "false", "only show what differs"),
         Flag("restore-expired", BOOL, "false", "also restore keys whose lease is gone; they never expire"),
@@ -72,7 +76,7 @@ def run_revert(session: Session, words: Words, params: Params) -> None:
         if form == "simple":
             session.printer.line(line)
 
-    with temporary_changes() as planned, temporary_changes() as skipped:
+    with temporary_differences() as planned, temporary_differences() as skipped:
         own_limit = session.settings.max_request_bytes
         revert = Revert(session.client, planned, skipped, own_limit, params["restore_expired"])
         old, present = _compare(session, revert, prefix(words[0]), params)
@@ -95,8 +99,10 @@ def _check(words: Words, params: Params) -> None:
         problem = 'revert takes one prefix; "" means all keys'
     elif params["to_revision"] < 0:
         problem = "--to-revision must be 1 or more"
-    elif not params["to_revision"]:
-        problem = "revert needs --to-revision"
+    elif bool(params["to_revision"]) == bool(params["to_time"]):
+        problem = "revert needs either --to-revision or --to-time"
+    elif params["to_time"] and not params["archive_url"]:
+        problem = "--to-time needs --archive-url, because only the archive has the times of revisions"
     if problem:
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
 
@@ -104,13 +110,15 @@ def _check(words: Words, params: Params) -> None:
 def _compare(session: Session, revert: Revert, keys: KeyRange, params: Params) -> tuple[int, int]:
     """Plan the changes. Returns the old revision and the present one."""
     progress = ProgressLine("Comparing keys")
-    source = _from_cluster
+    source = _from_archive if params["archive_url"] else _from_cluster
     try:
         with source(session, revert, keys, params, progress) as (old, old_keys), progress:
             present = _header(session, keys).revision
             revert.plan(differences(old_keys, revert.read(keys, present, progress)))
     except CallError as error:
-        if error.message == ERR_COMPACTED.message:
+        if error.message == ERR_COMPACTED.message and params["archive_url"]:
+            error.message = "the cluster was compacted during the comparison; run the command again"
+        elif error.message == ERR_COMPACTED.message:
             advice = "if the cluster has an archive, add --archive-url"
             error.message = f"revision {params['to_revision']} has been compacted; {advice}"
         elif error.message == ERR_FUTURE_REV.message:
@@ -132,6 +140,30 @@ def _from_cluster(
     yield params["to_revision"], revert.read(keys, params["to_revision"], progress)
 
 
+@contextmanager
+def _from_archive(
+    session: Session, revert: Revert, keys: KeyRange, params: Params, progress: ProgressLine
+) -> Iterator[tuple[int, Iterator[KeyValue]]]:
+    """Yield the old revision and its keys."""
+    if sys.platform == "win32":
+        raise CtlError(EXIT_ERROR, f"--archive-url works on a member's files: {NOT_ON_WINDOWS}")
+    from kvorum.archive.errors import ArchiveError
+    from kvorum.tools.utl.archive import keys_in_archive  # imported late, because it loads the storage
+
+    try:
+        with keys_in_archive(
+            params["archive_url"],
+            keys.start,
+            keys.end,
+            revision=params["to_revision"],
+            time=params["to_time"],
+            cluster_id=_header(session, keys).cluster_id,
+        ) as past:
+            yield past.revision, map(key_value, past.keys)
+    except ArchiveError as error:
+        raise CtlError(EXIT_ERROR, str(error)) from None
+
+
 def _show_preview(revert: Revert, say: Say) -> None:
     _show(revert.planned, say, *KINDS)
     _show(revert.skipped, say, LEASE_GONE)
@@ -143,7 +175,7 @@ def _show_preview(revert: Revert, say: Say) -> None:
         say("Nothing to revert.")
 
 
-def _show(changes: Changes, say: Say, *kinds: str) -> None:
+def _show(changes: Differences, say: Say, *kinds: str) -> None:
     """Show the number and the first keys of each kind."""
     for kind in filter(changes.counts.get, kinds):
         say(_HEADINGS[kind].format(_keys(changes.counts[kind])))

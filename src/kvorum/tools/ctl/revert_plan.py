@@ -66,7 +66,7 @@ class Difference(NamedTuple):
 
 
 @final
-class Changes:
+class Differences:
     """A list of any length. Add all changes before reading them."""
 
     def __init__(self, file: IO[bytes]) -> None:
@@ -103,10 +103,10 @@ class Changes:
 
 
 @contextmanager
-def temporary_changes() -> Iterator[Changes]:
+def temporary_differences() -> Iterator[Differences]:
     """Yield an empty list. Other users cannot read its file, which ends with the process."""
     with tempfile.SpooledTemporaryFile(_MEMORY_BYTES) as file:
-        yield Changes(file)
+        yield Differences(file)
 
 
 def differences(old: Iterator[KeyValue], present: Iterator[KeyValue]) -> Iterator[Difference]:
@@ -138,7 +138,12 @@ class Revert:
     """
 
     def __init__(
-        self, client: Client, planned: Changes, skipped: Changes, request_bytes: int, restores_expired: bool
+        self,
+        client: Client,
+        planned: Differences,
+        skipped: Differences,
+        request_bytes: int,
+        restores_expired: bool,
     ) -> None:
         self._run: Final = client.run
         self._etcd: Final = client.for_recipes()
