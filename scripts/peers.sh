@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Install programs that tests and benchmarks need and that PyPI does not have: etcd 3.4, to compare the v2 API with,
-# load generators, a browser, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
+# load generators, a browser, MinIO, common tools, and, where Go is installed, etcd 3.6 and 3.7 in .peers/, with the tools of 3.7.
 # `peers.sh bench` installs no packages. It builds the Go programs that only `make bench` needs, and etcd 3.7.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -47,6 +47,13 @@ if command -v go >/dev/null; then
   fi
 else
   echo "peers: without Go, the tests and benchmarks that need etcd 3.6 and 3.7 are left out" >&2
+fi
+if [ ! -x .peers/minio/bin/minio ]; then
+  if command -v micromamba >/dev/null; then
+    micromamba create -q -y -p "$PWD/.peers/minio" -c conda-forge minio-server
+  else
+    echo "peers: without micromamba, the tests and benchmarks that need MinIO are left out" >&2
+  fi
 fi
 if [ "${1:-}" = bench ]; then exit; fi
 

@@ -28,6 +28,8 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
+      # `make peers` installs MinIO with it.
+      - uses: mamba-org/setup-micromamba@v2
       # The checkout belongs to another user than the container's, and some tests clone it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

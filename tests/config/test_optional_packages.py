@@ -53,6 +53,6 @@ def test_a_plain_install_has_all_that_the_source_and_the_examples_import():
     examples = list(ROOT.glob("examples/v[23]/*.py"))
     imported = {name for path in (*examples, *ROOT.glob("src/**/*.py")) for name in imports_of(path)}
     others = imported - installed - sys.stdlib_module_names - {path.stem for path in examples}
-    # Only tracing, the pytest plugin and the type checker need more.
-    assert others == {"kvorum", "opentelemetry", "pytest", "pytest_asyncio", "mypy_extensions"}
+    # Only tracing, S3, the pytest plugin and the type checker need more.
+    assert others == {"kvorum", "opentelemetry", "obstore", "pytest", "pytest_asyncio", "mypy_extensions"}
     assert project["optional-dependencies"]["full"] == []

@@ -29,10 +29,10 @@ from typing import Final, NamedTuple, final
 from kvorum.archive import names, snapshots
 from kvorum.archive.backlog import Backlog
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import Batch, HistoryFiles
-from kvorum.archive.names import Changes, Mark, Snapshot
+from kvorum.archive.files import AppliedBatch, HistoryFiles
+from kvorum.archive.names import ChangesFile, FullSnapshot, Mark
 from kvorum.archive.snapshots import beside_loop
-from kvorum.archive.stores import Store
+from kvorum.archive.stores import ArchiveStore
 from kvorum.base import limits
 from kvorum.errors import EtcdError
 from kvorum.raft.rawnode import RawNode
@@ -73,9 +73,9 @@ class _Seen(NamedTuple):
     """What a listing has shown of a history."""
 
     files: HistoryFiles
-    tip: Changes | None
+    tip: ChangesFile | None
     """The changes that reach furthest."""
-    snapshots: list[Snapshot]
+    snapshots: list[FullSnapshot]
 
 
 def _now_ms() -> int:
@@ -88,7 +88,7 @@ class Archiver:
 
     def __init__(
         self,
-        store: Store,
+        store: ArchiveStore,
         options: ArchiveOptions,
         node: Node,
         raft: RawNode,
@@ -108,7 +108,7 @@ class Archiver:
         self._backlog: Final = Backlog(node.memory.archive)
         self._old_log: Final = raft.last_index, log_written_ms
         self._seen: _Seen | None = None
-        self._tip: Changes | None = None
+        self._tip: ChangesFile | None = None
         """The newest changes in the archive that are known to be this member's entries too."""
         self._is_uploader = False
         self._quiet_since = inf
@@ -131,7 +131,7 @@ class Archiver:
         entries = self._raft.committed_after(self._backlog.last, applied_index)
         if entries:
             time_ms = self._old_log[1] if applied_index <= self._old_log[0] else _now_ms()
-            self._backlog.add(Batch(entries, time_ms or _now_ms(), self._node.revision), self._clock())
+            self._backlog.add(AppliedBatch(entries, time_ms or _now_ms(), self._node.revision), self._clock())
 
     @property
     def lag_seconds(self) -> float:
@@ -298,7 +298,7 @@ class Archiver:
         seen, tip = self._seen, self._tip
         return bool(seen and tip and seen.tip == tip and self._backlog.first <= tip.end.mark.entry + 1)
 
-    def _advance(self, tip: Changes) -> None:
+    def _advance(self, tip: ChangesFile) -> None:
         self._tip = tip
         self._backlog.release(tip.end.mark.entry)
 
@@ -306,7 +306,7 @@ class Archiver:
         self._log.info("archiving", history=files.url)
         self._options.history_file.write_text(files.name + "\n")
 
-    def _last_snapshot(self) -> Snapshot | None:
+    def _last_snapshot(self) -> FullSnapshot | None:
         """Return the newest snapshot after the last gap."""
         seen, tip = self._seen, self._tip
         last = seen.snapshots[-1] if seen is not None and seen.snapshots else None
@@ -344,7 +344,7 @@ class Archiver:
         pieces, end = taken
         if seen.tip is not None:  # listings need times that never decrease, whatever the clocks do
             end = end._replace(time_ms=max(end.time_ms, seen.tip.end.time_ms))
-        changes = Changes(end, after, tip.base if tip else after.entry)
+        changes = ChangesFile(end, after, tip.base if tip else after.entry)
         self._bytes_total += await beside_loop(partial(seen.files.write, changes.name, pieces))
         self._seen, self._is_uploader = seen._replace(tip=changes), True
         self._advance(changes)
@@ -384,7 +384,7 @@ class Archiver:
             if kept is not None:
                 self._in_background("retention", partial(self._remove_before, seen.files, kept))
 
-    async def _remove_before(self, files: HistoryFiles, kept: Snapshot) -> None:
+    async def _remove_before(self, files: HistoryFiles, kept: FullSnapshot) -> None:
         if count := await beside_loop(partial(snapshots.remove_before, files, kept)):
             self._log.info("removed expired files from the archive", files=count, before=str(kept.position))
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple, final
 
-from kvorum.archive.files import Batch, batches_in
+from kvorum.archive.files import AppliedBatch, batches_in
 from kvorum.archive.names import Mark, Position
 from kvorum.runtime.memory import Pool
 
@@ -43,7 +43,7 @@ class Backlog:
         """The index of the first entry that is kept, or of the next one."""
         return self._kept[0].first if self._kept else self.last + 1
 
-    def add(self, batch: Batch, now: float) -> None:
+    def add(self, batch: AppliedBatch, now: float) -> None:
         """Keep a batch. If it does not follow the last one, all others are dropped."""
         first = batch.entries[0].index
         if first != self.last + 1:

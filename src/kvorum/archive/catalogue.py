@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, final
 from kvorum.archive import names
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
-from kvorum.archive.names import Changes, Position, Snapshot
+from kvorum.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.archive.stores import open_store
 
 
@@ -36,8 +36,8 @@ class Target(NamedTuple):
 class Span:
     """Moments that can all be restored: snapshots, and the changes from the first of them on."""
 
-    snapshots: list[Snapshot]
-    changes: list[Changes]
+    snapshots: list[FullSnapshot]
+    changes: list[ChangesFile]
 
     @property
     def start(self) -> Position:
@@ -51,7 +51,7 @@ class Span:
 
 
 @final
-class History:
+class ArchivedHistory:
     """One history. ``listed`` are the names of its files."""
 
     def __init__(self, files: HistoryFiles, listed: list[str]) -> None:
@@ -70,7 +70,7 @@ class History:
         self.end: Final = max(ends, key=lambda end: end.mark.entry, default=None)
         """The last state that the history mentions. It may be after the last span."""
 
-    def _chains(self) -> Iterator[list[Changes]]:
+    def _chains(self) -> Iterator[list[ChangesFile]]:
         """Yield the longest series of changes in which each file begins where the one before ends."""
         oldest = self.snapshots[0].position.mark.entry if self.snapshots else 0
         for _, group in groupby(sorted(self.changes, key=lambda each: each.base), lambda each: each.base):
@@ -117,7 +117,7 @@ class History:
         return f"cannot restore {target} from {self.files.url}: {'; '.join(reasons)}"
 
 
-def _span_of(chain: Sequence[Changes], snapshots: Sequence[Snapshot]) -> Span | None:
+def _span_of(chain: Sequence[ChangesFile], snapshots: Sequence[FullSnapshot]) -> Span | None:
     """Return the part of a chain from its first snapshot on."""
     digests = dict([chain[0].after, *(each.end.mark for each in chain)])
     inside = [
@@ -129,7 +129,7 @@ def _span_of(chain: Sequence[Changes], snapshots: Sequence[Snapshot]) -> Span | 
     return Span(inside, changes_after(chain, inside[0])) if inside else None
 
 
-def changes_after(chain: Sequence[Changes], snapshot: Snapshot) -> list[Changes]:
+def changes_after(chain: Sequence[ChangesFile], snapshot: FullSnapshot) -> list[ChangesFile]:
     """Return the files that have entries after a snapshot."""
     return [each for each in chain if each.end.mark.entry > snapshot.position.mark.entry]
 
@@ -146,7 +146,7 @@ def parse_time(text: str) -> int:
     return max(1, (moment - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1))
 
 
-def read_histories(url: str, cluster_id: int = 0) -> list[History]:
+def read_histories(url: str, cluster_id: int = 0) -> list[ArchivedHistory]:
     """Return the histories of an archive, oldest first, or the one that ends the URL. Raises ArchiveError.
 
     With ``cluster_id``, a URL of a whole archive gives only the histories of that cluster.
@@ -162,13 +162,15 @@ def read_histories(url: str, cluster_id: int = 0) -> list[History]:
             urls = ", ".join(f"{store.url}/{name}" for name in found)
             raise ArchiveError(f"the archive has no history of cluster {cluster_id:x}; name one of {urls}")
         found = own
-    histories = [History(files, files.names()) for files in (HistoryFiles(store, name) for name in found)]
+    histories = [
+        ArchivedHistory(files, files.names()) for files in (HistoryFiles(store, name) for name in found)
+    ]
     if not any(history.end for history in histories):
         raise ArchiveError(f"there is no archive at {open_store(url).url}")
     return [history for history in histories if history.end]
 
 
-def choose(histories: Sequence[History], target: Target) -> tuple[History, Span]:
+def choose(histories: Sequence[ArchivedHistory], target: Target) -> tuple[ArchivedHistory, Span]:
     """Return the one history that has a moment, and its span. Raises ArchiveError.
 
     The newest history is never preferred. After the loss of its disks, a cluster may have started empty.

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.names import Mark, mark_of
-from kvorum.archive.stores import Store
+from kvorum.archive.stores import ArchiveStore
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 
 FORMAT_VERSION: Final = 1
@@ -34,7 +34,7 @@ _BATCH_HEAD: Final = struct.Struct("<QIQQ")
 class HistoryFiles:
     """The files of one history. All methods block, and raise ArchiveError."""
 
-    def __init__(self, store: Store, name: str) -> None:
+    def __init__(self, store: ArchiveStore, name: str) -> None:
         self.name: Final = name
         self.url: Final = f"{store.url}/{name}"
         self._store: Final = store
@@ -72,7 +72,7 @@ class HistoryFiles:
         self._store.delete([f"{self.name}/{name}" for name in names])
 
 
-class Batch(NamedTuple):
+class AppliedBatch(NamedTuple):
     """Entries that a member has applied together, and its revision after them."""
 
     entries: list[Entry]
@@ -100,7 +100,7 @@ class Batch(NamedTuple):
         return mark_of(index, self.entries[at].data) if 0 <= at < len(self.entries) else None
 
 
-def batches_in(body: bytes) -> Iterator[Batch]:
+def batches_in(body: bytes) -> Iterator[AppliedBatch]:
     """Decode the body of a file of changes."""
     at = 0
     while at < len(body):
@@ -110,5 +110,5 @@ def batches_in(body: bytes) -> Iterator[Batch]:
         ends = list(accumulate(sizes, initial=at + 5 * count))
         parts = zip(range(first, first + count), body[at : at + count], pairwise(ends), strict=True)
         entries = [Entry(0, index, kind, body[start:end]) for index, kind, (start, end) in parts]
-        yield Batch(entries, time_ms, revision)
+        yield AppliedBatch(entries, time_ms, revision)
         at = ends[-1]

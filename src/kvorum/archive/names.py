@@ -56,7 +56,7 @@ class Position(NamedTuple):
         return f"revision {self.revision} at {time_text(self.time_ms)}"
 
 
-class Changes(NamedTuple):
+class ChangesFile(NamedTuple):
     """A file with the entries after one mark, up to another one."""
 
     end: Position
@@ -71,7 +71,7 @@ class Changes(NamedTuple):
         return f"{changes_from(self.end.time_ms)}-{_rest(self.end)}-{after}-from-{self.base}"
 
 
-class Snapshot(NamedTuple):
+class FullSnapshot(NamedTuple):
     """A full snapshot."""
 
     position: Position
@@ -105,16 +105,18 @@ def changes_from(time_ms: int) -> str:
     return f"{CHANGES}/{_utc(time_ms):%Y-%m-%dT%H}/{time_ms:013}"
 
 
-def changes_in(names: list[str]) -> list[Changes]:
+def changes_in(names: list[str]) -> list[ChangesFile]:
     """Return the changes among some names, in the order of the log."""
     found = filter(None, map(_CHANGES.fullmatch, names))
-    changes = (Changes(_position(each), Mark(int(each[5]), each[6]), int(each[7])) for each in found)
+    changes = (ChangesFile(_position(each), Mark(int(each[5]), each[6]), int(each[7])) for each in found)
     return sorted(changes, key=lambda each: each.end.mark.entry)
 
 
-def snapshots_in(names: list[str]) -> list[Snapshot]:
+def snapshots_in(names: list[str]) -> list[FullSnapshot]:
     """Return the complete snapshots among some names, in the order of the log."""
-    snapshots = (Snapshot(_position(each), each[5]) for each in filter(None, map(_SNAPSHOT.fullmatch, names)))
+    snapshots = (
+        FullSnapshot(_position(each), each[5]) for each in filter(None, map(_SNAPSHOT.fullmatch, names))
+    )
     return sorted(snapshots, key=lambda each: each.position.mark.entry)
 
 

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple, Protocol
 from kvorum.archive import snapshots
 from kvorum.archive.catalogue import Span, Target, changes_after
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.files import Batch, HistoryFiles, batches_in
-from kvorum.archive.names import Changes, Position, Snapshot
+from kvorum.archive.files import AppliedBatch, HistoryFiles, batches_in
+from kvorum.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.base.golang import human_bytes
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.server.checks.replay import Replica
@@ -29,14 +29,14 @@ _READ_AHEAD: Final = 8
 """Files that are requested at once. A day has tens of thousands, and an object store answers in 20 ms."""
 
 
-class Progress(Protocol):
+class StepProgress(Protocol):
     """Shows how far a step is."""
 
     def add(self, amount: int = 1) -> None:
         """Count what was done."""
 
 
-BeginStep = Callable[[str, int, Callable[[int], str]], AbstractContextManager[Progress]]
+BeginStep = Callable[[str, int, Callable[[int], str]], AbstractContextManager[StepProgress]]
 """Takes the name of a step, its total amount, and the function that formats an amount."""
 
 
@@ -90,7 +90,7 @@ def restore(
     return restored
 
 
-def _load(files: HistoryFiles, snapshot: Snapshot, path: Path, step: BeginStep) -> None:
+def _load(files: HistoryFiles, snapshot: FullSnapshot, path: Path, step: BeginStep) -> None:
     described = snapshots.describe(files, snapshot)
     with tempfile.NamedTemporaryFile(dir=path.parent) as file:
         with step("Reading the snapshot", described.size, human_bytes) as progress:
@@ -99,7 +99,7 @@ def _load(files: HistoryFiles, snapshot: Snapshot, path: Path, step: BeginStep) 
             import_database(file.name, str(path), described.position, v2, progress.add)
 
 
-def _replay(batches: Iterator[Batch], target: Target, store: Store, progress: Progress) -> int:
+def _replay(batches: Iterator[AppliedBatch], target: Target, store: Store, progress: StepProgress) -> int:
     """Apply batches up to the target. Returns the time of the last one, or 0 without one."""
     replica = Replica(store, Logger([]), max_learners=sys.maxsize, with_responses=False)
     time_ms = 0
@@ -124,8 +124,8 @@ def _replay(batches: Iterator[Batch], target: Target, store: Store, progress: Pr
 
 
 def _batches(
-    files: HistoryFiles, start: Position, changes: Sequence[Changes], target: Target
-) -> Generator[Batch, None, None]:
+    files: HistoryFiles, start: Position, changes: Sequence[ChangesFile], target: Target
+) -> Generator[AppliedBatch, None, None]:
     """Yield the batches of the files after a snapshot. A damaged file matters only if the target needs it."""
     reached = start
     with closing(read_ahead(files, [each.name for each in changes])) as bodies:

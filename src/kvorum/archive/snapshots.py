@@ -11,7 +11,7 @@ from typing import IO, Final, NamedTuple, TypeVar
 from kvorum.archive import names
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
-from kvorum.archive.names import Position, Snapshot
+from kvorum.archive.names import FullSnapshot, Position
 from kvorum.base import limits
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
 from kvorum.runtime.system.own_thread import in_own_thread
@@ -47,7 +47,7 @@ async def beside_loop(call: Callable[[], T]) -> T:
 
 async def upload(files: HistoryFiles, exported: ExportedSnapshot, position: Position) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
-    snapshot = Snapshot(position, secrets.token_hex(4))
+    snapshot = FullSnapshot(position, secrets.token_hex(4))
     count = size = 0
     try:
         async for pieces in _blocks(exported):
@@ -90,14 +90,14 @@ async def _write_block(write: Callable[[], int]) -> int:
     return await beside_loop(write)
 
 
-def describe(files: HistoryFiles, snapshot: Snapshot) -> Description:
+def describe(files: HistoryFiles, snapshot: FullSnapshot) -> Description:
     """Read the description of a snapshot. Raises ArchiveError."""
     return Description(**json.loads(files.read(snapshot.name)))
 
 
 def download(
     files: HistoryFiles,
-    snapshot: Snapshot,
+    snapshot: FullSnapshot,
     described: Description,
     out: IO[bytes],
     count: Callable[[int], None],
@@ -112,14 +112,14 @@ def download(
     return bytes(v2)
 
 
-def oldest_needed(snapshots: Sequence[Snapshot], cutoff_ms: int) -> Snapshot | None:
+def oldest_needed(snapshots: Sequence[FullSnapshot], cutoff_ms: int) -> FullSnapshot | None:
     """Return the snapshot that the moment ``cutoff_ms`` needs, if there are older ones to remove."""
     before = [snapshot for snapshot in snapshots if snapshot.position.time_ms <= cutoff_ms]
     is_last = before and before[-1].position.mark.entry > before[0].position.mark.entry
     return before[-1] if is_last else None
 
 
-def remove_before(files: HistoryFiles, kept: Snapshot) -> int:
+def remove_before(files: HistoryFiles, kept: FullSnapshot) -> int:
     """Delete what only moments before a snapshot need. Returns the number of files. Raises ArchiveError.
 
     Descriptions go first, so that an interruption leaves no snapshot without its data.

@@ -28,7 +28,7 @@ _RETRIES: Final = 2
 _ERROR_CHARACTERS: Final = 600
 
 
-class Store(Protocol):
+class ArchiveStore(Protocol):
     """Files with names like ``a/b/c``. All methods block, and raise ArchiveError."""
 
     url: str
@@ -49,7 +49,7 @@ class Store(Protocol):
         """Delete files, also if they do not exist."""
 
 
-def open_store(url: str) -> Store:
+def open_store(url: str) -> ArchiveStore:
     """Return the store at a URL or a path, without accessing it. Raises ArchiveError."""
     url = url.strip()
     found = _URL.fullmatch(url)

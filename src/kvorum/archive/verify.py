@@ -3,12 +3,12 @@
 from contextlib import closing
 
 from kvorum.archive import snapshots
-from kvorum.archive.catalogue import History
+from kvorum.archive.catalogue import ArchivedHistory
 from kvorum.archive.errors import DamagedError
 from kvorum.archive.replay import BeginStep, read_ahead
 
 
-def verify(history: History, step: BeginStep) -> tuple[list[str], History]:
+def verify(history: ArchivedHistory, step: BeginStep) -> tuple[list[str], ArchivedHistory]:
     """Return a sentence for each damaged file, and the history without these files. Raises ArchiveError."""
     files = history.files
     problems: dict[str, str] = {}
@@ -30,5 +30,7 @@ def verify(history: History, step: BeginStep) -> tuple[list[str], History]:
     left = (
         set(files.names()) if problems else set(history.listed)
     )  # the cluster may have removed expired files
-    intact = History(files, [name for name in history.listed if name in left and name not in problems])
+    intact = ArchivedHistory(
+        files, [name for name in history.listed if name in left and name not in problems]
+    )
     return [*history.missing, *(text for name, text in problems.items() if name in left)], intact

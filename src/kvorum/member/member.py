@@ -70,6 +70,7 @@ from kvorum.server.versions import cluster_version as versions
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.metrics import Metrics
 
 _POOL_IS_FULL: Final = "closed a connection: its client is too slow, or --memory-budget-bytes is too small"
 _CERTIFICATE_IGNORED: Final = (
@@ -413,13 +414,25 @@ class Member:
         if config.enable_pprof:
             self.log.info("pprof is enabled", path=PPROF_PATH)
             Profiles().install(http)
+        metrics = self._bind_metrics(health, reports)
+        if config.enable_grpc_gateway:
+            JsonGateway(grpc, self._gate_of_gateway, config.max_request_bytes).install(http)
+        if config.enable_discovery_service:
+            own = config.advertise_client_urls[0].address
+            discovery_service(node, self.log, config.discovery_service_ttl, own).install(http)
+        for server in (http, self._ports.metrics_http):
+            health.install(server)
+            install_metrics(server, metrics.render)
+
+    def _bind_metrics(self, health: HealthHandlers, reports: CallReports) -> Metrics:
+        assert self._parts is not None, "opened before"
         metrics = bind_metrics(
-            node,
+            self.node,
             self._parts,
-            grpc.call_counters,
+            self._ports.grpc.call_counters,
             health,
-            quota_bytes=config.quota_bytes,
-            features=config.features,
+            quota_bytes=self.config.quota_bytes,
+            features=self.config.features,
         )
         if reports.durations is not None:
             durations = reports.durations.by_labels
@@ -430,14 +443,7 @@ class Member:
         self._cluster_services.care.bind(metrics)
         if self._archiver is not None:
             self._archiver.bind(metrics)
-        if config.enable_grpc_gateway:
-            JsonGateway(grpc, self._gate_of_gateway, config.max_request_bytes).install(http)
-        if config.enable_discovery_service:
-            own = config.advertise_client_urls[0].address
-            discovery_service(node, self.log, config.discovery_service_ttl, own).install(http)
-        for server in (http, self._ports.metrics_http):
-            health.install(server)
-            install_metrics(server, metrics.render)
+        return metrics
 
     def _install_v2(self, gate: Gate) -> V2Api:
         node, config, explicit = self.node, self.config, self.config.is_given("enable-v2")

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.archive import replay
-from kvorum.archive.catalogue import History, Target, choose, parse_time, read_histories
+from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import Position, time_text
 from kvorum.archive.verify import verify
@@ -46,7 +46,7 @@ def print_check(url: str, *, as_json: bool) -> bool:
     return is_well
 
 
-def _print(histories: Sequence[tuple[History, list[str]]], as_json: bool) -> None:
+def _print(histories: Sequence[tuple[ArchivedHistory, list[str]]], as_json: bool) -> None:
     if as_json:
         print(json.dumps({"histories": [_as_json(*each) for each in histories]}))
         return
@@ -62,7 +62,7 @@ def _print(histories: Sequence[tuple[History, list[str]]], as_json: bool) -> Non
             print(f"  {coloured(problem, 'red', sys.stdout)}")
 
 
-def _as_json(history: History, problems: list[str]) -> dict[str, object]:
+def _as_json(history: ArchivedHistory, problems: list[str]) -> dict[str, object]:
     def moment(position: Position) -> dict[str, object]:
         return {"revision": position.revision, "time": time_text(position.time_ms)}
 

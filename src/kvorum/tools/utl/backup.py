@@ -161,6 +161,18 @@ class Restore:
     bump_revision: int = 0
     """How many revisions to skip after the backup's last one. All revisions before count as compacted."""
 
+    def check(self) -> None:
+        """Check the flags and the directories, but not the source. Raises BackupError."""
+        self._members()
+        data = DataDir(self.data_dir, self.wal_dir)
+        unfinished = layout.unfinished(data.member)
+        if self.data_dir.exists() and (
+            not self.data_dir.is_dir() or {*self.data_dir.iterdir()} - {unfinished}
+        ):
+            raise BackupError(f'data-dir "{self.data_dir}" not empty or could not be read')
+        if self.wal_dir and data.wal.exists():
+            raise BackupError(f'wal-dir "{data.wal}" exists')
+
     def run(self) -> MemberInfo:
         """Create the directory. Returns its member.
 
@@ -171,15 +183,9 @@ class Restore:
             BackupError: The backup or the flags are invalid. The directory is removed.
             BackendError, WalError, OSError: The disk failed. The directory is removed.
         """
-        self._members()
+        self.check()
         data = DataDir(self.data_dir, self.wal_dir)
         unfinished = layout.unfinished(data.member)
-        if self.data_dir.exists() and (
-            not self.data_dir.is_dir() or {*self.data_dir.iterdir()} - {unfinished}
-        ):
-            raise BackupError(f'data-dir "{self.data_dir}" not empty or could not be read')
-        if self.wal_dir and data.wal.exists():
-            raise BackupError(f'wal-dir "{data.wal}" exists')
         if isinstance(self.source, Path) and not self.skip_hash_check:
             _check_digest(self.source)
         snap = unfinished / data.snap.name

@@ -390,6 +390,7 @@ def _restore(words: Words, params: Params) -> None:
     """Restore a backup and print the result."""
     _path(words, "snapshot restore requires exactly one argument", EXIT_BAD_ARGUMENTS)
     target = _restored_dir(params)
+    _restoration(Path(words[0]), target, params).check()  # before a pipe is read
     with backup_file(words[0], target, needs_checksum=not params["skip_hash_check"]) as source:
         member = _restoration(source, target, params).run()
     print(f"restored {backup_name(words[0])} to {target} for member {member.id:x}")

@@ -1,0 +1,3 @@
+from tests.tools.utl.conftest import kvorumutl
+
+__all__ = ["kvorumutl"]

@@ -1,0 +1,61 @@
+"""Members with an archive, and what it holds."""
+
+import json
+import re
+from urllib.request import urlopen
+
+from kvorum.archive.catalogue import read_histories
+from kvorum.archive.errors import ArchiveError
+from tests.support.waiting import wait_until
+
+
+def archiving(url, *more):
+    """Return the flags of a member that uploads often."""
+    return [f"--archive-url={url}", "--archive-max-lag=250ms", *more]
+
+
+def metric(member, name):
+    with urlopen(f"{member.url}/metrics", timeout=60) as response:
+        return float(re.search(rf"^kvorum_archive_{name} (\S+)", response.read().decode(), re.MULTILINE)[1])
+
+
+def wait_archived(url, revision, histories=1):
+    """Wait until the archive has so many histories, and one of them can restore this revision as its end."""
+
+    def has_it():
+        try:
+            found = read_histories(str(url))
+        except ArchiveError:
+            return None
+        ended = [each for each in found if each.is_complete and each.end.revision == revision]
+        return ended[-1] if ended and len(found) == histories else None
+
+    return wait_until(has_it, f"revision {revision} is archived", poll_seconds=0.05)
+
+
+def restored_hash(kvorumutl, url, folder, *target):
+    """Restore into a new folder, and return the revision and the hash of its keys."""
+    done = kvorumutl("archive", "restore", url, "--data-dir", folder, *target)
+    assert done.status == 0, done.stderr
+    found = json.loads(kvorumutl("hashkv", folder, "-w", "json").stdout)
+    return found["hashRevision"], found["hash"]
+
+
+def restore_member(kvorumutl, url, member, *target):
+    flags = [
+        "--name",
+        member.name,
+        "--initial-cluster",
+        member.initial_cluster,
+        "--data-dir",
+        member.data_dir,
+    ]
+    done = kvorumutl(
+        "archive", "restore", url, *flags, "--initial-advertise-peer-urls", member.peer_url, *target
+    )
+    assert done.status == 0, done.stderr
+
+
+def contents(folder):
+    """Return all files below a folder."""
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}

@@ -1,0 +1,111 @@
+"""What follows from names alone, the batches that a member keeps, and the forms of a URL."""
+
+import random
+
+import pytest
+
+from kvorum.archive import names
+from kvorum.archive.backlog import Backlog
+from kvorum.archive.catalogue import ArchivedHistory, Target
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.files import AppliedBatch, HistoryFiles, batches_in
+from kvorum.archive.names import ChangesFile, FullSnapshot, Position, mark_of
+from kvorum.archive.snapshots import oldest_needed
+from kvorum.archive.stores import open_store
+from kvorum.raft.types import Entry
+from kvorum.runtime.memory import Pool
+
+
+def state(index):
+    """The entry with this index has made that revision, at that second."""
+    return Position(1000 * index, index, mark_of(index, b"request %d" % index))
+
+
+def history_of(listed):
+    return ArchivedHistory(HistoryFiles(open_store("unused"), "history"), listed)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_racing_uploads_and_retention_keep_each_retained_moment(seed):
+    draw = random.Random(seed)
+    ends, listed, snapshots = [1], [], [FullSnapshot(state(1), "0" * 8)]
+    while max(ends) < 100:
+        after = draw.choice(ends[-3:])  # a member has not seen the last uploads
+        ends.append(after + draw.randint(1, 9))
+        listed.append(ChangesFile(state(ends[-1]), state(after).mark, 1).name)
+    snapshots += [FullSnapshot(state(index), "0" * 8) for index in sorted(draw.sample(range(2, 100), 4))]
+    listed += [snapshot.name for snapshot in snapshots]
+    draw.shuffle(listed)
+    cutoff = draw.randint(1, 200)
+    if kept := oldest_needed(names.snapshots_in(listed), 1000 * cutoff):
+        listed = list({*listed} - {*names.ending_before(listed, kept.position.mark.entry)})
+
+    history = history_of(listed)
+    (span,) = history.spans
+    assert (history.missing, history.is_complete, span.end) == ([], True, state(max(ends)))
+    assert span.snapshots == [each for each in snapshots if each.position >= span.start]
+    assert span.start == max(each.position for each in snapshots if each.position.revision <= cutoff)
+    assert all(history.span_at(Target(revision)) for revision in range(cutoff, max(ends) + 1))
+    assert [each.after for each in span.changes[1:]] == [each.end.mark for each in span.changes[:-1]]
+
+
+def test_a_snapshot_of_another_cluster_is_not_joined_with_the_changes():
+    foreign = FullSnapshot(state(5)._replace(mark=mark_of(5, b"other")), "0" * 8)
+    changes = [ChangesFile(state(end), state(after).mark, 1).name for after, end in ((1, 5), (5, 9))]
+    history = history_of([foreign.name, *changes])
+    assert history.span_at(Target(7)) is None
+    assert not history.is_complete
+
+
+def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
+    pool = Pool(3000)
+    backlog = Backlog(pool)
+    batches = [
+        AppliedBatch([Entry(0, 1, 0, b"request 1"), Entry(0, 2, 1, b"member")], 10, 2),
+        AppliedBatch([Entry(0, 3, 0, b"request 3")], 20, 3),
+        AppliedBatch([Entry(0, 4)], 30, 3),
+    ]
+    for now, batch in enumerate(batches):
+        backlog.add(batch, now)
+    pieces, end = backlog.take(1, 1 << 20)
+    assert (list(batches_in(b"".join(pieces))), end) == (batches[:2], Position(20, 3, state(3).mark))
+    assert backlog.has(state(1).mark)
+    assert not backlog.has(mark_of(1, b"of another cluster"))
+    backlog.release(3)
+    assert (backlog.waiting_since, backlog.take(3, 1 << 20)) == (None, None), "an election is no change"
+    for index in range(5, 50):
+        backlog.add(AppliedBatch([Entry(0, index, 0, bytes(100))], 40, index), index)
+    assert pool.used <= pool.limit
+    assert (backlog.first > 40, backlog.waiting_since) == (True, 5)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "file:///mnt/backups/a%20b",
+        "file:///mnt/backups/a b/",
+        " FILE:///mnt/backups/a b\r",
+        "file:/mnt/backups/a b",
+        "file://localhost/mnt/backups/a b",
+        "/mnt/backups/a b",
+    ],
+)
+def test_the_forms_of_a_folder(url):
+    assert open_store(url).url == "file:///mnt/backups/a%20b"
+
+
+@pytest.mark.parametrize(
+    ("url", "text"),
+    [
+        ("file://mnt/backups", "a host or a path"),
+        ("~/backups", "whole path"),
+        ("https://minio:9000/bucket", "AWS_ENDPOINT_URL"),
+        ("s3://minio:9000/bucket", "AWS_ENDPOINT_URL"),
+        ("s3://key:secret@bucket/prod", "AWS_SECRET_ACCESS_KEY"),
+        ("s3://", "BUCKET"),
+    ],
+)
+def test_an_ambiguous_url_is_refused(url, text):
+    with pytest.raises(ArchiveError, match=text) as refused:
+        open_store(url)
+    assert "secret" not in str(refused.value)
