@@ -7,7 +7,7 @@ PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INTO   := installed
 SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev test-compiled bench bench-console sim soak proto reference lock peers differential ecosystem clean help
+.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev test-compiled bench bench-archive bench-console sim soak proto reference lock peers differential ecosystem clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 15
@@ -142,6 +142,9 @@ bench: $(VENV)/.run $(VENV)/.dev ## compare etcd 3.7 and both builds of Kvorum (
 	$(MAKE) dist/unpacked || rm -rf dist/unpacked
 	$(BIN)/python -m bench $(ARGS)
 
+bench-archive: dist/unpacked $(VENV)/.dev ## the cost of --archive-url, and the speed of a restore (needs make peers)
+	$(BIN)/python -m bench.archive
+
 bench-console: dist/browser $(VENV)/.dev ## the pages of the console with a million keys, and their cost (needs chromium and h2load)
 	PYTHONPATH=$(CURDIR)/dist/browser $(BIN)/python -m bench.console
 
@@ -170,7 +173,7 @@ reference: $(VENV)/.run $(VENV)/.dev ## write the reference of the client, embed
 lock: ## pin the newest allowed versions of all dependencies
 	$(PYTHON) -m venv $(VENV)-lock
 	$(VENV)-lock/bin/python -m pip install -q pip-tools
-	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build -o requirements.lock pyproject.toml
+	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra s3 -o requirements.lock pyproject.toml
 	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra dev --extra tracing --extra s3 -o requirements-dev.lock pyproject.toml
 	printf 'mypy[mypyc]\ntypes-protobuf\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-compile.lock -
 	printf 'pdoc\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-reference.lock -

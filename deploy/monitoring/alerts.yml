@@ -66,6 +66,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses more than 80 % of its quota."
 
+      - alert: KvorumArchiveBehind
+        expr: min by (job) (kvorum_archive_lag_seconds{job=~"kvorum.*"}) > 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The archive of {{ $labels.job }} lacks the changes of {{ $value | humanizeDuration }}."
+
       - alert: KvorumMemoryPoolAlmostFull
         expr: |
           kvorum_memory_pool_used_bytes{job=~"kvorum.*", pool!="raft_log"}

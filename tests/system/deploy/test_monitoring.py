@@ -42,6 +42,7 @@ SERIES = {
     'kvorum_memory_pool_used_bytes pool="raft_log"': ("95+0", "0+0"),
     'kvorum_memory_pool_limit_bytes pool="raft_log"': ("100+0", "100+0"),
     "kvorum_memory_pool_closed_connections_total": ("3+0", "0+1"),
+    "kvorum_archive_lag_seconds": ("4+0", "4+60"),
     "process_cpu_seconds_total": ("0+30", "0+59"),
     "process_open_fds": ("70+0", "90+0"),
     "process_max_fds": ("100+0", "100+0"),
@@ -88,8 +89,8 @@ def test_the_queries_of_the_dashboard_parse(tmp_path):
     assert f"{len(TARGETS)} rules found" in promtool("check", "rules", file)
 
 
-def test_a_scrape_has_the_metrics_and_labels_of_all_queries():
-    with Cluster(2) as cluster, cluster.client() as client:
+def test_a_scrape_has_the_metrics_and_labels_of_all_queries(tmp_path):
+    with Cluster(2, archive_url=tmp_path.as_uri()) as cluster, cluster.client() as client:
         client.put("key", "value")
         with urlopen(f"{cluster.endpoints[0]}/metrics", timeout=60) as response:
             scrape = response.read().decode() + "up 1\n"  # Prometheus adds this metric, and the label job

@@ -15,7 +15,7 @@ from tests.system.docs.shell import outputs
 
 pytestmark = pytest.mark.slow
 
-PAGES: Final = ("bootstrap", "replace", "move", "rebuild", "migrate", "proxy", "copy", "tls")
+PAGES: Final = ("bootstrap", "replace", "move", "rebuild", "migrate", "proxy", "copy", "tls", "backups")
 _PORTS: Final = re.compile(r"\b[2345]?23(?:79|80)\b")
 """The ports in the pages: 2379 and 2380, and those of the second, third and fourth member."""
 
