@@ -74,14 +74,15 @@ def _puts_and_restore(server: servers.Server, folder: Path, env: dict[str, str])
 
 
 def _snapshot_memory(server: servers.Server, folder: Path, env: dict[str, str], keys: int) -> tuple[str, str]:
-    """Start a member with data twice: without an archive, and with a new one."""
+    """Start a member with data twice: without an archive, and with a new one. Its log is short."""
+    flags = (*FLAGS, "--snapshot-count=100")
     url, peak, done = f"s3://{BUCKET}/{keys}", 0, threading.Event()
-    with Member(server.program, folder / str(keys), flags=FLAGS, env=env) as member:
+    with Member(server.program, folder / str(keys), flags=flags, env=env) as member:
         value = os.urandom(2000)
         bodies = messages.txns(messages.scattered(keys), value, 24)
         generator.run(member.endpoint, messages.TXN_PATH, bodies, connections=8, in_flight=4)
         before = anonymous_bytes(member.restart())
-        member.flags = (*FLAGS, f"--archive-url={url}")
+        member.flags = (*flags, f"--archive-url={url}")
         member.restart()
         while not done.wait(0.02):
             peak = max(peak, anonymous_bytes(member))

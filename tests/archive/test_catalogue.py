@@ -79,6 +79,17 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
     assert (backlog.first > 40, backlog.waiting_since) == (True, 5)
 
 
+def test_the_log_of_a_restarted_member_is_uploaded_from_the_end_of_the_archive():
+    pool = Pool()
+    backlog = Backlog(pool)
+    entries = [Entry(0, index, 0, b"%d" % index * 5000) for index in range(1, 1000)]
+    backlog.add(AppliedBatch(entries, 10, 1000), 0)
+    backlog.release(990)
+    pieces, _ = backlog.take(990, 1)
+    assert list(batches_in(b"".join(pieces))) == [AppliedBatch(entries[-10:], 10, 1000)]
+    assert pool.used < 200_000
+
+
 @pytest.mark.parametrize(
     "url",
     [

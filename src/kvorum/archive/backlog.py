@@ -11,6 +11,8 @@ from kvorum.runtime.memory import Pool
 
 _OVERHEAD_BYTES: Final = 500
 """The memory of the objects around a batch."""
+_LARGE_BYTES: Final = 1024 * 1024
+"""A larger batch is cut, so that the next file does not repeat it. At a start, the whole log is one batch."""
 
 
 class Kept(NamedTuple):
@@ -70,6 +72,11 @@ class Backlog:
     def release(self, index: int) -> None:
         """Drop the batches before an entry that the archive has. Its own batch can begin a new history."""
         self._drop_through(index - 1)
+        if self._kept and (large := self._kept[0]).first < index and len(large.data) > _LARGE_BYTES:
+            batch = next(batches_in(large.data))
+            rest = batch._replace(entries=batch.entries[index - large.first :]).encode()
+            self._kept[0] = large._replace(first=index, data=rest)
+            self._pool.used -= len(large.data) - len(rest)
         waiting = (each for each in self._kept if each.position and each.position.mark.entry > index)
         self.waiting_since = next((each.since for each in waiting), None)
 
