@@ -61,9 +61,9 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
     pool = Pool(3000)
     backlog = Backlog(pool)
     batches = [
-        AppliedBatch([Entry(0, 1, 0, b"request 1"), Entry(0, 2, 1, b"member")], 10, 2),
-        AppliedBatch([Entry(0, 3, 0, b"request 3")], 20, 3),
-        AppliedBatch([Entry(0, 4)], 30, 3),
+        AppliedBatch([Entry(0, 1, 0, b"request 1"), Entry(0, 2, 1, b"member")], 10, 10, 2),
+        AppliedBatch([Entry(0, 3, 0, b"request 3")], 20, 20, 3),
+        AppliedBatch([Entry(0, 4)], 30, 30, 3),
     ]
     for now, batch in enumerate(batches):
         backlog.add(batch, now)
@@ -74,7 +74,7 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
     backlog.release(3)
     assert (backlog.waiting_since, backlog.take(3, 1 << 20)) == (None, None), "an election is no change"
     for index in range(5, 50):
-        backlog.add(AppliedBatch([Entry(0, index, 0, bytes(100))], 40, index), index)
+        backlog.add(AppliedBatch([Entry(0, index, 0, bytes(100))], 40, 40, index), index)
     assert pool.used <= pool.limit
     assert (backlog.first > 40, backlog.waiting_since) == (True, 5)
 
@@ -83,10 +83,10 @@ def test_the_log_of_a_restarted_member_is_uploaded_from_the_end_of_the_archive()
     pool = Pool()
     backlog = Backlog(pool)
     entries = [Entry(0, index, 0, b"%d" % index * 5000) for index in range(1, 1000)]
-    backlog.add(AppliedBatch(entries, 10, 1000), 0)
+    backlog.add(AppliedBatch(entries, 0, 10, 1000), 0)
     backlog.release(990)
     pieces, _ = backlog.take(990, 1)
-    assert list(batches_in(b"".join(pieces))) == [AppliedBatch(entries[-10:], 10, 1000)]
+    assert list(batches_in(b"".join(pieces))) == [AppliedBatch(entries[-10:], 0, 10, 1000)]
     assert pool.used < 200_000
 
 

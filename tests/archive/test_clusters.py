@@ -64,6 +64,10 @@ def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_a
         wait_until(lambda: not any(metric(member, "lag_seconds") for member in cluster.members))
         revisions = random.Random(1).sample(range(first, last + 1), 20)
         hashes = {revision: client.hash_kv(revision).hash for revision in (*revisions, last)}
+        alone, *others = cluster.members
+        for member in others:
+            member.kill()
+        wait_until(lambda: metric(alone, "lag_seconds"), "a lone member cannot vouch for the archive")
         cluster.kill_all()
         for member in cluster.members:
             shutil.rmtree(member.data_dir)

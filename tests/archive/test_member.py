@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -68,10 +69,40 @@ def test_a_long_outage_costs_a_gap_and_nothing_else(folder, start_member, connec
     assert restored_hash(kvorumutl, folder, tmp_path / "new") == (last, client.hash_kv().hash)
 
     shutil.rmtree(folder)
-    wait_archived(folder, client.put(b"after the archive was deleted", b"").header.revision)
+    last = client.put(b"after the archive was deleted", b"").header.revision
+    member.wait_log("is gone: mount its disk")
+    assert metric(member, "lag_seconds") > 0
+    folder.mkdir()
+    wait_archived(folder, last)
+    member.wait_log("began a new history")
 
 
-@pytest.mark.parametrize("successor", ["an old copy", "an empty member", "a restored member"])
+def test_a_time_that_a_restart_has_blurred_is_refused(folder, start_member, connect, kvorumutl, tmp_path):
+    member = start_member(process.kvorum(), flags=archiving(folder))
+    client = connect(member)
+    wait_archived(folder, 1)
+    idle = datetime.now(UTC) + timedelta(milliseconds=1)
+    member.restart()
+    wait_archived(folder, client.put(b"key", b"2").header.revision)
+    folder.rename(tmp_path / "unmounted")
+    client.put(b"key", b"3")
+    blurred = datetime.now(UTC)
+    member.wait_log("cannot write the archive")
+    client.put(b"key", b"4")
+    member.stop()
+    (tmp_path / "unmounted").rename(folder)
+    member.start()
+    assert len(wait_archived(folder, 4).spans) == 1
+    refused = kvorumutl(
+        "archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", str(blurred)
+    )
+    assert "is one from revision 2 to 4" in refused.stderr
+    assert restored_hash(kvorumutl, folder, tmp_path / "new", "--to-time", str(idle))[0] == 1
+
+
+@pytest.mark.parametrize(
+    "successor", ["an old copy", "an old copy that has gone on", "an empty member", "a restored member"]
+)
 def test_a_cluster_with_another_past_begins_its_own_history(
     successor, folder, start_member, connect, kvorumutl, tmp_path
 ):
@@ -87,10 +118,19 @@ def test_a_cluster_with_another_past_begins_its_own_history(
     member.stop()
     before = contents(folder)
     shutil.rmtree(member.data_dir)
-    if successor == "an old copy":
+    if successor.startswith("an old copy"):
         (tmp_path / "copy").rename(member.data_dir)
     elif successor == "a restored member":
         restore_member(kvorumutl, folder, member, "--to-revision", "2")
+    if successor.endswith("gone on"):  # its log no longer has the index at which the archive ends
+        member.flags = ["--snapshot-count=5", "--force-new-cluster"]
+        member.start()
+        for _ in range(20):
+            client.grant(600)
+        for _ in range(2):
+            client.put(b"key", b"new")
+        member.stop()
+        member.flags = archiving(folder)
 
     member.start()
     wait_archived(folder, client.status().header.revision, histories=2)

@@ -7,10 +7,10 @@ of etcd, the next member's wait ends, and that member continues at the same entr
 
 A member continues only from a mark that it finds in its own log (``names.py``). Otherwise:
 
-- The archive ends before the entries that any member still has. Then the history continues after a gap. The
-  member knows its history from a file in its data directory.
-- The archive has other entries, or entries that this cluster has never committed. Then it belongs to another
-  cluster, or to this one before a restoration. The member leaves it untouched, and begins a new history.
+- The archive ends at a mark that the member has found there earlier, and has noted in its data directory.
+  Then the history continues after a gap.
+- In all other cases, the archive may be that of another cluster, or of this one before a restoration. The
+  member leaves it untouched, and begins a new history.
 
 Both need a full snapshot, which is uploaded beside the changes.
 """
@@ -49,19 +49,24 @@ _FOLLOWER_WAIT: Final = 0.6
 _RANK_WAIT: Final = 0.1
 """Each follower waits this much longer than the one before, so that one of them takes over, not all."""
 _GAP_WAIT: Final = 2.0
-"""Before a gap or a new history, other members get time to continue. Followers wait a multiple of it."""
+"""Before a gap or a new history, other members get time to continue. Followers wait a multiple of it.
+A member that could only begin a new history waits until all have had their turn for a gap."""
 _SNAPSHOT_WAIT: Final = 6.0
 """The same before a missing snapshot, if another member has uploaded the last changes."""
 
 _LONGEST_PAUSE_SECONDS: Final = 600.0
 """Snapshots and removals are repeated with a growing pause, because each attempt is costly."""
-_IDLE_SECONDS: Final = 3600.0
+_IDLE_SECONDS: Final = 300.0
 """How often an idle member checks that the archive is still there, and what has expired."""
+_READ_SECONDS: Final = 0.5
+"""How often a member confirms that it has all committed entries. Later ones were committed after that."""
+_LATE_MS: Final = 2000
+"""If that confirmation is older, the member may apply entries long after their commit."""
 
 
 @dataclass(frozen=True)
 class ArchiveOptions:
-    """The flags ``--archive-*``, and the file in which the member keeps the name of its history."""
+    """The flags ``--archive-*``, and the file in which the member keeps its history and its last mark."""
 
     max_lag_seconds: float
     snapshot_seconds: float
@@ -76,6 +81,10 @@ class _Seen(NamedTuple):
     tip: ChangesFile | None
     """The changes that reach furthest."""
     snapshots: list[FullSnapshot]
+
+
+def _note(files: HistoryFiles, tip: ChangesFile) -> str:
+    return f"{files.url} {tip.end.mark.entry} {tip.end.mark.digest}\n"
 
 
 def _now_ms() -> int:
@@ -110,6 +119,13 @@ class Archiver:
         self._seen: _Seen | None = None
         self._tip: ChangesFile | None = None
         """The newest changes in the archive that are known to be this member's entries too."""
+        self._noted = ""
+        """The URL of the history and the last mark that ``_tip`` had, as in the history file."""
+        with suppress(OSError, UnicodeError):
+            self._noted = options.history_file.read_text()
+        self._created_ms: Final = _now_ms()
+        self._current_ms = 0
+        """The member has applied all that was committed at this time."""
         self._is_uploader = False
         self._quiet_since = inf
         """Since when listings have worked, and have shown no upload of another member."""
@@ -130,14 +146,17 @@ class Archiver:
         """Add the entries that the member has just applied. Those from before its start are not new."""
         entries = self._raft.committed_after(self._backlog.last, applied_index)
         if entries:
-            time_ms = self._old_log[1] if applied_index <= self._old_log[0] else _now_ms()
-            self._backlog.add(AppliedBatch(entries, time_ms or _now_ms(), self._node.revision), self._clock())
+            time_ms = (applied_index <= self._old_log[0] and self._old_log[1]) or _now_ms()
+            earliest_ms = self._current_ms if time_ms - self._current_ms > _LATE_MS else time_ms
+            self._backlog.add(AppliedBatch(entries, earliest_ms, time_ms, self._node.revision), self._clock())
 
     @property
     def lag_seconds(self) -> float:
         """The age of the oldest change that this member does not know to be restorable."""
         times = (self._backlog.waiting_since, self._unprotected_since)
-        return max((self._clock() - since for since in times if since is not None), default=0.0)
+        ages = [self._clock() - since for since in times if since is not None]
+        behind_ms = _now_ms() - (self._current_ms or self._created_ms)
+        return max([*ages, behind_ms / 1000 if behind_ms > _LATE_MS else 0.0])
 
     def bind(self, metrics: Metrics) -> None:
         """Connect the metrics to their sources."""
@@ -147,6 +166,8 @@ class Archiver:
 
     def start(self) -> None:
         """Begin to upload. The member must have joined its cluster."""
+        self._current_ms = self._created_ms
+        self._tasks["reads"] = asyncio.create_task(self._confirm_reads())
         self._tasks["changes"] = asyncio.create_task(self._run())
 
     async def stop(self) -> None:
@@ -162,6 +183,14 @@ class Archiver:
                         break
 
     # --- when to work ------------------------------------------------------------------------------------
+
+    async def _confirm_reads(self) -> None:
+        while True:
+            began_ms = _now_ms()
+            with suppress(EtcdError):
+                await self._node.catch_up()
+                self._current_ms = began_ms
+            await asyncio.sleep(_READ_SECONDS)
 
     def _rank(self) -> int:
         """Return 0 for the leader, and 1, 2 and so on for the others."""
@@ -222,8 +251,9 @@ class Archiver:
         rank = self._rank()
         try:
             if not self._can_continue():
-                is_alone = len(self._node.cluster.members) == 1
-                if is_alone or self._has_waited(self._quiet_since, (1 + rank) * _GAP_WAIT):
+                members = len(self._node.cluster.members)
+                turn = 1 + rank + (members if self._seen and not self._is_noted() else 0)
+                if members == 1 or self._has_waited(self._quiet_since, turn * _GAP_WAIT):
                     await self._begin()
             elif self._has_due_changes() and (
                 self._is_uploader or self._has_waited(self._quiet_since, rank * _RANK_WAIT)
@@ -238,15 +268,13 @@ class Archiver:
     async def _look(self) -> None:
         """Learn what the archive has, and release those entries."""
         before, began = self._seen, self._clock()
-        self._seen = seen = await self._find_history() if before is None else await self._list(before)
-        if seen is not None and seen.tip is not None and seen.tip != self._tip:
-            is_own = await self._is_own(seen.tip.end.mark)
-            if is_own:
-                self._advance(seen.tip)
-            elif is_own is not None:
-                self._log.warn("left a history that has another cluster's entries", history=seen.files.url)
-                self._options.history_file.unlink(missing_ok=True)
-                self._seen = None
+        if before is None or self._tip is None:
+            seen = await self._find_history()
+        else:
+            seen = await self._list(before)
+        self._seen = seen
+        if seen and seen.tip and seen.tip != self._tip and await self._is_own(seen.tip.end.mark):
+            await self._advance(seen.files, seen.tip)
         if not self._can_continue():
             self._tip = None
         self._listed_at = began
@@ -272,39 +300,38 @@ class Archiver:
 
     async def _find_history(self) -> _Seen | None:
         """Return the history that has this member's entries, or else the one in which it was last."""
-        remembered = found = None
-        with suppress(OSError, UnicodeError):
-            remembered = self._options.history_file.read_text().strip()
-        for name in sorted(await beside_loop(self._store.folders), reverse=True):
-            if names.cluster_of(name) == self._node.cluster.id:
-                seen = await self._list(_Seen(HistoryFiles(self._store, name), None, []))
-                if seen.tip is not None and await self._is_own(seen.tip.end.mark):
-                    if name != remembered:
-                        self._remember(seen.files)
-                    return seen
-                if name == remembered:
-                    found = seen
-        return found
+        histories = sorted(await beside_loop(self._store.folders), reverse=True)
+        last = None
+        for name in (name for name in histories if names.cluster_of(name) == self._node.cluster.id):
+            seen = await self._list(_Seen(HistoryFiles(self._store, name), None, []))
+            if seen.tip is not None and await self._is_own(seen.tip.end.mark):
+                return seen
+            if self._noted.startswith(seen.files.url):
+                last = seen
+        return last
 
-    async def _is_own(self, mark: Mark) -> bool | None:
-        """Return whether this cluster has committed an entry; None if the member no longer knows it."""
+    async def _is_own(self, mark: Mark) -> bool:
+        """Return whether the member has kept the entry of a mark."""
         if mark.entry > self._node.applied_index:
             await self._node.catch_up()
-            if mark.entry > self._node.applied_index:
-                return False
-        return self._backlog.has(mark) if self._backlog.first <= mark.entry <= self._backlog.last else None
+        return self._backlog.has(mark)
+
+    def _is_noted(self) -> bool:
+        """Return whether the archive ends at the mark that this member has last found there."""
+        seen = self._seen
+        return bool(seen and seen.tip and _note(seen.files, seen.tip) == self._noted)
 
     def _can_continue(self) -> bool:
         seen, tip = self._seen, self._tip
         return bool(seen and tip and seen.tip == tip and self._backlog.first <= tip.end.mark.entry + 1)
 
-    def _advance(self, tip: ChangesFile) -> None:
+    async def _advance(self, files: HistoryFiles, tip: ChangesFile) -> None:
         self._tip = tip
         self._backlog.release(tip.end.mark.entry)
-
-    def _remember(self, files: HistoryFiles) -> None:
-        self._log.info("archiving", history=files.url)
-        self._options.history_file.write_text(files.name + "\n")
+        if not self._noted.startswith(files.url):
+            self._log.info("archiving", history=files.url)
+        self._noted = _note(files, tip)
+        await beside_loop(partial(self._options.history_file.write_text, self._noted))
 
     def _last_snapshot(self) -> FullSnapshot | None:
         """Return the newest snapshot after the last gap."""
@@ -323,16 +350,21 @@ class Archiver:
     async def _begin(self) -> None:
         """Begin a history, or continue one after a gap."""
         self._backlog.skip_to_newest()
-        if self._seen is None:
+        before, is_gap = self._seen, self._is_noted()
+        had_history = self._noted.startswith(f"{self._store.url}/")
+        if not had_history:  # otherwise a missing folder means that its disk is not mounted
+            await beside_loop(self._store.create)
+        if not is_gap:
             name = names.new_history(self._node.cluster.id, _now_ms())
             self._seen = _Seen(HistoryFiles(self._store, name), None, [])
-        seen = self._seen
         if not await self._upload_changes():
             return
-        if seen.tip is None:
-            self._remember(seen.files)
-        else:
-            self._log.warn("the archive has a gap: no member has kept the entries", after=str(seen.tip.end))
+        if is_gap and before and before.tip:
+            self._log.warn("the archive has a gap: no member has kept the entries", after=str(before.tip.end))
+        elif had_history:
+            self._log.warn(
+                "began a new history: the last one is gone, or does not end with this cluster's entries"
+            )
 
     async def _upload_changes(self) -> bool:
         """Upload one file, if there is a request to upload."""
@@ -347,7 +379,7 @@ class Archiver:
         changes = ChangesFile(end, after, tip.base if tip else after.entry)
         self._bytes_total += await beside_loop(partial(seen.files.write, changes.name, pieces))
         self._seen, self._is_uploader = seen._replace(tip=changes), True
-        self._advance(changes)
+        await self._advance(seen.files, changes)
         self._note_protection()
         return True
 

@@ -2,7 +2,7 @@
 
     file         "kvorum-archive 1\\n" | body, as a zlib stream | SHA-256 of the file's name and all before
     changes      one or more batches
-    batch        first index u64, entries u32, time in ms u64, revision after it u64
+    batch        first index u64, entries u32, earliest and latest time in ms u64 each, revision after it u64
                  | type of each entry u8 | size of each entry u32 | the entries' data
     description  JSON: the number of blocks, the size of the v2 tree, and the log position
     blocks       together: the v2 tree as etcd's JSON, then the database as etcd's bbolt file
@@ -27,7 +27,7 @@ _FIRST_LINE: Final = b"kvorum-archive %d\n" % FORMAT_VERSION
 _DIGEST_BYTES: Final = 32
 _SAMPLE_BYTES: Final = 64 * 1024
 """A body is compressed if this much of it shrinks to half. Random bytes would take zlib the most time."""
-_BATCH_HEAD: Final = struct.Struct("<QIQQ")
+_BATCH_HEAD: Final = struct.Struct("<QIQQQ")
 
 
 @final
@@ -76,6 +76,8 @@ class AppliedBatch(NamedTuple):
     """Entries that a member has applied together, and its revision after them."""
 
     entries: list[Entry]
+    earliest_ms: int
+    """The entries were committed from this time to ``time_ms``. The two differ if the member was behind."""
     time_ms: int
     revision: int
 
@@ -83,7 +85,7 @@ class AppliedBatch(NamedTuple):
         """Return the batch as it is stored. Terms are left out, because a restored cluster has its own."""
         entries = self.entries
         data = [entry.data for entry in entries]
-        head = _BATCH_HEAD.pack(entries[0].index, len(entries), self.time_ms, self.revision)
+        head = _BATCH_HEAD.pack(entries[0].index, len(entries), self.earliest_ms, self.time_ms, self.revision)
         types = bytes([entry.type for entry in entries])
         return b"".join((head, types, struct.pack(f"<{len(data)}I", *map(len, data)), *data))
 
@@ -104,11 +106,11 @@ def batches_in(body: bytes) -> Iterator[AppliedBatch]:
     """Decode the body of a file of changes."""
     at = 0
     while at < len(body):
-        first, count, time_ms, revision = _BATCH_HEAD.unpack_from(body, at)
+        first, count, earliest_ms, time_ms, revision = _BATCH_HEAD.unpack_from(body, at)
         at += _BATCH_HEAD.size
         sizes = struct.unpack_from(f"<{count}I", body, at + count)
         ends = list(accumulate(sizes, initial=at + 5 * count))
         parts = zip(range(first, first + count), body[at : at + count], pairwise(ends), strict=True)
         entries = [Entry(0, index, kind, body[start:end]) for index, kind, (start, end) in parts]
-        yield AppliedBatch(entries, time_ms, revision)
+        yield AppliedBatch(entries, earliest_ms, time_ms, revision)
         at = ends[-1]

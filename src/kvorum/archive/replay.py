@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing
-from itertools import takewhile
+from itertools import chain, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -16,15 +16,20 @@ from kvorum.archive import snapshots
 from kvorum.archive.catalogue import Span, Target, changes_after
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import AppliedBatch, HistoryFiles, batches_in
-from kvorum.archive.names import ChangesFile, FullSnapshot, Position
+from kvorum.archive.names import ChangesFile, FullSnapshot, Position, time_text
 from kvorum.base.golang import human_bytes
+from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime.system.file_sync import sync_path
+from kvorum.server import requests
 from kvorum.server.checks.replay import Replica
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_bbolt import import_database
+from kvorum.storage.v2.request import V2Request
 from kvorum.telemetry.logging import Logger
 
+_OF_MEMBERS: Final = (requests.RANGE, requests.CLUSTER_VERSION_SET, requests.CLUSTER_MEMBER_ATTR_SET)
+"""Requests that members log for themselves, for example at each start."""
 _READ_AHEAD: Final = 8
 """Files that are requested at once. A day has tens of thousands, and an object store answers in 20 ms."""
 
@@ -79,7 +84,7 @@ def restore(
             step("Replaying revisions", last - store.revision, str) as progress,
             closing(_batches(files, snapshot.position, changes, target)) as batches,
         ):
-            time_ms = _replay(batches, target, store, progress) or snapshot.position.time_ms
+            time_ms = _replay(batches, target, store, snapshot.position.time_ms, progress)
         restored = Restored(store.revision, time_ms, store.consistent_index)
     finally:
         store.close()
@@ -99,10 +104,11 @@ def _load(files: HistoryFiles, snapshot: FullSnapshot, path: Path, step: BeginSt
             import_database(file.name, str(path), described.position, v2, progress.add)
 
 
-def _replay(batches: Iterator[AppliedBatch], target: Target, store: Store, progress: StepProgress) -> int:
-    """Apply batches up to the target. Returns the time of the last one, or 0 without one."""
+def _replay(
+    batches: Iterator[AppliedBatch], target: Target, store: Store, time_ms: int, progress: StepProgress
+) -> int:
+    """Apply batches up to the target. ``time_ms`` is the time of the store; the new one is returned."""
     replica = Replica(store, Logger([]), max_learners=sys.maxsize, with_responses=False)
-    time_ms = 0
     while store.revision != target.revision and (batch := next(batches, None)):
         known, before = store.consistent_index + 1 - batch.entries[0].index, store.revision
         if known >= len(batch.entries):
@@ -110,6 +116,8 @@ def _replay(batches: Iterator[AppliedBatch], target: Target, store: Store, progr
         if known < 0:
             raise ArchiveError(f"the changes lack the log entry {store.consistent_index + 1}")
         if 0 < target.time_ms < batch.time_ms:
+            if target.time_ms > time_ms:
+                _check_later(chain([batch], batches), target, store)
             break
         time_ms = batch.time_ms
         if before < target.revision <= batch.revision:
@@ -121,6 +129,31 @@ def _replay(batches: Iterator[AppliedBatch], target: Target, store: Store, progr
         progress.add(store.revision - before)
         store.commit_if_due(time.monotonic())
     return time_ms
+
+
+def _check_later(batches: Iterator[AppliedBatch], target: Target, store: Store) -> None:
+    """Raise ArchiveError if the next batches have changes that may be older than the target."""
+    unsure = None
+    for batch in takewhile(lambda batch: batch.earliest_ms < target.time_ms, batches):
+        if any(entry.index > store.consistent_index and _is_change(entry) for entry in batch.entries):
+            unsure = batch
+    if unsure is not None:
+        raise ArchiveError(
+            f"the state at {target} is one from revision {store.revision} to {unsure.revision}: the member"
+            " that stored these changes had restarted or was behind, and lacked their times. Use"
+            f" --to-revision, or --to-time {time_text(unsure.time_ms)} for all of them"
+        )
+
+
+def _is_change(entry: Entry) -> bool:
+    if entry.type != ENTRY_NORMAL or not entry.data:
+        return False
+    _, number, body, _ = requests.decode(entry.data)
+    return (
+        not V2Request.decode(body).path.startswith("/0/")
+        if number == requests.V2
+        else number not in _OF_MEMBERS
+    )
 
 
 def _batches(

@@ -33,6 +33,9 @@ class ArchiveStore(Protocol):
 
     url: str
 
+    def create(self) -> None:
+        """Create the archive's own folder, where the store has such a thing."""
+
     def put(self, name: str, data: bytes) -> None:
         """Write a file durably."""
 
@@ -76,11 +79,17 @@ def open_store(url: str) -> ArchiveStore:
 
 @final
 class FolderStore:
-    """A folder. Its parent must exist, so that a missing mount does not send the archive to another disk."""
+    """A folder. ``put`` does not create it, so that a missing mount does not send files to another disk."""
 
     def __init__(self, root: Path) -> None:
         self.url = root.as_uri()
         self._root: Final = root
+
+    def create(self) -> None:
+        """Create the folder, but not its parents."""
+        with self._errors():
+            self._root.mkdir(0o700, exist_ok=True)
+            sync_path(self._root.parent)
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file durably, for its owner only. Some room stays free, because members may need it."""
@@ -103,8 +112,9 @@ class FolderStore:
 
     def _make_folder(self, folder: Path) -> None:
         if not folder.is_dir():
-            if folder != self._root:
-                self._make_folder(folder.parent)
+            if folder == self._root:
+                raise ArchiveError(f"{folder} is gone: mount its disk, or create it for a new archive")
+            self._make_folder(folder.parent)
             folder.mkdir(0o700, exist_ok=True)
             sync_path(folder.parent)
 
@@ -184,6 +194,9 @@ class ObjectStore:
                 client_options={"allow_http": endpoint.lower().startswith("http:"), "timeout": timeout},
                 retry_config={"max_retries": _RETRIES, "retry_timeout": timeout},
             )
+
+    def create(self) -> None:
+        """Do nothing: a prefix exists with its first file."""
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file durably."""
