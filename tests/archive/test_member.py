@@ -77,7 +77,9 @@ def test_a_long_outage_costs_a_gap_and_nothing_else(folder, start_member, connec
     member.wait_log("began a new history")
 
 
-def test_a_time_that_a_restart_has_blurred_is_refused(folder, start_member, connect, kvorumutl, tmp_path):
+def test_a_missing_mount_costs_no_changes_but_a_restart_meanwhile_costs_their_times(
+    folder, start_member, connect, kvorumutl, tmp_path
+):
     member = start_member(process.kvorum(), flags=archiving(folder))
     client = connect(member)
     wait_archived(folder, 1)
@@ -93,6 +95,13 @@ def test_a_time_that_a_restart_has_blurred_is_refused(folder, start_member, conn
     (tmp_path / "unmounted").rename(folder)
     member.start()
     assert len(wait_archived(folder, 4).spans) == 1
+    folder.rename(tmp_path / "unmounted")
+    for _ in range(3):
+        failures = metric(member, "failures_total")
+        client.put(b"key", b"later")
+        wait_until(lambda before=failures: metric(member, "failures_total") > before)
+    (tmp_path / "unmounted").rename(folder)
+    assert len(wait_archived(folder, 7).spans) == 1
     refused = kvorumutl(
         "archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", str(blurred)
     )

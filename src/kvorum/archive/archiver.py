@@ -87,6 +87,12 @@ def _note(files: HistoryFiles, tip: ChangesFile) -> str:
     return f"{files.url} {tip.end.mark.entry} {tip.end.mark.digest}\n"
 
 
+def _replace(path: Path, text: str) -> None:
+    unfinished = path.with_suffix(".tmp")
+    unfinished.write_text(text)
+    unfinished.replace(path)
+
+
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
@@ -274,12 +280,11 @@ class Archiver:
             seen = await self._list(before)
         self._seen = seen
         if seen and seen.tip and seen.tip != self._tip and await self._is_own(seen.tip.end.mark):
-            await self._advance(seen.files, seen.tip)
-        if not self._can_continue():
-            self._tip = None
-        self._listed_at = began
-        if (before and before.tip) != (seen and seen.tip):
             self._is_uploader, self._quiet_since = False, inf
+            await self._advance(seen.files, seen.tip)
+        if self._tip is not None and not self._can_continue():
+            self._tip, self._quiet_since = None, inf
+        self._listed_at = began
         self._quiet_since = min(self._quiet_since, self._clock())
         self._note_protection()
 
@@ -299,14 +304,15 @@ class Archiver:
         return _Seen(files, tip, names.snapshots_in(listed))
 
     async def _find_history(self) -> _Seen | None:
-        """Return the history that has this member's entries, or else the one in which it was last."""
+        """Return the history that has this member's entries, or else one that ends before them."""
         histories = sorted(await beside_loop(self._store.folders), reverse=True)
         last = None
         for name in (name for name in histories if names.cluster_of(name) == self._node.cluster.id):
             seen = await self._list(_Seen(HistoryFiles(self._store, name), None, []))
             if seen.tip is not None and await self._is_own(seen.tip.end.mark):
                 return seen
-            if self._noted.startswith(seen.files.url):
+            may_be_own = seen.tip is not None and seen.tip.end.mark.entry < self._backlog.first
+            if may_be_own and (last is None or self._noted.startswith(seen.files.url)):
                 last = seen
         return last
 
@@ -331,7 +337,7 @@ class Archiver:
         if not self._noted.startswith(files.url):
             self._log.info("archiving", history=files.url)
         self._noted = _note(files, tip)
-        await beside_loop(partial(self._options.history_file.write_text, self._noted))
+        await beside_loop(partial(_replace, self._options.history_file, self._noted))
 
     def _last_snapshot(self) -> FullSnapshot | None:
         """Return the newest snapshot after the last gap."""
@@ -349,7 +355,6 @@ class Archiver:
 
     async def _begin(self) -> None:
         """Begin a history, or continue one after a gap."""
-        self._backlog.skip_to_newest()
         before, is_gap = self._seen, self._is_noted()
         had_history = self._noted.startswith(f"{self._store.url}/")
         if not had_history:  # otherwise a missing folder means that its disk is not mounted
@@ -369,7 +374,7 @@ class Archiver:
     async def _upload_changes(self) -> bool:
         """Upload one file, if there is a request to upload."""
         seen, tip = self._seen, self._tip
-        after = tip.end.mark if tip else Mark(self._backlog.first - 1, names.NO_DIGEST)
+        after = tip.end.mark if tip else Mark(self._backlog.before_newest(), names.NO_DIGEST)
         taken = self._backlog.take(after.entry, limits.ARCHIVE_FILE_BYTES)
         if seen is None or taken is None:
             return False

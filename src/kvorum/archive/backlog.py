@@ -95,10 +95,10 @@ class Backlog:
                     break
         return None if end is None else (pieces[:count], end)
 
-    def skip_to_newest(self) -> None:
-        """Drop the batches before the newest request, because a full snapshot will contain them."""
-        if self.newest is not None:
-            self._drop_through(self.newest.mark.entry - 1)
+    def before_newest(self) -> int:
+        """Return the index before the batch of the newest request. A full snapshot will have all up to it."""
+        index = self.last if self.newest is None else self.newest.mark.entry
+        return next((kept.first for kept in reversed(self._kept) if kept.first <= index), self.first) - 1
 
     @contextmanager
     def recording(self) -> Iterator[list[tuple[int, Position]]]:
