@@ -21,7 +21,7 @@ from bench import generator, h2load, messages, report, results, servers
 from bench.large import FLAGS, anonymous_bytes
 
 SECTION: Final = "The archive"
-ROUNDS: Final = 10
+ROUNDS: Final = 20
 PUTS: Final = 150_000
 STORE_KEYS: Final = (100_000, 500_000)
 """Values of 2 kB in the stores whose full snapshots are compared."""
