@@ -63,7 +63,9 @@ _LEASE: Final = "/etcdserverpb.Lease/"
 _MAINTENANCE: Final = "/etcdserverpb.Maintenance/"
 _AUTH: Final = "/etcdserverpb.Auth/"
 _ELECTION: Final = "/v3electionpb.Election/"
-INSPECT: Final = "/kvorumpb.Inspect/"
+OWN_SERVICES: Final = "/kvorumpb."
+"""The services that only Kvorum has. Learners answer them too."""
+INSPECT: Final = OWN_SERVICES + "Inspect/"
 
 RPC_RULES: Final[dict[str, str]] = {
     "/etcdserverpb.KV/Range": KEYS,

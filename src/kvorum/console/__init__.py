@@ -20,7 +20,6 @@ For several pages:
     txn_limits.py        the largest transaction that a cluster accepts
     revisions.py         the oldest and the current revision
     polling.py           streams of repeated reads, for data without a watch
-    inspect.py           calls of the service that only members of Kvorum have
     member_http.py       HTTP/1.1 requests to members
 
 Keys:

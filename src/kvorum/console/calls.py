@@ -22,6 +22,7 @@ from kvorum.client import (
     UnavailableError,
 )
 from kvorum.client.channel import is_from_learner
+from kvorum.diagnosis.inspect import NeedsKvorumError
 from kvorum.errors import CANCELLED, INTERNAL, UNKNOWN
 
 Answer: TypeAlias = dict[str, Any]
@@ -47,6 +48,7 @@ _STATUSES: Final = {
 }
 """The HTTP status of each kind of error. ``static/texts/common.js`` has the advice for each kind."""
 _KINDS: Final = (
+    (NeedsKvorumError, "needs_kvorum"),
     (AuthenticationError, "login"),
     (PermissionDeniedError, "denied"),
     (CompactedError, "compacted"),

@@ -11,10 +11,12 @@ from typing import Final, final
 
 from kvorum.client import EtcdError
 from kvorum.client.address import parse_address
-from kvorum.console import inspect, limits, member_http, readings
+from kvorum.console import limits, member_http, readings
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import LocatedMember, locate
+from kvorum.console.members import locate
+from kvorum.diagnosis import inspect
+from kvorum.diagnosis.members import LocatedMember
 from kvorum.proto.inspect_pb2 import SamplesRequest, SamplesResponse
 
 
@@ -73,8 +75,8 @@ class _Source:
         """Add the samples that are new. Return False if the member records no samples."""
         client = self._call.client.with_timeout(limits.STATUS_SECONDS)
         try:
-            found = await inspect.ask(client, endpoint, "Samples", self._request, SamplesResponse)
-        except ConsoleError:
+            found = await inspect.ask(client, endpoint, "Inspect/Samples", self._request, SamplesResponse)
+        except inspect.NeedsKvorumError:
             return False
         began = time.monotonic() - found.uptime_ms / 1000
         for sample in found.samples:

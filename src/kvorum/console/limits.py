@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from kvorum.diagnosis.limits import STATUS_SECONDS as STATUS_SECONDS
+
 # --- browsers -----------------------------------------------------------------------------------------------
 CONNECTIONS: Final = 256
 """Open connections. A browser needs six at most. Each connection runs one call at a time."""
@@ -29,8 +31,6 @@ FAULT_BYTES: Final = 16 * 1024
 # --- members ------------------------------------------------------------------------------------------------
 ANSWER_BYTES: Final = 64 * 1024 * 1024
 """The largest answer of a member. LONG_KEYS_PER_READ keys of 1.5 MiB fit."""
-STATUS_SECONDS: Final = 2.0
-"""How long a member may take to send its status. The page of members waits for the slowest one."""
 
 # --- keys ---------------------------------------------------------------------------------------------------
 ROWS: Final = 200
@@ -210,8 +210,6 @@ POLL_SECONDS: Final = 1.0
 """The interval at which a stream asks about them. A countdown has whole seconds."""
 READS_AT_ONCE: Final = 4
 """Reads of one call about leases, locks or users that run together. Each answer may have ANSWER_BYTES."""
-CLIENT_URLS: Final = 3
-"""Advertised URLs at which the console asks one member. Each may take ``STATUS_SECONDS``."""
 PEER_URLS: Final = 16
 """Peer URLs of a new member. Most members have one."""
 LEASES: Final = 50

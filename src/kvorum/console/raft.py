@@ -14,11 +14,13 @@ from contextlib import aclosing
 from typing import Final, final
 
 from kvorum.client import AsyncClient, AuthenticationError, EtcdError, Status
-from kvorum.console import inspect, limits
+from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.members import LocatedMember, is_barred, locate, problem_of
+from kvorum.console.members import locate
 from kvorum.console.raft_events import id_text, message_fields, state_fields
+from kvorum.diagnosis import inspect
+from kvorum.diagnosis.members import LocatedMember, is_barred, problem_of
 from kvorum.errors import CANCELLED, RESOURCE_EXHAUSTED
 from kvorum.proto.inspect_pb2 import TraceRaftRequest, TraceRaftResponse
 
@@ -171,7 +173,7 @@ class _Feed:
             try:
                 await self._read_trace(endpoint)
                 return "it has ended the trace"
-            except ConsoleError:
+            except inspect.NeedsKvorumError:
                 self._needs_kvorum = True
             except EtcdError as error:
                 if error.code != RESOURCE_EXHAUSTED or self._last_at != last_at:
@@ -183,7 +185,9 @@ class _Feed:
 
     async def _read_trace(self, endpoint: str) -> None:
         clock, loop = MemberClock(), asyncio.get_running_loop()
-        responses = inspect.stream(self._client, endpoint, "TraceRaft", TraceRaftRequest(), TraceRaftResponse)
+        responses = inspect.stream(
+            self._client, endpoint, "Inspect/TraceRaft", TraceRaftRequest(), TraceRaftResponse
+        )
         async with aclosing(responses), asyncio.timeout(limits.STATUS_SECONDS) as patience:
             async for response in responses:
                 patience.reschedule(loop.time() + limits.STATUS_SECONDS)

@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import EtcdError
-from kvorum.console import inspect
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.members import locate
+from kvorum.diagnosis import inspect
 from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
 
 
@@ -20,12 +20,14 @@ async def revision_at(call: PageCall) -> Answer:
     request = RevisionAtRequest(time_ms=call.number("time", -MAX_INT64, MAX_INT64))
     answers = []
     for endpoint in filter(None, [one.endpoint for one in await locate(call)]):
-        with suppress(ConsoleError, EtcdError):
+        with suppress(EtcdError):
             answers.append(
-                await inspect.ask(call.client, endpoint, "RevisionAt", request, RevisionAtResponse)
+                await inspect.ask(call.client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse)
             )
     if not answers:  # this call raises the reason
-        answers.append(await inspect.ask(call.client, None, "RevisionAt", request, RevisionAtResponse))
+        answers.append(
+            await inspect.ask(call.client, None, "Inspect/RevisionAt", request, RevisionAtResponse)
+        )
     found = max(answers, key=lambda answer: (answer.revision, -answer.time_ms))
     if not found.revision:
         first = datetime.fromtimestamp(found.time_ms // 1000 + 1, UTC)

@@ -12,7 +12,7 @@ import asyncio
 from functools import partial
 from typing import Final, final
 
-from kvorum.api.gate import INNER_KEYS, INSPECT, RPC_RULES, STREAM_KEYS, Gate, TokenNotAppliedError
+from kvorum.api.gate import INNER_KEYS, OWN_SERVICES, RPC_RULES, STREAM_KEYS, Gate, TokenNotAppliedError
 from kvorum.api.v3.blocking_calls import without_code
 from kvorum.api.v3.long_lived_streams import requires_leader
 from kvorum.api.v3.service import parse
@@ -64,7 +64,7 @@ class CheckedMethods:
         member, cluster, users, rule = self._member, self._cluster, self._gate.users, RPC_RULES[path]
 
         async def checked(call: StreamCall) -> None:
-            if cluster.is_learner and path != SNAPSHOT and not path.startswith(INSPECT):
+            if cluster.is_learner and path != SNAPSHOT and not path.startswith(OWN_SERVICES):
                 raise ERR_NOT_SUPPORTED_FOR_LEARNER
             if not member.leader and requires_leader(call):
                 raise ERR_NO_LEADER
@@ -144,4 +144,4 @@ def is_answered_by_learners(path: str, body: bytes) -> bool:
     """
     if path == RANGE:
         return parse(RangeRequest, body).serializable
-    return path == STATUS or path.startswith(INSPECT)
+    return path == STATUS or path.startswith(OWN_SERVICES)

@@ -1,4 +1,4 @@
-"""Calls of ``kvorumpb.Inspect``, the service that only members of Kvorum have (``proto/inspect.proto``)."""
+"""Calls of the services that only members of Kvorum have. A method is named like ``Inspect/Samples``."""
 
 from collections.abc import AsyncGenerator
 from typing import Final, TypeVar
@@ -7,13 +7,16 @@ from google.protobuf.message import Message
 
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.client.session import decode
-from kvorum.console import limits
-from kvorum.console.calls import ConsoleError
+from kvorum.diagnosis import limits
 from kvorum.errors import UNIMPLEMENTED
 
 R = TypeVar("R", bound=Message)
 
-_SERVICE: Final = "kvorumpb.Inspect/"
+_SERVICE: Final = "kvorumpb."
+
+
+class NeedsKvorumError(EtcdError):
+    """The member lacks the method."""
 
 
 async def ask(
@@ -22,7 +25,7 @@ async def ask(
     """Return the answer of the member at an endpoint, or of any member.
 
     Raises:
-        ConsoleError: The member lacks the method.
+        NeedsKvorumError: The member lacks the method.
         EtcdError: The call has failed in another way.
     """
     try:
@@ -57,4 +60,6 @@ async def stream(
 
 def _check_implemented(error: EtcdError) -> None:
     if error.code == UNIMPLEMENTED:
-        raise ConsoleError("needs_kvorum", "the member is not Kvorum, or runs with --console=false") from None
+        raise NeedsKvorumError(
+            UNIMPLEMENTED, "the member is not Kvorum, or runs with --console=false"
+        ) from None

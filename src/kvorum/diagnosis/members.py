@@ -1,0 +1,101 @@
+"""Finds the members of a cluster, each with its status. This also works while the cluster has no leader."""
+
+import asyncio
+import re
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple, final
+
+from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
+from kvorum.client.address import Address, parse_address
+from kvorum.diagnosis import limits
+
+_TLS_ERROR: Final = re.compile(r"[ _]certificate\b(?![-.:]\w)")
+"""A refused certificate in the error of a connection. The name of a host may contain the word, too."""
+_NO_CERTIFICATE: Final = "the console needs certificates to ask it; use kvorum console --cacert --cert --key"
+_NO_URL: Final = "it advertises no URL that the console can use"
+
+
+@final
+class LocatedMember(NamedTuple):
+    """A member with its ``status`` and the ``endpoint`` that has sent it, or else with a ``problem``."""
+
+    member: ListedMember
+    endpoint: str = ""
+    status: Status | None = None
+    problem: str = ""
+
+
+async def locate(client: AsyncClient, endpoints: Sequence[Address], *, has_tls: bool) -> list[LocatedMember]:
+    """Return the members in the order of their names. Raises EtcdError if no member lists them.
+
+    The endpoints are asked first, because they may be tunnels to members that cannot be reached in another
+    way. Each other member is asked at the URLs that it advertises.
+
+    A learner does not list the members. If only learners answer, the result has only them, with their IDs as
+    names and without URLs.
+    """
+    quick = client.with_timeout(limits.STATUS_SECONDS)
+    asked = await asyncio.gather(*(_ask(quick, address.endpoint) for address in endpoints))
+    answers = dict(zip(endpoints, asked, strict=True))
+    statuses = {answer.member_id: answer for answer in asked if isinstance(answer, Status)}
+    if statuses and all(status.is_learner for status in statuses.values()):
+        members = [ListedMember(one, f"{one:x}", (), (), is_learner=True) for one in statuses]
+    else:  # by now, the client avoids members that hang
+        members = list(await quick.members.list(serializable=True))
+    members.sort(key=lambda member: (member.name, member.id))
+    needs_tls = has_tls or any(address.secured for address in endpoints)
+    return await asyncio.gather(*(_find(member, quick, answers, needs_tls) for member in members))
+
+
+async def _ask(client: AsyncClient, endpoint: str) -> Status | str:
+    """Return the status of the member at an endpoint, or the text of the error."""
+    try:
+        return await client.maintenance.status(endpoint)
+    except EtcdError as error:
+        return problem_of(error)
+
+
+def problem_of(error: EtcdError) -> str:
+    """Return the text for the failure of a call to one member."""
+    summary = _NO_CERTIFICATE if _TLS_ERROR.search(error.message) else "it does not answer"
+    return error.message.replace("no member answers", summary)
+
+
+def is_barred(problem: str) -> bool:
+    """Return whether the console's own settings cause a problem, so that the member may be healthy."""
+    return problem.startswith((_NO_CERTIFICATE, _NO_URL))
+
+
+async def _find(
+    member: ListedMember, client: AsyncClient, answers: dict[Address, Status | str], needs_tls: bool
+) -> LocatedMember:
+    """Find one member. ``answers`` are those of the endpoints."""
+    for address, answer in answers.items():
+        if isinstance(answer, Status) and answer.member_id == member.id:
+            return LocatedMember(member, address.endpoint, answer)
+    problems = []
+    for url in member.client_urls[: limits.CLIENT_URLS]:
+        with suppress(ValueError):  # the client does not support this URL
+            address = parse_address(url)
+            if needs_tls and not address.secured:
+                continue  # the call has the user's token
+            answer = answers.get(address) or await _ask(client, url)
+            if isinstance(answer, str):
+                problems.append(answer)
+            elif answer.member_id != member.id:
+                problems.append(f"another member answers at {url}")
+            else:
+                return LocatedMember(member, address.endpoint, answer)
+    without_url = _NO_URL if member.name else "it has not started yet"
+    return LocatedMember(member, problem="; ".join(problems) or without_url)
+
+
+def leader_of(located: Iterable[LocatedMember]) -> int:
+    """Return the ID of the leader, or 0.
+
+    A former leader that is cut off reports itself, with an old term. A learner reports its last leader until
+    there is a new one.
+    """
+    statuses = [one.status for one in located if one.status and not one.status.is_learner]
+    return max(((one.raft_term, one.leader_id) for one in statuses if one.leader_id), default=(0, 0))[1]
