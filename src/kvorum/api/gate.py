@@ -273,6 +273,11 @@ class Gate:
         self._log_invalid_token(token, peer)
         raise errors.ERR_INVALID_AUTH_TOKEN
 
+    def owner_of(self, shown: str) -> str:
+        """Return the user of a token as a call shows it, or "" if the token is invalid."""
+        found = self._auth.tokens.identify(shown.removeprefix("Bearer "), self.users.revision)
+        return "" if found is None else found.username
+
     def _certificate_user(self, fields: list[tuple[str, str]], connection: TransportInfo) -> Identity:
         """Return the user that the connection's certificate names, unless a JSON gateway sent the request."""
         if any(name == "grpcgateway-accept" for name, _ in fields):

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION
+from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.http.debug import PATH as PPROF_PATH
 from kvorum.api.http.debug import Profiles, install_vars
@@ -386,6 +387,7 @@ class Member:
         gate = Gate(
             node.auth, node.position, node.cluster, node.lessor, node.timers, self.log, by_certificate=by_cert
         )
+        self._callers = Callers(gate, self._ports.access)
         v2 = self._install_v2(gate) if config.enable_v2 else None
         self._streams = install_services(
             grpc,

@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any, Final, TypeAlias, cast, final
 from urllib.parse import unquote
 
-from kvorum.api.json.loopback import TOO_LARGE, Metadata
+from kvorum.api.json.loopback import CLIENT_FACTS, TOO_LARGE, Metadata
 from kvorum.base.limits import MAX_HEADER_LIST_BYTES
 from kvorum.base.urls import format_remote_address
 from kvorum.errors import OK, RESOURCE_EXHAUSTED
@@ -143,4 +143,4 @@ class DirectConnection(CallConnection):
 
     def extra_info(self, name: str) -> Any:
         """Return the client's address."""
-        return self._client_info(name) if name in ("peername", "sockname") else None
+        return self._client_info(name) if name in CLIENT_FACTS else None

@@ -14,6 +14,7 @@ from kvorum.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
 from kvorum.net.grpc.server import GrpcServer
 from kvorum.net.http2 import frames
 from kvorum.net.http2.client import ClientCall, ClientEngine, End
+from kvorum.net.tls.identity import CERTIFICATE_NAME
 
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 Received: TypeAlias = bytes | memoryview
@@ -21,6 +22,8 @@ Received: TypeAlias = bytes | memoryview
 
 TOO_LARGE: Final = "stream terminated by RST_STREAM with error code: ENHANCE_YOUR_CALM"
 """The text of etcd's client for headers or streams beyond the server's limits."""
+CLIENT_FACTS: Final = ("peername", "sockname", CERTIFICATE_NAME)
+"""What calls through the gateway learn of the client's transport."""
 _STOPPED: Final = "etcdserver: server stopped"
 
 
@@ -158,7 +161,7 @@ class LoopbackConnection(asyncio.Transport):
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Return the client's address. Its certificate does not count, as in etcd."""
-        return self._client_info(name) if name in ("peername", "sockname") else default
+        return self._client_info(name) if name in CLIENT_FACTS else default
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """Do nothing: the windows limit what the server sends."""

@@ -405,6 +405,7 @@ class V2Access:
         except EtcdError as error:
             self._log.warn("refused a v2 request", {"error": error.message, "remote-addr": request.peer})
             return self.is_open
+        request.user = user.username
         return lambda: not self.enabled and v3.store.refuses_admin(user) is None
 
     async def is_root_of_v2(self, request: HasCredentials) -> bool:
@@ -460,6 +461,12 @@ class V2Access:
             return None
 
     async def _user(self, request: HasCredentials) -> User | None:
+        user = await self._proved_user(request)
+        if user is not None and isinstance(request, HttpRequest):
+            request.user = user.name
+        return user
+
+    async def _proved_user(self, request: HasCredentials) -> User | None:
         """Return the user of the request's password or, without a password, of its certificate."""
         header = request.header("authorization")
         if not header:

@@ -106,6 +106,7 @@ class CallConnection(asyncio.Protocol):
 
     __slots__ = (
         "call_counters",
+        "client",
         "engine",
         "flush_pending",
         "granted",
@@ -128,6 +129,7 @@ class CallConnection(asyncio.Protocol):
         self.call_counters = call_counters
         self.max_message_bytes = max_message_bytes
         self.peer = ""
+        self.client: Any = None  # what ``api/caller.py`` knows of it
         self.flush_pending = False
         self.held = 0
         self.granted = 0

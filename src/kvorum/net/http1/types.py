@@ -128,6 +128,7 @@ class HttpRequest:
         "route",
         "size",
         "target",
+        "user",
         "version",
         "waits",
     )
@@ -147,6 +148,7 @@ class HttpRequest:
         self.on_cancel: Callable[[], None] | None = None
         self.on_writable: Callable[[], None] | None = None
         self.waits = False
+        self.user = ""  # set by the handler that has checked the credentials
         # Used by the connection only.
         self.size = 0  # the memory of headers and body
         self.received = bytearray()  # not a list, because a client can send a body in pieces of one byte

@@ -34,7 +34,7 @@ from kvorum.net.tls.client_hello import NotTlsError, is_elliptic, is_whole, pars
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.net.tls.go_error_texts import explain
 from kvorum.net.tls.handshake_threads import handshake_in_thread
-from kvorum.net.tls.identity import EXTRA_INFO
+from kvorum.net.tls.identity import CERTIFICATE_NAME, EXTRA_INFO
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.revocation import RevocationList
 from kvorum.net.tls.transport import TlsTransport
@@ -436,6 +436,7 @@ class PendingHandshake(asyncio.Protocol):
         self._leave()
         ssl_context = channel.context
         known: dict[str, object] = {EXTRA_INFO: None}
+        known[CERTIFICATE_NAME] = self._certificates[0].common_name if self._certificates else None
         if isinstance(ssl_context, ServerContext) and ssl_context.names_users and self._certificates:
             known[EXTRA_INFO] = self._certificates[0].common_name
         TlsTransport(transport, channel, known, lanes().input).begin(self._queue.make_protocol())

@@ -4,6 +4,8 @@ from typing import Any, Final, Protocol
 
 EXTRA_INFO: Final = "common_name"
 """The name of the common name in a transport's extra information."""
+CERTIFICATE_NAME: Final = "certificate_name"
+"""The same for reports: it is there also if certificates name no users, and through the JSON gateway."""
 
 
 class HasExtraInfo(Protocol):

@@ -1,0 +1,122 @@
+"""Tells who a call comes from: its user, the name in its certificate, and its address.
+
+The answers are for reports and limits. ``api/gate.py`` decides what a call may do. A name that the client
+has not proved is never part of an answer.
+"""
+
+from typing import Any, Final, final
+
+from kvorum.api.gate import COMMON_NAME, Gate, token_of
+from kvorum.api.http.access_control import AccessController, TransportInfo
+from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.http1.types import HttpRequest
+from kvorum.net.tls.identity import CERTIFICATE_NAME
+
+FORWARDED_FOR: Final = "x-forwarded-for"
+"""The browser's address, in the calls of the member's console. It counts only on the console's socket."""
+
+
+@final
+class Caller:
+    """Who calls. The calls of one connection with one token share one object.
+
+    ``user`` is "" while authentication is off, and without valid credentials. ``certificate`` is the common
+    name in the client's verified certificate, or "". ``address`` is ``host:port``, or ``@`` for a Unix
+    socket; ``host`` lacks the port. With ``is_console``, the address is the browser's.
+    """
+
+    __slots__ = ("address", "certificate", "host", "is_console", "user")
+
+    def __init__(self, user: str, certificate: str, address: str, is_console: bool = False) -> None:
+        self.user: Final = user
+        self.certificate: Final = certificate
+        self.address: Final = address
+        self.host: Final = (address.rpartition(":")[0] or address).strip("[]")
+        self.is_console: Final = is_console
+
+    @property
+    def name(self) -> str:
+        """The user, or else the certificate's name, or else ""."""
+        return self.user or self.certificate
+
+    def __repr__(self) -> str:
+        return f"Caller({self.user!r}, {self.certificate!r}, {self.address!r}, {self.is_console})"
+
+
+@final
+class _Client:
+    """What is known of a connection. ``last`` is the caller that has shown the valid ``token``."""
+
+    __slots__ = ("certified", "last", "plain", "token")
+
+    def __init__(self, plain: Caller, certified_user: str) -> None:
+        self.plain: Final = plain
+        self.certified: Final = Caller(certified_user, plain.certificate, plain.address, plain.is_console)
+        self.last = plain
+        self.token = ""
+
+
+@final
+class Callers:
+    """Finds the callers of one member. It raises nothing."""
+
+    __slots__ = ("_access", "_gate", "_users")
+
+    def __init__(self, gate: Gate, access: AccessController) -> None:
+        self._gate: Final = gate
+        self._users: Final = gate.users
+        self._access: Final = access
+
+    def of_call(self, call: UnaryCall | StreamCall) -> Caller:
+        """Return the caller of a gRPC call, also of one through the JSON gateway or WebSocket.
+
+        Ask while the call runs: a cancelled call has lost its token.
+        """
+        known: Any = call.connection.client
+        client: _Client = self._meet(call) if known is None else known
+        plain = client.plain
+        if not self._users.enabled and not plain.is_console:
+            return plain
+        fields = call.request.fields
+        caller = self._with_user(client, fields) if self._users.enabled else plain
+        if plain.is_console:
+            for name, value in fields:
+                if name == FORWARDED_FOR:
+                    return Caller(caller.user, "", value, True)
+        return caller
+
+    def of_request(self, request: HttpRequest) -> Caller:
+        """Return the caller of an HTTP request. It has a user once ``V2Access`` has checked it."""
+        is_console = self._is_console(request)
+        address = (request.header(FORWARDED_FOR) if is_console else None) or request.peer
+        return Caller(request.user, request.extra_info(CERTIFICATE_NAME) or "", address, is_console)
+
+    def _meet(self, call: UnaryCall | StreamCall) -> _Client:
+        connection = call.connection
+        certificate = connection.extra_info(CERTIFICATE_NAME) or ""
+        plain = Caller("", certificate, connection.peer, self._is_console(connection))
+        client = _Client(plain, connection.extra_info(COMMON_NAME) or "")
+        connection.client = client
+        return client
+
+    def _with_user(self, client: _Client, fields: list[tuple[str, str]]) -> Caller:
+        token = token_of(fields)
+        if token is None:
+            for name, _ in fields:
+                if name == "grpcgateway-accept":  # the certificate is a gateway's, and names no user
+                    return client.plain
+            return client.certified
+        if token != client.token:
+            user = self._gate.owner_of(token)
+            plain = client.plain
+            if not user:
+                return plain
+            client.token, client.last = (
+                token,
+                Caller(user, plain.certificate, plain.address, plain.is_console),
+            )
+        return client.last if token else client.plain
+
+    def _is_console(self, connection: TransportInfo) -> bool:
+        private = self._access.private_socket
+        return bool(private) and connection.extra_info("sockname") == private
