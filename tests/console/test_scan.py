@@ -6,9 +6,9 @@ import random
 import pytest
 
 from kvorum.client import EVERYTHING, AsyncClient, Client, Put, prefix, span
-from kvorum.console import limits
 from kvorum.console.revisions import oldest_revision
-from kvorum.console.scan import scan
+from kvorum.diagnosis import limits
+from kvorum.diagnosis.scan import scan
 from tests.support.process import Member
 
 pytestmark = pytest.mark.long

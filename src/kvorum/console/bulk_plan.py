@@ -14,9 +14,9 @@ from kvorum.console import limits
 from kvorum.console.bulk_write import new_name
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.scan import scan
 from kvorum.console.selection import SelectedKeys
 from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
+from kvorum.diagnosis.scan import scan
 
 
 async def request_limits(call: PageCall) -> Answer:

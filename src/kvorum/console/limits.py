@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from kvorum.diagnosis.limits import PAGE_BYTES as PAGE_BYTES
+from kvorum.diagnosis.limits import ROWS as ROWS
 from kvorum.diagnosis.limits import STATUS_SECONDS as STATUS_SECONDS
 
 # --- browsers -----------------------------------------------------------------------------------------------
@@ -33,26 +35,10 @@ ANSWER_BYTES: Final = 64 * 1024 * 1024
 """The largest answer of a member. LONG_KEYS_PER_READ keys of 1.5 MiB fit."""
 
 # --- keys ---------------------------------------------------------------------------------------------------
-ROWS: Final = 200
-"""Rows in one listing of the tree. Its first read has as many keys."""
-MANY_KEYS_PER_READ: Final = 5000
-"""Keys in a read that follows small branches. etcd counts the whole range for each read, so one read for each
-branch would take far longer."""
-SMALL_BRANCH_KEYS: Final = 1000
-"""The size of such a branch. It is cheaper to count a larger one than to read its keys."""
-KEYS_AFTER_LARGE_BRANCH: Final = 8
-"""Keys in a read that follows a larger branch. The next row is probably such a branch, too."""
-WIDENINGS: Final = 3
-"""How often the range of such a read grows by one byte before it has all further keys. Each may be empty."""
-LONG_KEYS_PER_READ: Final = 8
-"""Keys in a read if the answer with more keys is too large."""
-PAGE_BYTES: Final = 1024 * 1024
-"""Bytes of keys after which a listing or a message about changes ends."""
-PAGE_SECONDS: Final = 0.5
-"""Time after which a listing ends, so that the browser shows it. One read of etcd
-takes up to half a second with a million keys."""
+FEW_BRANCHES: Final = 4
+"""Branches in a listing up to which it finds those with one child. Each takes two reads."""
 HISTORY_SECONDS: Final = 5.0
-"""The same for a part of a history. It reads single keys, so only a slow connection takes this long."""
+"""Time after which a part of a history ends. It reads single keys, so only a slow connection needs it."""
 VERSIONS: Final = 20
 """Versions of a key in one part of its history. Each takes one read."""
 SEARCHED_KEY_BYTES: Final = 64 * 1024
@@ -77,14 +63,6 @@ QUIET_SECONDS: Final = 5.0
 member without a limit, and the page would still say that it is live."""
 SIGN_OF_LIFE_SECONDS: Final = 5.0
 """The longest silence of any stream. A console that hangs sends no error, so pages notice only silence."""
-
-# --- scans --------------------------------------------------------------------------------------------------
-SLICE_KEYS: Final = 1000
-"""Keys in one slice with values. A request cannot limit bytes, and large values may follow small ones."""
-SLICE_BYTES: Final = 4 * 1024 * 1024
-"""The size of a slice if its values are as large as those of the slice before."""
-CHEAP_COUNT_KEYS: Final = 2000
-"""Remaining keys up to which a read extends to the end of the range. A member counts them in about 1 ms."""
 
 # --- changes to many keys -----------------------------------------------------------------------------------
 SELECTED_ROWS: Final = 10_000

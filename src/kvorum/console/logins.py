@@ -3,14 +3,14 @@
 import asyncio
 import secrets
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, final
 
-from kvorum.client import AsyncClient, EtcdError, KeyRange, prefix
+from kvorum.client import AsyncClient, prefix
 from kvorum.client.environment import Arguments
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
+from kvorum.diagnosis.readable import permitted_ranges
 
 
 @final
@@ -85,20 +85,9 @@ class Logins:
         await self.end(login_id)
 
 
-async def permitted_ranges(user: UserClient) -> list[KeyRange]:
-    """Return the ranges that the user's roles may read. Members refuse a read that goes beyond them."""
-    ranges: dict[KeyRange, None] = {}
-    for role in await user.client.users.roles(user.name) if user.name else ():
-        with suppress(EtcdError):  # the role may have been deleted
-            for permission in await user.client.roles.permissions(role):
-                if permission.access != "write":
-                    ranges[KeyRange(permission.start, permission.end)] = None
-    return sorted(ranges)
-
-
 async def readable_ranges(user: UserClient) -> list[dict[str, bytes | bool]]:
     """Return the first of the permitted ranges, for a page."""
     return [
         {"start": keys.start, "end": keys.end, "is_prefix": keys == prefix(keys.start)}
-        for keys in (await permitted_ranges(user))[: limits.ROWS]
+        for keys in (await permitted_ranges(user.client, user.name))[: limits.ROWS]
     ]

@@ -9,24 +9,19 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, final
 
-from kvorum.base.golang import MAX_INT64
 from kvorum.client import (
     AsyncClient,
     CompactedError,
-    FutureRevisionError,
     KeyRange,
     KeyValue,
     KeyValues,
-    PermissionDeniedError,
     prefix,
 )
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.logins import permitted_ranges
-from kvorum.console.scan import scan
-
-_NO_END: Final = b"\0"
+from kvorum.diagnosis.readable import readable_parts
+from kvorum.diagnosis.scan import scan
 
 
 async def search(call: PageCall) -> AsyncGenerator[Answer, None]:
@@ -37,7 +32,7 @@ async def search(call: PageCall) -> AsyncGenerator[Answer, None]:
     query = _Query(call)
     whole = prefix(call.data("prefix"))
     keys = KeyRange(max(whole.start, call.data("start", b"")), whole.end)
-    ranges = await _readable_parts(call, keys)
+    ranges = await readable_parts(call.client, call.user.name, keys)
     hits: list[Answer] = []
     searched = count = size = 0
     due = 0.0
@@ -86,34 +81,6 @@ async def _slices(
             del waiting[0]
         except CompactedError:
             revision = 0
-
-
-async def _readable_parts(call: PageCall, keys: KeyRange) -> list[KeyRange]:
-    """Return the parts of a range that the user may read, in order and without overlaps."""
-    try:
-        # A member checks the permission first. It does not count the keys of a future revision.
-        with suppress(FutureRevisionError):
-            await call.client.count(keys, revision=MAX_INT64)
-    except PermissionDeniedError:
-        parts = _intersection(keys, await permitted_ranges(call.user))
-        if not parts:
-            raise
-        return parts
-    return [keys]
-
-
-def _intersection(keys: KeyRange, permitted: Sequence[KeyRange]) -> list[KeyRange]:
-    parts: list[KeyRange] = []
-    reached = keys.start
-    for one in permitted:
-        start = max(reached, one.start)
-        end = min({keys.end, one.end or one.start + b"\0"} - {_NO_END}, default=_NO_END)
-        if end == _NO_END:
-            return [*parts, KeyRange(start, end)]
-        if start < end:
-            parts.append(KeyRange(start, end if one.end else b""))
-            reached = end
-    return parts
 
 
 @final

@@ -9,7 +9,7 @@ from kvorum.client import KeyRange, KeyValue, KeyValues, prefix
 from kvorum.console import limits
 from kvorum.console.calls import ConsoleError
 from kvorum.console.clusters import PageCall
-from kvorum.console.scan import scan
+from kvorum.diagnosis.scan import scan
 from kvorum.proto import rpc_pb2 as pb
 
 

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from typing import IO, Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, Delete, Get, KeyRange, KeyValue, KeyValues, Put, mod_revision
-from kvorum.console.scan import scan
 from kvorum.console.txn_limits import HEADER_BYTES, OPERATION_BYTES, txn_limits
+from kvorum.diagnosis.scan import scan
 from kvorum.errors import DEADLINE_EXCEEDED, ERR_LEASE_NOT_FOUND, ERR_REQUEST_TOO_LARGE, UNAVAILABLE
 from kvorum.tools.cli.errors import EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 from typing import Final, final
 
 from kvorum.client import AsyncClient, EtcdError, KeyRange, KeyValues
-from kvorum.console import limits
+from kvorum.diagnosis import limits
 from kvorum.errors import RESOURCE_EXHAUSTED
 
 _PLACE_BYTES: Final = 512

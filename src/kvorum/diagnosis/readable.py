@@ -1,0 +1,54 @@
+"""The parts of a range that a user may read. Members refuse a read that goes beyond them."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from kvorum.base.golang import MAX_INT64
+from kvorum.client import AsyncClient, EtcdError, FutureRevisionError, KeyRange, PermissionDeniedError
+
+NO_END: Final = b"\0"
+
+
+async def permitted_ranges(client: AsyncClient, user: str) -> list[KeyRange]:
+    """Return the ranges that the roles of the client's user may read, in order."""
+    ranges: dict[KeyRange, None] = {}
+    for role in await client.users.roles(user) if user else ():
+        with suppress(EtcdError):  # the role may have been deleted
+            for permission in await client.roles.permissions(role):
+                if permission.access != "write":
+                    ranges[KeyRange(permission.start, permission.end)] = None
+    return sorted(ranges)
+
+
+async def readable_parts(client: AsyncClient, user: str, keys: KeyRange) -> list[KeyRange]:
+    """Return the parts of a range that the client's user may read, in order and without overlaps.
+
+    Raises:
+        PermissionDeniedError: There is no such part.
+    """
+    try:
+        # A member checks the permission first. It does not count the keys of a future revision.
+        with suppress(FutureRevisionError):
+            await client.count(keys, revision=MAX_INT64, serializable=True)
+    except PermissionDeniedError:
+        parts = intersection(keys, await permitted_ranges(client, user))
+        if not parts:
+            raise
+        return parts
+    return [keys]
+
+
+def intersection(keys: KeyRange, permitted: Sequence[KeyRange]) -> list[KeyRange]:
+    """Return the parts of ``keys`` that are in the sorted ranges ``permitted``."""
+    parts: list[KeyRange] = []
+    reached = keys.start
+    for one in permitted:
+        start = max(reached, one.start)
+        end = min({keys.end, one.end or one.start + b"\0"} - {NO_END}, default=NO_END)
+        if end == NO_END:
+            return [*parts, KeyRange(start, end)]
+        if start < end:
+            parts.append(KeyRange(start, end if one.end else b""))
+            reached = end
+    return parts
