@@ -103,6 +103,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
     groups: dict[str, dict[str, Any]] = {
         "readable request_limits locks members raft charts users": {},
         "list revision_span get changes history check_yaml search deleted put delete compact": keys,
+        "space sizes": keys | {"ranges": [{"first": KEY, "last": KEY}]},
         "events": {"prefix": "", "after": 1, "replay": True},
         "revision_at": {"time": 2**50},
         "plan_delete plan_import delete_batch import_batch export": many,

@@ -66,10 +66,12 @@ _ELECTION: Final = "/v3electionpb.Election/"
 OWN_SERVICES: Final = "/kvorumpb."
 """The services that only Kvorum has. Learners answer them too."""
 INSPECT: Final = OWN_SERVICES + "Inspect/"
+SIZES: Final = OWN_SERVICES + "Space/Sizes"
 
 RPC_RULES: Final[dict[str, str]] = {
     "/etcdserverpb.KV/Range": KEYS,
     "/etcdserverpb.KV/RangeStream": STREAM_KEYS,
+    SIZES: KEYS,
     "/etcdserverpb.KV/Put": KEYS,
     "/etcdserverpb.KV/DeleteRange": KEYS,
     "/etcdserverpb.KV/Txn": KEYS,

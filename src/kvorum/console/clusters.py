@@ -1,11 +1,20 @@
 """The connection settings of a cluster in the console, and the context of one request from a browser."""
 
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
-from kvorum.console.calls import CallArguments
+from kvorum.console.calls import Answer, CallArguments
 from kvorum.console.logins import Logins, UserClient
+
+
+@final
+class KeptAnswer(NamedTuple):
+    """An answer that may be used again. The times are those of the monotonic clock."""
+
+    answer: Answer
+    made: float
+    until: float
 
 
 @final
@@ -30,6 +39,8 @@ class ShownCluster:
         self.endpoints: Final = parse_endpoints(arguments["endpoints"])
         self.tls: Final = arguments.get("tls")
         self.logins: Final = Logins(arguments)
+        self.surveys: Final[dict[object, KeptAnswer]] = {}
+        """The last results of ``space.py``, by their question and the ranges that their user may read."""
 
     async def close(self) -> None:
         """Close all connections."""

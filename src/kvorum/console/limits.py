@@ -64,6 +64,20 @@ member without a limit, and the page would still say that it is live."""
 SIGN_OF_LIFE_SECONDS: Final = 5.0
 """The longest silence of any stream. A console that hangs sends no error, so pages notice only silence."""
 
+# --- space --------------------------------------------------------------------------------------------------
+SURVEY_ROWS: Final = 15
+"""Rows in each list of a survey."""
+SURVEY_KEY_BYTES: Final = 4096
+"""The part of a key that these rows show."""
+SURVEY_REST_FACTOR: Final = 49
+"""How long a result is used again, as a multiple of its time. So surveys take 2 % of the time."""
+SURVEY_KEPT_SECONDS: Final = 300.0
+"""The longest such time."""
+SURVEYS: Final = 8
+"""Results that are kept for a cluster."""
+SIZED_RANGES: Final = 600
+"""Ranges of rows that one call measures. A branch of the tree shows at most as many rows."""
+
 # --- changes to many keys -----------------------------------------------------------------------------------
 SELECTED_ROWS: Final = 10_000
 """Keys and branches in one selection. Each takes at least one read."""

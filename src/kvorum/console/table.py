@@ -24,6 +24,7 @@ from kvorum.console import (
     search,
     selection,
     simulator,
+    space,
     transaction,
     transaction_code,
     upkeep,
@@ -40,6 +41,8 @@ FileHandler: TypeAlias = Callable[[PageCall], AsyncGenerator[bytes, None]]
 READS: Final[dict[str, CallHandler]] = {
     # Keys
     "list": keys.list_branch,
+    "sizes": space.sizes,
+    "space": space.survey,
     "revision_span": keys.revision_span,
     "get": keys.get,
     "readable": keys.readable,

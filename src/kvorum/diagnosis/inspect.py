@@ -38,7 +38,7 @@ async def ask(
 
 
 async def stream(
-    client: AsyncClient, endpoint: str, method: str, request: Message, response: type[R]
+    client: AsyncClient, endpoint: str | None, method: str, request: Message, response: type[R]
 ) -> AsyncGenerator[R, None]:
     """Yield the messages of the member at an endpoint. Use it with ``aclosing``. Raises as ``ask``."""
     session = client._session

@@ -30,6 +30,21 @@ SLICE_BYTES: Final = 4 * 1024 * 1024
 CHEAP_COUNT_KEYS: Final = 2000
 """Remaining keys up to which a read extends to the end of the range. A member counts them in about 1 ms."""
 
+# --- space --------------------------------------------------------------------------------------------------
+SPACE_ROWS: Final = 10_000
+"""Rows in each list of a survey."""
+PREFIX_DEPTH: Final = 16
+"""Levels of prefixes that a survey tells apart. One key can have a million separators."""
+PREFIX_BYTES: Final = 1024
+"""The longest such prefix, without the part that all keys of the survey have."""
+CROWDED_KEYS: Final = 5000
+"""Keys of a prefix from which the console's tree takes its size from a survey, and does not measure it again.
+``static/keys/sizes.js`` has the same number."""
+CROWDED_PREFIXES: Final = 2000
+"""Such prefixes in one survey."""
+SIZES_SECONDS: Final = 30.0
+"""How long a member may send no sizes. It sends none while it applies a very large entry."""
+
 # --- members ------------------------------------------------------------------------------------------------
 STATUS_SECONDS: Final = 2.0
 """How long a member may take to send its status. A question to all members waits for the slowest one."""

@@ -111,7 +111,7 @@ class Level(NamedTuple):
         branch = self.branch
         if rows[-1].keys < limits.SMALL_BRANCH_KEYS:
             return prefix(branch).end, limits.MANY_KEYS_PER_READ
-        shared: bytes = commonprefix([row.key for row in rows[-2:]])  # noqa: RUF071 (keys, not paths)
+        shared = commonprefix([row.key for row in rows[-2:]]) or b""  # noqa: RUF071 (keys, not paths)
         wider = (shared[: max(len(shared) - cut, len(branch))] for cut in range(limits.WIDENINGS + 1))
         return prefix(next(filter(start.startswith, wider), branch)).end, limits.KEYS_AFTER_LARGE_BRANCH
 

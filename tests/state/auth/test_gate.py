@@ -57,6 +57,7 @@ STREAMS: Final = frozenset(
     {
         "/etcdserverpb.KV/RangeStream", "/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive",
         "/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe", "/kvorumpb.Inspect/TraceRaft",
+        "/kvorumpb.Space/Sizes",
     }
 )  # fmt: skip
 

@@ -170,6 +170,7 @@ GRPC: Final = {
     "/kvorumpb.Inspect/RevisionAt": V3_USER,
     "/kvorumpb.Inspect/Samples": V3_USER,
     "/kvorumpb.Inspect/TraceRaft": V3_USER,
+    "/kvorumpb.Space/Sizes": V3_KEYS,
     "/v3electionpb.Election/Campaign": V3_KEYS,
     "/v3electionpb.Election/Leader": V3_KEYS,
     "/v3electionpb.Election/Observe": V3_KEYS,

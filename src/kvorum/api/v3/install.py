@@ -13,6 +13,7 @@ from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.maintenance import MaintenanceService
 from kvorum.api.v3.queues import Queues
 from kvorum.api.v3.request_checks import CheckedMethods
+from kvorum.api.v3.space import SpaceService
 from kvorum.api.v3.watch import WatchService
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.reconfigure import Reconfigure
@@ -44,6 +45,7 @@ def install_services(
     )
     KvService(node, gate, max_txn_ops=max_txn_ops, max_request_bytes=max_request_bytes).register(methods)
     WatchService(node, gate, streams).register(methods)
+    SpaceService(node, gate, streams).register(methods)
     blocking_calls = BlockingCalls(node.memory.long_keys)
     streams.when_stopped(blocking_calls.stop)
     LeaseService(node, gate, streams, blocking_calls).register(methods)

@@ -222,6 +222,14 @@ class KeyIndex:
         """Return whether the index has a revision of the key besides its head. Few keys have one."""
         return key in self._past.parts[hash(key) & MASK]
 
+    def past_after(self, key: bytes, revision: bytes, limit: int) -> bytes:
+        """Return up to ``limit`` packed revisions of the key's past after ``revision``, concatenated."""
+        past = self._past.get(key)
+        if past is None:
+            return b""
+        at = _bisect(past, revision + b"\0") * REVISION_BYTES if revision else 0
+        return bytes(past[at : at + limit * REVISION_BYTES])
+
     def get_at(self, key: bytes, main: int) -> bytes | None:
         """Return the key's packed revision as of a main revision, None if the key did not exist then."""
         return self._existing(key, after_main(main))

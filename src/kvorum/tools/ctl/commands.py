@@ -20,6 +20,7 @@ if TYPE_CHECKING:
         mirror,
         offline,
         revert,
+        space,
         transfer,
         txn,
         users,
@@ -47,6 +48,7 @@ else:
     mirror = _Late("mirror")
     offline = _Late("offline")
     revert = _Late("revert")
+    space = _Late("space")
     transfer = _Late("transfer")
     txn = _Late("txn")
     users = _Late("users")
@@ -88,6 +90,10 @@ COMMANDS: Final = (
        locks.elect_options),
     _C("make-mirror", "DESTINATION", "Copy keys and all changes to another cluster.", mirror.run_mirror,
        mirror.mirror_options),
+    _C("ls", "[PREFIX]", "List one level of the keys, with counts.", space.run_ls, space.ls_options,
+       needs_full_name=True),
+    _C("du", "[PREFIX]", "Print which prefixes and keys fill the space.", space.run_du, space.du_options,
+       needs_full_name=True),
     _C("export", "[PREFIX]", "Print keys as lines of JSON.", transfer.run_export, transfer.export_options),
     _C("import", "", "Put exported keys, which are read from stdin.", transfer.run_import,
        transfer.import_options),

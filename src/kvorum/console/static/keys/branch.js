@@ -5,6 +5,7 @@ import { showShortKey } from "../lib/bytes.js";
 import { button, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/keys.js";
+import { Measurement, measureRows } from "./sizes.js";
 
 /** Rows that a branch shows at first, and by which its part grows or moves. */
 const ROWS = 200;
@@ -37,6 +38,7 @@ export class Branch {
   /** The first key after the rows, or null if there are no more. */
   #next = null;
   #loading = null;
+  #sizes = new Measurement();
   /** The keys that were created or deleted while a listing runs. */
   #waiting = [];
   #more = h(
@@ -65,6 +67,10 @@ export class Branch {
 
   get needsLoad() {
     return !this.#loading && (this.isStale || this.#revision < this.staleBefore);
+  }
+
+  get hasRows() {
+    return this.#rows.size > 0;
   }
 
   get isEmpty() {
@@ -102,6 +108,7 @@ export class Branch {
     try {
       await this.#list(stop, appends);
       this.#waiting.splice(0).forEach((change) => this.#count(change));
+      this.#sizes.isStale = true;
     } catch (error) {
       if (!stop.aborted) {
         this.isStale = true;
@@ -115,16 +122,21 @@ export class Branch {
     }
   }
 
+  /** Show the bytes of the rows, if they may have changed. `isUrgent` does not wait for the end of a rest. */
+  measure(openCount, isUrgent) {
+    const fields = { prefix: this.prefix, separator: this.#tree.separator };
+    const work = (signal) => measureRows(this.#rows, fields, signal);
+    if (this.#revision >= 0) this.#sizes.run(work, this.#tree.signal, openCount, isUrgent);
+  }
+
   async #list(signal, appends) {
     const isFirst = this.#revision < 0;
+    const isTop = isFirst && this.#depth === 0;
+    const fields = { prefix: this.prefix, separator: this.#tree.separator, revision: this.#tree.revision };
     const rows = appends ? [...this.#rows.values()] : [];
     let [start, revision] = appends ? [this.#next, this.#revision] : [this.#starts.at(-1), 0];
     while (start !== null && rows.length < this.#wanted) {
-      const page = await call(
-        "list",
-        { prefix: this.prefix, separator: this.#tree.separator, revision: this.#tree.revision, start },
-        signal,
-      );
+      const page = await call("list", { ...fields, start, looks_ahead: isTop && rows.length === 0 }, signal);
       rows.push(...page.rows);
       [start, revision] = [page.next, revision || page.revision];
       if (rows.length > this.#wanted) start = rows.splice(this.#wanted)[0].key;
@@ -136,6 +148,7 @@ export class Branch {
     }
     [this.#revision, this.#wanted] = [revision, Math.min(this.#wanted, MAX_ROWS)];
     this.#draw(rows, start);
+    for (const { key, has_one_child } of rows) if (has_one_child) this.#tree.reopens.add(key);
     if (isFirst) this.showSelection(rows.length === 1);
   }
 
@@ -194,7 +207,10 @@ export class Branch {
 
   #toggle(key) {
     const row = this.#rows.get(key);
-    if (row.branch) for (const branch of row.branch.openBranches()) branch.#loading?.abort();
+    for (const branch of row.branch?.openBranches() ?? []) {
+      branch.#loading?.abort();
+      branch.#sizes.stop();
+    }
     row.branch = row.branch ? null : new Branch(this.#tree, key, this.#depth + 1);
     row.element.setAttribute("aria-expanded", String(row.branch !== null));
     fill(row.item, row.box, row.element, row.branch?.list);
@@ -216,6 +232,7 @@ export class Branch {
   /** Highlight the rows of changed keys for a moment, and count new and deleted keys. */
   apply(changes) {
     const own = changes.filter(({ key }) => key.startsWith(this.prefix));
+    this.#sizes.isStale ||= own.length > 0;
     for (const row of new Set(own.map(({ key }) => this.#rows.get(this.#rowKey(key))))) {
       if (row && !row.branch) row.element.animate([{ backgroundColor: "var(--flash)" }, {}], 1200);
     }

@@ -9,9 +9,12 @@ import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
 import { Branch } from "./branch.js";
+import { isCrowded, Measurement, showSize, surveyCrowded } from "./sizes.js";
 
 /** The distance from the visible rows at which a branch lists more. */
 const AHEAD = "800px 0px";
+/** How often the tree looks for sizes that may have changed. */
+const SIZES_MS = 2000;
 
 export class KeyTree extends Component {
   #root;
@@ -23,6 +26,9 @@ export class KeyTree extends Component {
   /** The row at which a range of selected rows begins. */
   #anchor = null;
   #tabStop = null;
+  #survey = new Measurement();
+  /** The sizes of the branches with very many keys, by prefix. */
+  #crowded = new Map();
   /** The key that the page shows. */
   selected = "";
   /** The prefixes of branches that open when they first appear. */
@@ -53,6 +59,8 @@ export class KeyTree extends Component {
     this.signal.addEventListener("abort", () => this.#ends.disconnect());
     // A large change makes the stream pause, but its author expects to see the result.
     bulkWrites.addEventListener("end", () => this.refreshBefore(0, false), { signal: this.signal });
+    const timer = setInterval(() => document.hidden || this.#measure(), SIZES_MS);
+    this.signal.addEventListener("abort", () => clearInterval(timer));
     this.load(this.#root);
   }
 
@@ -69,6 +77,7 @@ export class KeyTree extends Component {
 
   /** Show changes from the stream. */
   apply(changes) {
+    this.#survey.isStale ||= changes.length > 0;
     for (const branch of this.#root.openBranches()) {
       branch.isStale ||= branch.isBehind;
       branch.apply(changes);
@@ -89,6 +98,7 @@ export class KeyTree extends Component {
       branch.staleBefore = revision;
       branch.isStale ||= this.#hasWatched;
     }
+    this.#survey.isStale ||= this.#hasWatched;
     this.#hasWatched = true;
     this.refresh();
   }
@@ -97,10 +107,30 @@ export class KeyTree extends Component {
     for (const branch of this.#root.openBranches()) if (branch.needsLoad) await this.load(branch);
   }
 
+  /** Bring the sizes up to date. The branch `urgent` has new rows. Members have no sizes of the past. */
+  #measure(urgent = null) {
+    if (this.revision) return;
+    const branches = [...this.#root.openBranches()];
+    for (const branch of urgent ? [urgent] : branches) branch.measure(branches.length, branch === urgent);
+    const crowded = () => [...this.#root.rows()].filter(isCrowded);
+    const show = () => crowded().forEach((row) => showSize(row, this.#crowded.get(row.key)));
+    const survey = async (signal) => {
+      const fields = { prefix: this.#root.prefix, separator: this.separator };
+      const [sizes, isOld] = await surveyCrowded(fields, signal);
+      this.#crowded = sizes;
+      this.#survey.isStale ||= isOld;
+      show();
+    };
+    show();
+    if (crowded().length > 0) this.#survey.run(survey, this.signal, 1);
+  }
+
   /** List a branch, and show the error if that fails. */
   async load(branch, appends = false) {
     try {
+      const isUrgent = !branch.needsLoad || !branch.hasRows; // otherwise only the store has changed
       await branch.load(this.signal, appends);
+      this.#measure(isUrgent ? branch : null);
       this.#ends.disconnect();
       for (const end of this.querySelectorAll(".more")) this.#ends.observe(end);
       fill(this.#problem, this.#root.isEmpty && this.#emptyState());

@@ -13,6 +13,7 @@ export const texts = {
   example: "kvorumctl put app/colour red",
   noKeysBelowPrefix: "No key begins with this prefix.",
   noKeysThen: "There were no such keys at this revision.",
+  storedBytes: (current, history) => `Keys and values: ${current}${history ? `. History: ${history}` : ""}`,
   showEarlier: "Show earlier rows",
   import: "Import…",
   showPast: "As of…",

@@ -1,0 +1,70 @@
+// The bytes of the tree's rows. They arrive after the rows, because the member has to read the values.
+
+import { failure, stream } from "../lib/api.js";
+import { bytes } from "../texts/common.js";
+import { texts } from "../texts/keys.js";
+
+/** A branch with as many keys gets its size from one survey of the whole tree (`diagnosis/limits.py`). */
+const CROWDED_KEYS = 5000;
+/** The rest after a measurement, as a multiple of its time. So measurements take 2 % of the time. */
+const REST_FACTOR = 49;
+const LONGEST_REST_MS = 300_000;
+
+/** Repeats a measurement when it is stale and has rested. */
+export class Measurement {
+  #running = null;
+  #restsUntil = 0;
+  isStale = true;
+
+  /** Begin `work(signal)` if it is due. `isUrgent` replaces a running one. `shares` lengthens the rest. */
+  async run(work, signal, shares, isUrgent = false) {
+    if (!isUrgent && (!this.isStale || this.#running || performance.now() < this.#restsUntil)) return;
+    this.stop();
+    const [running, began] = [(this.#running = new AbortController()), performance.now()];
+    this.isStale = false;
+    try {
+      await work(AbortSignal.any([signal, running.signal]));
+    } catch (error) {
+      if (failure(error)) this.isStale = true; // the listing shows the reason
+    } finally {
+      const now = performance.now();
+      this.#restsUntil = now + Math.min(REST_FACTOR * shares * (now - began), LONGEST_REST_MS);
+      if (this.#running === running) this.#running = null;
+    }
+  }
+
+  stop() {
+    this.#running?.abort();
+  }
+}
+
+export const isCrowded = ({ count }) => count >= CROWDED_KEYS;
+
+/** Measure and show the rows of a branch that are not crowded. `rows` is a map by key, in order. */
+export async function measureRows(rows, { prefix, separator }, signal) {
+  const ranges = [];
+  let range = null;
+  for (const row of rows.values()) {
+    if (isCrowded(row)) range = null;
+    else if (range) range.last = row.key;
+    else ranges.push((range = { first: row.key, last: row.key }));
+  }
+  if (ranges.length === 0) return;
+  for await (const message of stream("sizes", { prefix, separator, ranges }, signal)) {
+    for (const size of message.rows) showSize(rows.get(size.key), size);
+  }
+}
+
+/** Return the sizes of the crowded branches by key, and whether they come from an earlier survey. */
+export async function surveyCrowded(fields, signal) {
+  let last;
+  for await (const message of stream("space", fields, signal)) last = message;
+  return [new Map(last.crowded.map((size) => [size.key, size])), last.age_seconds > 0];
+}
+
+export function showSize(row, size) {
+  if (!row || !size) return;
+  const { current_bytes, history_bytes } = size;
+  row.element.dataset.size = bytes(current_bytes);
+  row.element.title = texts.storedBytes(bytes(current_bytes), history_bytes && bytes(history_bytes));
+}

@@ -1,0 +1,174 @@
+"""``ls`` and ``du``: what is in the store, and what fills its space."""
+
+import os
+import re
+from base64 import b64encode
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from fnmatch import translate
+from pathlib import Path
+from typing import Final
+
+from kvorum.base.golang import human_bytes, json_text, quote
+from kvorum.client import AsyncClient, KeyRange, prefix
+from kvorum.config.flags import INT, STRING, Flag
+from kvorum.diagnosis import limits
+from kvorum.diagnosis.listing import Level, Row
+from kvorum.diagnosis.readable import intersection, readable_parts
+from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
+from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.session import Session
+
+_SHOWN_KEY_BYTES: Final = 200
+_SEPARATOR: Final = Flag("separator", STRING, "/", "the text that ends a level of the keys")
+_PARTIAL: Final = "Only the keys that your user may read are counted.\n"
+_NO_HISTORY: Final = (
+    "The history and deleted keys are missing, because only members of Kvorum report their sizes.\n"
+    "VERSIONS counts the changes since a key was created, also those that a compaction has removed."
+)
+
+
+def ls_options() -> list[Flag]:
+    """Return the flags of ``ls``."""
+    return [Flag("match", STRING, "", "list only names that match this pattern, such as 'web-*'"), _SEPARATOR]
+
+
+def du_options() -> list[Flag]:
+    """Return the flags of ``du``."""
+    return [Flag("limit", INT, "15", "the most rows in each list"), _SEPARATOR]
+
+
+def run_ls(session: Session, words: Words, params: Params) -> None:
+    """Print the keys and branches directly below a prefix."""
+    branch, separator = _checked(session, words), os.fsencode(params["separator"])
+    pattern, is_json = os.fsencode(params["match"]), session.printer.format == "json"
+    if separator and separator in pattern.removesuffix(separator):
+        advice = f"give the part up to the last {quote(separator)} as the prefix"
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--match applies to the names of one level; {advice}")
+    matches = re.compile(translate(_text(pattern) or "*")).match
+    client = session.client.for_recipes()
+    parts, is_partial = _parts(session, client, branch)
+    parts = intersection(prefix(branch + re.split(rb"[*?[]", pattern)[0]), parts)
+
+    def is_wanted(row: Row) -> bool:
+        name = row.key[len(branch) :]
+        return bool(matches(_text(name)) or (row.keys and matches(_text(name.removesuffix(separator)))))
+
+    listing = Level(client, branch, separator).rows(parts)
+
+    async def following() -> list[Row] | None:
+        return await anext(listing, None)
+
+    opening = b'{"is_partial":%b,"rows":[' % json_text(is_partial).encode()
+    is_first = True
+    while (rows := session.client.run(following())) is not None:
+        for row in filter(is_wanted, rows):
+            if is_json:
+                fields = {"key": _base64(row.key), "is_prefix": row.keys > 0, "keys": row.keys or 1}
+                session.streams.out((opening if is_first else b",") + json_text(fields).encode())
+                is_first = False
+            else:
+                session.printer.line(f"{row.keys or '-':>9}  {_shown(row.key)}")
+    if is_json:
+        session.streams.out((opening if is_first else b"") + b"]}\n")
+    elif is_partial:
+        session.streams.error(_PARTIAL)
+
+
+def run_du(session: Session, words: Words, params: Params) -> None:
+    """Print the largest prefixes and keys below a prefix."""
+    branch = _checked(session, words)
+    if not 1 <= params["limit"] <= limits.SPACE_ROWS:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--limit must be from 1 to {limits.SPACE_ROWS}")
+    client = session.client.for_recipes()
+    parts, is_partial = _parts(session, client, branch)
+    survey = Survey(branch, os.fsencode(params["separator"]), params["limit"])
+
+    async def add_all(progress: ProgressLine) -> None:
+        progress.total = sum([await client.count(part, serializable=True) for part in parts])
+        async with aclosing(measure(client, parts)) as batches:
+            async for sizes in batches:
+                survey.add(sizes)
+                progress.done = survey.total.keys
+
+    with ProgressLine("Measuring keys") as progress:
+        session.client.run(add_all(progress))
+    space = survey.finish()
+    if session.printer.format == "json":
+        session.printer.line(json_text(described(space, _base64) | {"is_partial": is_partial}))
+        return
+    _print_space(space, session.printer.line)
+    if is_partial:
+        session.streams.error(_PARTIAL)
+
+
+def _print_space(space: Space, say: Callable[[str], None]) -> None:
+    def table(title: str, rows: Sequence[tuple[str, Usage]], *, counts_keys: bool) -> None:
+        lines = [["TOTAL", "CURRENT", "HISTORY", "VERSIONS", *(["KEYS", "DELETED"] * counts_keys), title]]
+        for name, usage in rows:
+            history = [human_bytes(usage.history_bytes), str(usage.deleted_keys)]
+            older, deleted = history if space.has_history else ("?", "?")
+            sizes = [human_bytes(usage.total_bytes), human_bytes(usage.current_bytes), older]
+            lines.append([*sizes, str(usage.versions), *([str(usage.keys), deleted] * counts_keys), name])
+        for *cells, name in lines:
+            say("".join(f"{cell:>8}  " for cell in cells) + name)
+
+    whole = _cut(space.total.key) if space.total.key else "(all keys)"
+    below = [("  " * (depth + 1) + _cut(usage.key), usage) for depth, usage in space.prefixes]
+    table("PREFIX", [(whole, space.total), *below], counts_keys=True)
+    for title, keys in (("LARGEST KEYS", space.largest_keys), ("MOST VERSIONS", space.most_versions)):
+        if keys:
+            say("")
+            names = [(_cut(usage.key) + ("" if usage.keys else " (deleted)"), usage) for usage in keys]
+            table(title, names, counts_keys=False)
+    if not space.has_history:
+        say("\n" + _NO_HISTORY)
+
+
+def _checked(session: Session, words: Words) -> bytes:
+    """Return the prefix. Raises CtlError for bad arguments."""
+    if len(words) > 1:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"more than one prefix: {' '.join(map(quote, words))}")
+    if session.printer.format not in ("simple", "json"):
+        raise CtlError(EXIT_BAD_FEATURE, f"{session.printer.format} not supported as output format")
+    return words[0] if words else b""
+
+
+def _parts(session: Session, client: AsyncClient, branch: bytes) -> tuple[list[KeyRange], bool]:
+    """Return the parts of a branch that the user may read, and whether others are missing."""
+    user = session.settings.user or _common_name(session.settings.cert)
+    parts = session.client.run(readable_parts(client, user, prefix(branch)))
+    return parts, parts != [prefix(branch)]
+
+
+def _common_name(path: str) -> str:
+    """Return the user that a certificate names, or nothing."""
+    if not path:
+        return ""
+    from cryptography import x509  # imported late, because it is slow
+
+    try:
+        subject = x509.load_pem_x509_certificate(Path(path).read_bytes()).subject
+        return str(subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[-1].value)
+    except (OSError, ValueError, IndexError):
+        return ""
+
+
+def _text(data: bytes) -> str:
+    return data.decode("utf-8", "surrogateescape")
+
+
+def _base64(key: bytes) -> str:
+    return b64encode(key).decode()
+
+
+def _shown(key: bytes) -> str:
+    """Return a key as it is, or in quotes if it has spaces or needs escapes."""
+    text = _text(key)
+    return text if text.isprintable() and " " not in text and '"' not in text else quote(key)
+
+
+def _cut(key: bytes) -> str:
+    return _shown(key[:_SHOWN_KEY_BYTES]) + ("..." if len(key) > _SHOWN_KEY_BYTES else "")
