@@ -1,4 +1,4 @@
-"""``python -m bench.space``: ``kvorumctl du`` and ``ls`` with a million keys, and other requests meanwhile."""
+"""``python -m bench.space``: ``kvorumctl du`` and ``ls`` with a million keys, and gets meanwhile."""
 
 import argparse
 import statistics

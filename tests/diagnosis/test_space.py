@@ -29,7 +29,9 @@ def write(store, key, value):
 
 
 def batch(step):
-    return Sizes(*map(list, (step.keys, step.current_bytes, step.history_bytes, step.versions)), has_history=True)
+    return Sizes(
+        *map(list, (step.keys, step.current_bytes, step.history_bytes, step.versions)), has_history=True
+    )
 
 
 def test_a_survey_has_the_largest_prefixes_and_keys(store):

@@ -37,8 +37,9 @@ def test_a_branch_without_siblings_opens_by_itself(page: Page, console: Console,
     expect(row(page, "pods/")).to_have_attribute("data-size", re.compile(r"1\d\d\.\d KiB"))
     expect(row(page, "compact_rev_key")).to_have_attribute("data-size", "2.0 KiB")
     client.put("compact_rev_key", "x" * 4096)
-    expect(row(page, "compact_rev_key")).to_have_attribute("title", re.compile(r"4\.0 KiB. History: 2\.0 KiB"))
-    page.screenshot(path="/tmp/space_tree.png")
+    expect(row(page, "compact_rev_key")).to_have_attribute(
+        "title", re.compile(r"4\.0 KiB. History: 2\.0 KiB")
+    )
 
 
 def test_a_key_with_very_many_separators_opens_only_some(

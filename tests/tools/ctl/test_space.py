@@ -28,7 +28,9 @@ HOT = "/registry/leases/hot"
 def member(request, tmp_path_factory):
     """A member whose quota one key's history has filled. The user eve may read some keys."""
     flags = ["--bcrypt-cost=4", "--quota-backend-bytes=4000000", "--backend-batch-limit=1"]
-    with Member(getattr(process, request.param)(), tmp_path_factory.mktemp("du") / "d", flags=flags) as running:
+    with Member(
+        getattr(process, request.param)(), tmp_path_factory.mktemp("du") / "d", flags=flags
+    ) as running:
         with Client(running.endpoint) as client:
             for at in range(0, len(KEYS), 128):
                 client.txn(then=[Put(key, "") for key in KEYS[at : at + 128]])
@@ -67,7 +69,9 @@ def test_ls_lists_one_level(ctl):
     ]
     assert [key for _, key in rows(ctl("ls", "/registry/pods/default/"))] == KEYS[:5200]
     assert rows(ctl("ls", "/registry/", "--match", "*[dt]s")) == rows(ctl("ls", "/registry/"))[2:]
-    assert rows(ctl("ls", "/registry/pods/default/", "--match", "web-000?")) == [["-", key] for key in KEYS[:10]]
+    assert rows(ctl("ls", "/registry/pods/default/", "--match", "web-000?")) == [
+        ["-", key] for key in KEYS[:10]
+    ]
     assert rows(ctl("ls", "comp", "--separator", "_")) == [["1", "compact_"]]
     assert json.loads(ctl("ls", "none", "-w", "json").stdout) == {"is_partial": False, "rows": []}
     assert "one level" in ctl("ls", "--match", "/registry/*").error[0]
