@@ -29,7 +29,7 @@ FILES: Final = sorted(
     path.name
     for path in (ROOT / "src" / "kvorum" / "proto").glob("*.proto")
     if not path.name.startswith("grpc_")  # health and reflection: gRPC's own, not etcd's
-    and path.name != "inspect.proto"  # Kvorum's own
+    and "package kvorumpb;" not in path.read_text()  # Kvorum's own
 )
 
 

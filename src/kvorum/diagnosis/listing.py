@@ -24,7 +24,7 @@ class Row:
 
 
 @final
-class Listing(NamedTuple):
+class LevelPage(NamedTuple):
     """Some rows, with at least all changes up to ``revision``. Further rows begin at the key ``next``."""
 
     rows: list[Row]
@@ -61,7 +61,7 @@ class Level(NamedTuple):
                 yield rows[:-1]
         yield last
 
-    async def page(self, keys: KeyRange, start: bytes, most: int = limits.ROWS) -> Listing:
+    async def page(self, keys: KeyRange, start: bytes, most: int = limits.ROWS) -> LevelPage:
         """Return the first rows in a part of the branch, from the key ``start`` on."""
         start = max(keys.start, start)
         deadline = time.monotonic() + limits.PAGE_SECONDS
@@ -85,9 +85,9 @@ class Level(NamedTuple):
             is_complete = not found or (rows[-1] is found[-1] and not page.more)
             after = end if is_complete else _after(rows[-1])
             if after is None or _earlier(after, keys.end) == keys.end:
-                return Listing(rows, None, revision)
+                return LevelPage(rows, None, revision)
             if len(rows) == most or size >= limits.PAGE_BYTES or time.monotonic() > deadline:
-                return Listing(rows, after, revision)
+                return LevelPage(rows, after, revision)
             start = after
 
     async def has_one_child(self, row: Row) -> bool:
