@@ -73,6 +73,12 @@ groups:
         annotations:
           summary: "The archive of {{ $labels.job }} lacks the changes of {{ $value | humanizeDuration }}."
 
+      - alert: KvorumAuditLinesLost
+        expr: increase(kvorum_audit_lost_lines_total{job=~"kvorum.*"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} loses lines of its audit log."
+
       - alert: KvorumMemoryPoolAlmostFull
         expr: |
           kvorum_memory_pool_used_bytes{job=~"kvorum.*", pool!="raft_log"}

@@ -18,14 +18,14 @@ FORWARDED_FOR: Final = "x-forwarded-for"
 
 @final
 class Caller:
-    """Who calls. The calls of one connection with one token share one object.
+    """The identity of a client. The calls of one connection with one token share one object.
 
     ``user`` is "" while authentication is off, and without valid credentials. ``certificate`` is the common
     name in the client's verified certificate, or "". ``address`` is ``host:port``, or ``@`` for a Unix
     socket; ``host`` lacks the port. With ``is_console``, the address is the browser's.
     """
 
-    __slots__ = ("address", "certificate", "host", "is_console", "user")
+    __slots__ = ("address", "audit_fields", "certificate", "host", "is_console", "user")
 
     def __init__(self, user: str, certificate: str, address: str, is_console: bool = False) -> None:
         self.user: Final = user
@@ -33,6 +33,7 @@ class Caller:
         self.address: Final = address
         self.host: Final = (address.rpartition(":")[0] or address).strip("[]")
         self.is_console: Final = is_console
+        self.audit_fields = ""  # the audit log formats a caller once
 
     @property
     def name(self) -> str:

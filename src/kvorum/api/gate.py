@@ -122,6 +122,7 @@ RPC_RULES: Final[dict[str, str]] = {
     INSPECT + "Samples": USER,
     INSPECT + "RevisionAt": USER,
     INSPECT + "TraceRaft": USER,
+    OWN_SERVICES + "Audit/Search": ROOT,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/List": OPEN,
     "/grpc.health.v1.Health/Watch": OPEN,
@@ -211,6 +212,7 @@ class Gate:
         "_position",
         "_quiet_until",
         "_timers",
+        "on_refused_watch",
         "users",
     )
 
@@ -235,6 +237,7 @@ class Gate:
         self._log: Final = log
         self._by_certificate: Final = by_certificate
         self._quiet_until = 0.0
+        self.on_refused_watch: Callable[[StreamCall, bytes, bytes, EtcdError], None] | None = None
 
     # --- identity -----------------------------------------------------------------------------------------
 
@@ -371,6 +374,8 @@ class Gate:
         if refused is None:
             return None
         shown = refused if isinstance(refused, _WATCH_REASONS) else errors.ERR_PERMISSION_DENIED()
+        if self.on_refused_watch is not None:
+            self.on_refused_watch(call, key, range_end, shown)
         return shown.go_text()
 
     def check_renewal(self, call: StreamCall, lease_ids: list[int]) -> EtcdError | None:

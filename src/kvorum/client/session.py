@@ -3,6 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
+from contextvars import ContextVar
 from typing import Final, NamedTuple, TypeVar, final
 
 from google.protobuf.message import DecodeError, Message
@@ -30,6 +31,9 @@ from kvorum.net.http2.frames import encode_fields
 from kvorum.proto import rpc_pb2 as pb
 
 R = TypeVar("R", bound=Message)
+
+MORE_FIELDS: Final[ContextVar[bytes]] = ContextVar("more_fields", default=b"")
+"""Header fields for all calls of the current task. The console names its browser with them."""
 
 _WRITES: Final = (pb.PutResponse, pb.TxnResponse, pb.DeleteRangeResponse, pb.LeaseRevokeResponse)
 """The responses of the calls that change keys."""
@@ -192,7 +196,7 @@ class ClientSession:
                 return await channel.unary(
                     path,
                     body,
-                    metadata=token + fields,
+                    metadata=token + fields + MORE_FIELDS.get(),
                     timeout_seconds=left,
                     repeatable=repeatable,
                     endpoint=endpoint,
@@ -230,7 +234,7 @@ class ClientSession:
             EtcdError: No member answers in time, or the login was refused.
         """
         channel = channel or self.channel
-        metadata = await self.login(channel, timeout_seconds)
+        metadata = await self.login(channel, timeout_seconds) + MORE_FIELDS.get()
         if require_leader:
             metadata += _REQUIRE_LEADER
         return await channel.stream(
@@ -296,6 +300,7 @@ class ClientSession:
             answer = await channel.unary(
                 path_of("Auth/Authenticate"),
                 request.SerializeToString(),
+                metadata=MORE_FIELDS.get(),
                 timeout_seconds=timeout_seconds,
                 repeatable=True,
             )

@@ -196,6 +196,20 @@ def _operation() -> list[Flag]:
         Flag("log-outputs", NAMES, "default", "stderr, stdout, systemd/journal or files.", logging),
         Flag("log-level", STRING, "info", "debug, info, warn, error, panic or fatal.", logging),
         Flag("log-format", STRING, "json", "json or console.", logging),
+        Flag(
+            "audit-log",
+            STRING,
+            "",
+            "File for a line about each change, login and refusal (Kvorum only).",
+            logging,
+        ),
+        Flag(
+            "audit-log-rotation-config-json",
+            STRING,
+            '{"maxsize": 100, "maxbackups": 10}',
+            "When to rotate the audit log, and which files to keep (Kvorum only).",
+            logging,
+        ),
         Flag("enable-log-rotation", BOOL, "false", "Begin a new log file when one is full.", logging),
         Flag(
             "log-rotation-config-json",

@@ -163,6 +163,8 @@ class Config:
     archive_max_lag: Duration
     archive_snapshot_interval: Duration
     archive_retention: Duration
+    audit_log: str
+    audit_log_rotation_config_json: str
     enable_v2: bool
     enable_grpc_gateway: bool
     console: bool

@@ -25,6 +25,7 @@ For several pages:
 Keys:
     keys.py              branches of the tree, values, writes
     changes.py           the stream that keeps the tree up to date
+    audit.py             who has changed keys, from the audit logs
     history.py           the versions of a key
     revision_times.py    the revision at a time
     values.py            the editor's check of YAML
@@ -65,5 +66,7 @@ from typing import Final
 ROOT: Final = "/console/"
 LOGIN_HEADER: Final = "Console-Login"
 TICKET_HEADER: Final = "Console-Ticket"
+BROWSER_HEADER: Final = "x-forwarded-for"
+"""The browser's address in a request that a member has relayed, and in the calls that it causes."""
 HOST_HEADER: Final = "X-Forwarded-Host"
 """The browser's ``Host`` in a request that a member has relayed."""

@@ -5,18 +5,23 @@ Each request has its own connection. It is never repeated, and redirects are not
 
 import asyncio
 from contextlib import closing
-from typing import NamedTuple, final
+from contextvars import ContextVar
+from typing import Final, NamedTuple, final
 
 from kvorum.base.urls import Url
 from kvorum.client import Tls
 from kvorum.client.address import Address
 from kvorum.client.security import context_for, server_name_of
-from kvorum.console import limits
+from kvorum.client.session import MORE_FIELDS
+from kvorum.console import BROWSER_HEADER, limits
 from kvorum.console.calls import ConsoleError
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.client_connection import Headers, ResponseHead
 from kvorum.net.http1.forms import FORM_TYPE
+from kvorum.net.http2.frames import encode_fields
 from kvorum.net.tls.dial import ClientTls
+
+_BROWSER: Final[ContextVar[Headers]] = ContextVar("browser", default=())
 
 
 @final
@@ -27,6 +32,12 @@ class MemberResponse(NamedTuple):
     head: ResponseHead
     body: bytearray
     is_complete: bool
+
+
+def call_for(browser: str) -> None:
+    """Let all requests and gRPC calls of the current task name a browser's address (``api/caller.py``)."""
+    _BROWSER.set([(BROWSER_HEADER, browser)])
+    MORE_FIELDS.set(encode_fields([(BROWSER_HEADER, browser)]))
 
 
 async def request(
@@ -44,6 +55,7 @@ async def request(
     Raises:
         ConsoleError: There is no response. The kind is "uncertain" if a write was sent.
     """
+    headers = (*headers, *_BROWSER.get())
     if form:
         headers = (*headers, ("Content-Type", FORM_TYPE))
     client = None

@@ -19,7 +19,17 @@ from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
 from kvorum.client import EtcdError
-from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits, streams, table
+from kvorum.console import (
+    BROWSER_HEADER,
+    HOST_HEADER,
+    LOGIN_HEADER,
+    ROOT,
+    TICKET_HEADER,
+    limits,
+    member_http,
+    streams,
+    table,
+)
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.console.tickets import WriteTickets
@@ -88,6 +98,8 @@ class ConsoleServer:
 
     def _add_call(self, name: str, handler: _Handler, *, writes: bool = False) -> None:
         async def answer(request: HttpRequest) -> HttpResponse:
+            if self.access_key is None and (browser := request.header(BROWSER_HEADER)):
+                member_http.call_for(browser)
             try:
                 if ticket := request.header(TICKET_HEADER):
                     self._tickets.use(ticket)

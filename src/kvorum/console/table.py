@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final, TypeAlias
 
 from kvorum.console import (
+    audit,
     bulk_plan,
     bulk_write,
     changes,
@@ -48,6 +49,7 @@ READS: Final[dict[str, CallHandler]] = {
     "readable": keys.readable,
     "changes": changes.follow,
     "history": history.list_versions,
+    "audit": audit.search,
     "revision_at": revision_times.revision_at,
     "check_yaml": values.check_yaml,
     "request_limits": bulk_plan.request_limits,

@@ -17,7 +17,7 @@ from kvorum.api.http.access_control import is_loopback
 from kvorum.base.limits import HTTP1_REQUEST_SECONDS
 from kvorum.base.urls import Url, join_host_port
 from kvorum.config.settings import Config
-from kvorum.console import HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
+from kvorum.console import BROWSER_HEADER, HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
 from kvorum.member.ports import Ports
 from kvorum.net.http1.client import HttpClient, Response
 from kvorum.net.http1.router import NOT_FOUND
@@ -124,6 +124,7 @@ class MemberConsole:
     async def _ask(self, url: Url, request: HttpRequest) -> Response:
         found = ((name, request.header(given)) for given, name in _REQUEST_HEADERS.items())
         headers = [(name, value) for name, value in found if value is not None]
+        headers.append((BROWSER_HEADER, request.peer))
         target = request.target.decode("latin-1")
         request.free_content()
         return await self._client.open(request.method, url, target, headers=headers, body=_pieces(request))

@@ -14,6 +14,8 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION
+from kvorum.api.audit.file import AuditFile
+from kvorum.api.audit.service import AuditService, observe_all
 from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.http.debug import PATH as PPROF_PATH
@@ -37,6 +39,7 @@ from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import MILLION, Config
 from kvorum.errors import EtcdError
 from kvorum.member.archiving import Archiving
+from kvorum.member.audit_log import open_audit_log
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
@@ -106,6 +109,7 @@ class Member:
         self._streams: LongLivedStreams | None = None
         self._auto_compaction: AutoCompaction | None = None
         self._archiver: Archiver | None = None
+        self._audit: AuditFile | None = None
         self._reports: CallReports | None = None
         self._recent: RecentPast | None = None
         self._traces: Traces | None = None
@@ -141,6 +145,7 @@ class Member:
                 config.distributed_tracing_sampling_rate / MILLION,
             )
         archiving = Archiving(config) if config.archive_url else None
+        self._audit = open_audit_log(config, self.log)
         security = self._security = Security(config, self.log)
         self._ports.bind(security)
         config = self.config = advertise_bound_ports(config, self._ports.peer_urls, self._ports.client_urls)
@@ -404,6 +409,8 @@ class Member:
         )
         self._install_health(grpc)
         self._install_console(grpc, gate)
+        audit = AuditService(self._audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled)
+        audit.register(CheckedMethods(grpc, node.position, node.cluster, gate))
         ReflectionService(grpc).install()
         reports = self._report_calls(grpc)
         health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
@@ -425,6 +432,15 @@ class Member:
         for server in (http, self._ports.metrics_http):
             health.install(server)
             install_metrics(server, metrics.render)
+        self._audit_all(gate, metrics)
+
+    def _audit_all(self, gate: Gate, metrics: Metrics) -> None:
+        """Begin to write the audit log, if there is one. All methods and routes must be registered."""
+        audit, ports = self._audit, self._ports
+        if audit is not None:
+            servers = [ports.http, ports.peer_http]
+            observe_all(audit, self._callers, self.node, gate, ports.grpc, servers, self.config.max_txn_ops)
+            metrics.bind("kvorum_audit_lost_lines_total", lambda: audit.lost_total)
 
     def _bind_metrics(self, health: HealthHandlers, reports: CallReports) -> Metrics:
         assert self._parts is not None, "opened before"
@@ -542,6 +558,9 @@ class Member:
         elif self._parts is not None:  # the start has failed halfway
             self._parts.store.backend.forbid_commits()
         await self._ports.shutdown_peers(0)
+        if self._audit is not None:
+            self._audit.close()
+            await asyncio.to_thread(self._audit.wait_closed, limits.AUDIT_WAIT_SECONDS)
         if self._writer is not None:
             self._writer.close()
         self._background.shutdown()

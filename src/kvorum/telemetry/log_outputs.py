@@ -18,10 +18,10 @@ import stat
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final, final
 
@@ -199,6 +199,7 @@ class RotatingFileOutput:
         """One waiting cleanup is enough, because each one handles all files."""
         self._fd = -1
         self._size = 0
+        self._is_followed = False
         self._path.parent.mkdir(parents=True, exist_ok=True)
         self._open()
 
@@ -218,6 +219,55 @@ class RotatingFileOutput:
                 self._size += os.write(self._fd, line)
         except (OSError, RuntimeError):  # RuntimeError: the cleanup thread could not be started
             self._lost += 1
+
+    def write_lines(self, lines: bytes) -> tuple[int, str]:
+        """Append several lines. Returns how many of them are lost, and why.
+
+        A full disk leaves no part of a line. If another program has moved the file, a new one is created.
+        """
+        written = 0
+        with self._lock:
+            try:
+                self._follow_path()
+                if self._size + len(lines) > self._limit_bytes and self._size:
+                    self._rotate()
+                while written < len(lines):
+                    written += os.write(self._fd, lines[written:])
+            except (OSError, RuntimeError) as error:
+                whole = lines.rfind(b"\n", 0, written) + 1
+                with suppress(OSError):
+                    if whole < written:
+                        os.ftruncate(self._fd, self._size + whole)
+                return lines.count(b"\n", whole), str(error)
+            self._size += written
+        return 0, ""
+
+    def _follow_path(self) -> None:
+        """Open the file that has the path now, and end a line that a crash has cut off."""
+        size = -1
+        with suppress(OSError):
+            found = self._path.stat()
+            if os.path.samestat(found, os.fstat(self._fd)):
+                size = found.st_size
+        if size != self._size or not self._is_followed:
+            self.close()
+            self._open()
+            with self._path.open("rb") as file:
+                if self._size and os.pread(file.fileno(), 1, self._size - 1) != b"\n":
+                    self._size += os.write(self._fd, b"\n")
+            self._is_followed = True
+
+    def paths(self) -> list[Path]:
+        """Return the file and the rotated ones, newest first. Raises OSError."""
+        backups = self._backups()
+        unpacked = {path.name + ".gz" for path in backups}  # their compression is not finished
+        return [self._path, *(path for path in backups if path.name not in unpacked)]
+
+    def close(self) -> None:
+        """Close the file. A further write opens it again."""
+        with self._lock, suppress(OSError):
+            fd, self._fd = self._fd, -1
+            os.close(fd)
 
     def wait_for_cleanup(self) -> None:
         """Wait until the files rotated so far are compressed and surplus ones are deleted."""
@@ -240,11 +290,16 @@ class RotatingFileOutput:
             self._cleanups.put_nowait(None)
 
     def _backup_name(self) -> Path:
+        """Return a name with the time. Two rotations in one millisecond get different names."""
         now = datetime.fromtimestamp(self._clock(), UTC)
         if self._config.localtime:
             now = now.astimezone()
-        stamp = f"{now:%Y-%m-%dT%H-%M-%S}.{now.microsecond // 1000:03d}"
-        return self._path.with_name(f"{self._path.stem}-{stamp}{self._path.suffix}")
+        while True:
+            stamp = f"{now:%Y-%m-%dT%H-%M-%S}.{now.microsecond // 1000:03d}"
+            name = self._path.with_name(f"{self._path.stem}-{stamp}{self._path.suffix}")
+            if not name.exists():
+                return name
+            now += timedelta(milliseconds=1)
 
     def _backups(self) -> list[Path]:
         """Return rotated files, newest first. Their names sort by time."""
@@ -272,6 +327,24 @@ class RotatingFileOutput:
                     _compress(path)
         except OSError:
             self._lost += 1
+
+
+def blocks_from_end(path: Path, block_bytes: int, longest_line_bytes: int) -> Iterator[bytes]:
+    """Yield a file in blocks of whole lines, the last block first. Raises OSError."""
+    try:
+        file = path.open("rb", buffering=0)
+    except FileNotFoundError:  # it was rotated meanwhile
+        return
+    with file:
+        at, rest = file.seek(0, os.SEEK_END), b""
+        while at:
+            size = min(at, block_bytes)
+            at -= size
+            block = os.pread(file.fileno(), size, at) + rest
+            if at:
+                rest, _, block = block.partition(b"\n")
+                rest = rest[:longest_line_bytes]
+            yield block
 
 
 def _compress(path: Path) -> None:

@@ -25,6 +25,11 @@ class V3Users:
 
     async def identify(self, request: HttpRequest) -> Identity:
         """Return the user of a request, or ANONYMOUS. Raises EtcdError."""
+        user = await self._identify(request)
+        request.user = user.username or request.user
+        return user
+
+    async def _identify(self, request: HttpRequest) -> Identity:
         shown = basic_auth(request.header("authorization") or "")
         if shown is not None:
             return await self._log_in(*shown, request.peer)

@@ -405,7 +405,6 @@ class V2Access:
         except EtcdError as error:
             self._log.warn("refused a v2 request", {"error": error.message, "remote-addr": request.peer})
             return self.is_open
-        request.user = user.username
         return lambda: not self.enabled and v3.store.refuses_admin(user) is None
 
     async def is_root_of_v2(self, request: HasCredentials) -> bool:

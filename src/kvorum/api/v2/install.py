@@ -53,6 +53,7 @@ class V2Api:
         credentials = Credentials(v2, node.catch_up, V2Passwords(passwords), log)
         v3 = V3Users(gate, passwords, node.catch_up)
         access = V2Access(credentials, None if is_explicit else v3, log)
+        self.access: Final = access
         self.membership: Final = MembershipAccess(v3, access, node.catch_up, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, log))

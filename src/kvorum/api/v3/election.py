@@ -203,8 +203,9 @@ class ElectionService(V3Service):
             subscription = Subscription(self.node.key_observers, prefix, leadership)
             try:
                 await self._send_leaders(call, prefix, leadership, subscription, woken)
-            except EtcdError:
-                pass  # the stream ends without an error, as in etcd; the client then observes again
+            except EtcdError as error:  # the stream ends without it, as in etcd; the client observes again
+                if call.observer is not None:
+                    call.observer.ended(call, error.code, error.message, [])
             finally:
                 subscription.close()
                 leadership.close()

@@ -91,6 +91,19 @@ _NOT_COUNTED: Final = MethodCounters("", "")
 _NO_CLIENT: Final = ClientCounters()
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
+class CallObserver:
+    """Learns how a call ends, if a handler sets it as the call's ``observer``. It must not raise."""
+
+    __slots__ = ()
+
+    def ended(self, call: Any, code: int, text: str, answer: list[bytes]) -> None:
+        """Take the handler's first answer, also one that comes after ``abandoned``."""
+
+    def abandoned(self) -> None:
+        """Take note that the client no longer waits."""
+
+
 _ABSTRACT: Final = "GrpcProtocol implements this"
 
 

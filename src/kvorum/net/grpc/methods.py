@@ -1,5 +1,6 @@
 """The method table, and what a request asks for."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, final
 
@@ -78,6 +79,15 @@ class MethodTable:
             self._streams[path] = stream
         self.services.add(service)
         self._call_counters.method(path, kind)
+
+    def wrap(
+        self,
+        unary: Callable[[str, UnaryHandler], UnaryHandler],
+        stream: Callable[[str, StreamHandler], StreamHandler],
+    ) -> None:
+        """Replace each handler by what a function returns for its path and it, before the first call."""
+        self._unary = {path: unary(path, handler) for path, handler in self._unary.items()}
+        self._streams = {path: stream(path, handler) for path, handler in self._streams.items()}
 
     @property
     def paths(self) -> list[str]:

@@ -23,6 +23,7 @@ from kvorum.net.grpc.connection import (
     RUNNING,
     TOO_MANY_WAITING,
     CallConnection,
+    CallObserver,
     CallPlan,
     IncompleteMessage,
     StreamHandler,
@@ -56,6 +57,7 @@ class StreamCall(Stream):
         "connection",
         "deadline",
         "incomplete",
+        "observer",
         "on_cancel",
         "phase",
         "started",
@@ -69,6 +71,7 @@ class StreamCall(Stream):
         self.connection = connection
         self.deadline: float | None = None
         self.on_cancel: Callable[[], None] | None = None
+        self.observer: CallObserver | None = None
         self.phase: int = RECEIVING
         self.incomplete = IncompleteMessage()
         self.task: asyncio.Task[None] | None = None
@@ -335,7 +338,7 @@ class StreamCall(Stream):
     def aborted(self, code: int) -> None:
         """Cancel the call after a reset, an error or the loss of the connection."""
         if self.phase == RUNNING:
-            self._count_end(CODE_CANCELLED)
+            self._count_end(CODE_CANCELLED, "context canceled")
             self.phase = CANCELLED
         self._cancel_handler()
 
@@ -351,7 +354,7 @@ class StreamCall(Stream):
         if self.phase != RUNNING:
             return
         self.phase = ANSWERED
-        self._count_end(code)
+        self._count_end(code, message)
         connection = self.connection
         block = status_block(code, message, not self._started)
         if len(block) + 128 > connection.engine.peer_header_list:
@@ -364,7 +367,9 @@ class StreamCall(Stream):
 
     # -- inside --------------------------------------------------------------------------------------------
 
-    def _count_end(self, code: int) -> None:
+    def _count_end(self, code: int, message: str) -> None:
+        if self.observer is not None:
+            self.observer.ended(self, code, message, [])
         self.request.plan.counters.handled[code] += 1
         counters = self.connection.call_counters
         if self.started < counters.reported_before:

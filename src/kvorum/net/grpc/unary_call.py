@@ -33,6 +33,7 @@ from kvorum.net.grpc.connection import (
     RUNNING,
     TOO_MANY_WAITING,
     CallConnection,
+    CallObserver,
     CallPlan,
     IncompleteMessage,
     status_block,
@@ -63,7 +64,16 @@ class UnaryCall(Stream):
     called. Answers have no effect afterwards.
     """
 
-    __slots__ = ("connection", "deadline", "incomplete", "message", "on_cancel", "phase", "started")
+    __slots__ = (
+        "connection",
+        "deadline",
+        "incomplete",
+        "message",
+        "observer",
+        "on_cancel",
+        "phase",
+        "started",
+    )
 
     def __init__(
         self, stream_id: int, request: Request, send_window: int, connection: CallConnection
@@ -78,6 +88,7 @@ class UnaryCall(Stream):
         self.connection = connection
         self.deadline: float | None = None
         self.on_cancel: Callable[[], None] | None = None
+        self.observer: CallObserver | None = None
         self.phase: int = RECEIVING
         self.incomplete: IncompleteMessage | None = None
         self.started = connection.engine.now
@@ -103,6 +114,8 @@ class UnaryCall(Stream):
 
     def reply(self, message: bytes) -> None:
         """Answer with a serialized message and status OK."""
+        if self.observer is not None:
+            self._tell(self.observer, OK, "", [message])
         if self.phase != RUNNING:
             return
         self.phase = ANSWERED
@@ -121,6 +134,8 @@ class UnaryCall(Stream):
 
     def reply_in_pieces(self, pieces: list[bytes]) -> None:
         """Answer as ``reply`` does, with the pieces of a message that may be too large to join."""
+        if self.observer is not None:
+            self._tell(self.observer, OK, "", pieces)
         length = sum(map(len, pieces))
         if length <= DEFAULT_MAX_FRAME_SIZE:
             self.reply(b"".join(pieces))
@@ -141,11 +156,17 @@ class UnaryCall(Stream):
 
     def fail(self, code: int, message: str) -> None:
         """Answer with a status other than OK."""
+        if self.observer is not None:
+            self._tell(self.observer, code, message, [])
         if self.phase != RUNNING:
             return
         self.phase = ANSWERED
         self._count_failure(code)
         self._send_status(code, message)
+
+    def _tell(self, observer: CallObserver, code: int, text: str, answer: list[bytes]) -> None:
+        self.observer = None
+        observer.ended(self, code, text, answer)
 
     def _fail_with(self, refusal: EtcdError) -> None:
         self.fail(refusal.code, refusal.message)
@@ -292,6 +313,8 @@ class UnaryCall(Stream):
             return
         self.phase = CANCELLED
         self.connection.forget(self)
+        if self.observer is not None:
+            self.observer.abandoned()
         callback, self.on_cancel = self.on_cancel, None
         if callback is not None:
             try:

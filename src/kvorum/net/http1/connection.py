@@ -323,6 +323,11 @@ class HttpConnection(asyncio.Protocol):
 
     def respond(self, request: HttpRequest, response: HttpResponse) -> None:
         """Write the answer to the current request. It is dropped if the request was cancelled."""
+        observer = request.observer
+        if observer is not None:
+            request.observer = None
+            observer(request, response)
+            request.outcome = None
         if request.cancelled or self._transport is None:
             return
         assert request is self._current, "answered twice"
@@ -603,6 +608,8 @@ class HttpConnection(asyncio.Protocol):
         self._release_current()
         if current is not None:
             current.cancelled = True
+            if current.observer is not None:
+                current.observer(current, None)
             current.on_writable = None  # a cycle, which would keep all that the handler has not sent
             if current.on_cancel is not None:
                 self._call(current, current.on_cancel)

@@ -33,7 +33,7 @@ class Route:
     __slots__ = ("handler", "long_poll", "max_body_bytes", "stream_body")
 
     def __init__(self, handler: Handler, *, max_body_bytes: int, long_poll: bool, stream_body: bool) -> None:
-        self.handler: Final = handler
+        self.handler = handler
         self.max_body_bytes: Final = max_body_bytes
         self.long_poll: Final = long_poll
         self.stream_body: Final = stream_body
@@ -86,6 +86,12 @@ class Router:
         if path.endswith("/"):
             self._prefixes[path] = entry
             self._longest = max(self._longest, len(path))
+
+    def wrap(self, wrapped: Callable[[str, Handler], Handler]) -> None:
+        """Replace each handler by what a function returns for its path and it."""
+        for path, entry in self._exact.items():
+            for route in entry.by_method.values():
+                route.handler = wrapped(path, route.handler)
 
     def add_alias(self, prefix: str, target: str) -> None:
         """Serve the paths below ``prefix`` like those below ``target``; both end with a slash."""

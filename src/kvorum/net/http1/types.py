@@ -106,6 +106,9 @@ class HttpRequest:
     ``cancelled`` becomes True when the client no longer waits for the answer. Then ``on_cancel``, if set, is
     called once, and answers are dropped. ``waits`` is True while a stream of events is the answer (`begin`).
     If `send` returned False, ``on_writable``, if set, is called when the client has read enough.
+
+    ``observer``, if set, is called with the answer, also with one that is dropped, and with None when the
+    request is cancelled. A handler may leave its ``outcome`` for it.
     """
 
     __slots__ = (
@@ -119,8 +122,10 @@ class HttpRequest:
         "headers",
         "keep_alive",
         "method",
+        "observer",
         "on_cancel",
         "on_writable",
+        "outcome",
         "path",
         "query_string",
         "reader",
@@ -148,6 +153,8 @@ class HttpRequest:
         self.on_cancel: Callable[[], None] | None = None
         self.on_writable: Callable[[], None] | None = None
         self.waits = False
+        self.observer: Callable[[HttpRequest, HttpResponse | None], None] | None = None
+        self.outcome: object = None
         self.user = ""  # set by the handler that has checked the credentials
         # Used by the connection only.
         self.size = 0  # the memory of headers and body

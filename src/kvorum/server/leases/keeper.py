@@ -157,6 +157,8 @@ class Leases:
         self.leader_leases: LeaderLeases | None = None
         """Access to the leases of another leader; None for a member without peers."""
         self.expired_total = 0
+        self.observe_expiry: Callable[[int, Done], Done] = lambda _lease_id, done: done
+        """May wrap the callback of an expiry that is proposed."""
         """Leases that expired and were revoked while this member was the leader."""
         self._single_renewals: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
         self._queries: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
@@ -204,7 +206,7 @@ class Leases:
             (
                 requests.LEASE_REVOKE,
                 LeaseRevokeRequest(ID=lease_id).SerializeToString(),
-                partial(self._revoked, lease_id),
+                self.observe_expiry(lease_id, partial(self._revoked, lease_id)),
             )
             for lease_id in expired
         ]

@@ -533,6 +533,7 @@ _METRICS: Final = (
         since="",
     ),
     Metric("kvorum_archive_uploaded_bytes_total", COUNTER, "Bytes written to the archive.", since=""),
+    Metric("kvorum_audit_lost_lines_total", COUNTER, "Lines that are missing in the audit log.", since=""),
     Metric("kvorum_care_actions_total", COUNTER, "Completed actions of routine care.", ("action",), since=""),
     Metric("kvorum_care_failures_total", COUNTER, "Failed actions of routine care.", ("action",), since=""),
     Metric("kvorum_memory_budget_bytes", GAUGE, "Memory for all pools of buffers and queues.", since=""),

@@ -27,6 +27,7 @@ from kvorum.tools.ctl.settings import Settings
 
 if TYPE_CHECKING:
     from kvorum.client.asynchronous import AsyncClient
+    from kvorum.diagnosis.members import LocatedMember
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
@@ -137,6 +138,14 @@ class Client:
 
         self.run(self._login())
         return AsyncClient._of(self._session, self._seconds)
+
+    def locate(self) -> "list[LocatedMember]":
+        """Return all members of the cluster, each with an endpoint that answers. Raises CallError."""
+        from kvorum.diagnosis.members import locate  # imported here, because few commands need it
+
+        settings = self._session._settings
+        has_tls = settings.connection.context is not None
+        return self.run(locate(self.for_recipes(), settings.addresses, has_tls=has_tls))
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Return the result of a coroutine that makes calls. Raises CallError."""

@@ -10,6 +10,7 @@ from kvorum.tools.cli.tool import Command, Group
 if TYPE_CHECKING:
     from kvorum.tools.ctl import (
         about,
+        audit,
         check,
         endpoints,
         keys,
@@ -38,6 +39,7 @@ else:
             return lambda *args: getattr(import_module(self._name), function)(*args)
 
     about = _Late("about")
+    audit = _Late("audit")
     check = _Late("check")
     endpoints = _Late("endpoints")
     keys = _Late("keys")
@@ -102,6 +104,8 @@ COMMANDS: Final = (
        transfer.diff_options),
     _C("revert", "PREFIX", "Make the keys with a prefix as they were at a revision.", revert.run_revert,
        revert.revert_options, needs_full_name=True),
+    _C("audit", "[KEY]", "Print who has changed keys, from the audit logs.", audit.run_audit,
+       audit.audit_options, needs_full_name=True),
     _C("move-leader", "MEMBER", "Transfer leadership to another member.", members.run_move_leader),
     _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag, offline.defrag_options),
     _C("endpoint health", "", "Check that endpoints are healthy.", endpoints.run_health,

@@ -1,0 +1,103 @@
+"""Writes the audit lines of HTTP requests that are not gRPC calls."""
+
+from collections.abc import Coroutine
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final, final
+
+from kvorum.api.audit import lines
+from kvorum.api.audit.file import AuditFile
+from kvorum.api.caller import Caller, Callers
+from kvorum.api.http.v3_users import basic_auth
+from kvorum.api.v2.key_request import STORE_PREFIX, store_path
+from kvorum.errors import EtcdError
+from kvorum.net.http1.router import Handler
+from kvorum.net.http1.types import HttpRequest, HttpResponse
+from kvorum.storage.v2.errors import V2Error
+from kvorum.storage.v2.event import V2Event
+
+_KEYS: Final = "v2/keys"
+_DISCOVERY: Final = "discovery"
+ROUTES: Final = {
+    "/v2/keys": _KEYS,
+    "/v2/auth/users": "v2/users",
+    "/v2/auth/roles": "v2/roles",
+    "/v2/auth/enable": "v2/auth",
+    "/v2/members": "v2/members",
+    "/members/promote": "peer/promote",
+    "/new": "discovery/new",
+    "": _DISCOVERY,
+}
+"""The routes that can change something, without a final slash, and their names in the lines."""
+V2_LINE: Final = b',"call":"v2/'
+_READS: Final = ("GET", "HEAD")
+_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+
+
+@final
+class AuditedRoutes:
+    """Wraps the handlers of one member."""
+
+    def __init__(self, file: AuditFile, callers: Callers) -> None:
+        self._file: Final = file
+        self._callers: Final = callers
+
+    def route(self, path: str, handler: Handler) -> Handler:
+        """Return a handler that has each request observed, if the route can change something."""
+        route = path.rstrip("/")
+        return partial(self._begin, route, handler) if route in ROUTES else handler
+
+    def _begin(
+        self, route: str, handler: Handler, request: HttpRequest
+    ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
+        shown = request.header("authorization") or ""  # the handler frees the headers
+        login = (basic_auth(shown) or ("", ""))[0]
+        request.observer = partial(self._ended, route, self._callers.of_request(request), login)
+        return handler(request)
+
+    def _ended(
+        self, route: str, caller: Caller, login: str, request: HttpRequest, response: HttpResponse | None
+    ) -> None:
+        """Write the line for an answer, or without one for a client that has left."""
+        name, status = ROUTES[route], 0 if response is None else response.status
+        if request.method in _READS and route != "/new" and status not in _REFUSALS:
+            return
+        succeeded = HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES
+        is_late = request.cancelled and response is not None
+        if (is_late and not succeeded) or (name == _DISCOVERY and status == HTTPStatus.NOT_FOUND):
+            return
+        known = Caller(request.user, caller.certificate, caller.address, caller.is_console)
+        fields = lines.caller_fields(known) + lines.text_field("call", f"{name} {request.method}")
+        if not request.user and status in _REFUSALS:
+            fields += lines.text_field("login", login)
+        if name == _KEYS:
+            fields += _keys_of(request)
+        elif name != _DISCOVERY:  # its paths contain tokens
+            fields += lines.text_field("name", request.path[len(route) :].strip("/"))
+        result = _success(request) if succeeded else _failure(request, status) if status else lines.ABANDONED
+        self._file.add(fields + result + (lines.LATE if is_late else ""))
+
+
+def _keys_of(request: HttpRequest) -> str:
+    """Return the key of a request. The deletion of what may be a directory also has the range below it."""
+    event = request.outcome if isinstance(request.outcome, V2Event) else None
+    path = store_path(request.path) if event is None else event.node.key
+    key = (path.removeprefix(STORE_PREFIX) or "/").encode("utf-8", "surrogateescape")
+    if request.method != "DELETE":
+        return lines.one_key(lines.READ if request.method in _READS else lines.PUT, key)
+    objects = [lines.key_object(lines.DELETE, key)]
+    if event is None or event.node.dir:
+        objects.append(lines.key_object(lines.DELETE, key.rstrip(b"/") + b"/", key.rstrip(b"/") + b"0"))
+    return lines.keys_field(objects, len(objects))
+
+
+def _success(request: HttpRequest) -> str:
+    event = request.outcome
+    return lines.SUCCESS + (f',"index":{event.index}' if isinstance(event, V2Event) else "")
+
+
+def _failure(request: HttpRequest, status: int) -> str:
+    """Return the result of a request that has failed. The cause of a V2Error may contain values."""
+    error = request.outcome
+    text = error.message if isinstance(error, V2Error | EtcdError) else ""
+    return f',"result":"{HTTPStatus(status).phrase.replace(" ", "")}"{lines.text_field("error", text)}'

@@ -1,0 +1,172 @@
+"""What a gRPC request is about, as fields of an audit line.
+
+Only the fields that are named here leave a request. So a value, a password or a token never does.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeAlias
+
+from google.protobuf.message import Message
+
+from kvorum.api.audit.lines import DELETE, PUT, READ, key_object, keys_field, lease_field, one_key, text_field
+from kvorum.api.v3.queues import queue_key
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto import v3election_pb2 as election
+from kvorum.proto import v3lock_pb2 as lock
+from kvorum.proto.auth_pb2 import Permission
+
+Subject: TypeAlias = tuple[type[Message], Callable[[Any], str]]
+Write: TypeAlias = tuple[str, bytes, bytes, int]
+"""The arguments of ``key_object``."""
+
+
+def _nothing(_request: object) -> str:
+    return ""
+
+
+def _name(request: Any) -> str:
+    return text_field("name", request.name)
+
+
+def _role(request: Any) -> str:
+    return text_field("role", request.role)
+
+
+def _member(member_id: int) -> str:
+    return f',"member":"{member_id:x}"'
+
+
+def _urls(request: Any) -> str:
+    return text_field("peer_urls", ",".join(request.peerURLs[:16]))
+
+
+def _enum(name: str, kind: Any, value: int) -> str:
+    return text_field(name, kind.Name(value) if value in kind.values() else str(value))
+
+
+def _queued(request: Any) -> str:
+    """Describe Lock and Campaign. Without a lease, the member chooses the key below the name."""
+    if request.lease:
+        return lease_field(request.lease) + one_key(PUT, queue_key(request.name, request.lease))
+    return one_key(PUT, request.name + b"/", request.name + b"0")
+
+
+def _grant(request: Any) -> str:
+    access = _enum("permission", Permission.Type, request.perm.permType)
+    return (
+        text_field("role", request.name) + access + one_key("grant", request.perm.key, request.perm.range_end)
+    )
+
+
+def _alarm(request: Any) -> str:
+    action = _enum("action", pb.AlarmRequest.AlarmAction, request.action)
+    return action + _enum("alarm", pb.AlarmType, request.alarm) + _member(request.memberID)
+
+
+def _downgrade(request: Any) -> str:
+    action = _enum("action", pb.DowngradeRequest.DowngradeAction, request.action)
+    return action + text_field("version", request.version)
+
+
+RECORDED: Final[dict[str, Subject]] = {
+    "KV/Put": (pb.PutRequest, lambda put: lease_field(put.lease) + one_key(PUT, put.key)),
+    "KV/DeleteRange": (pb.DeleteRangeRequest, lambda keys: one_key(DELETE, keys.key, keys.range_end)),
+    "KV/Txn": (pb.TxnRequest, _nothing),  # its keys depend on the answer
+    "KV/Compact": (pb.CompactionRequest, lambda compaction: f',"compact_revision":{compaction.revision}'),
+    "Lease/LeaseGrant": (pb.LeaseGrantRequest, lambda grant: f',"ttl":{grant.TTL}'),
+    "Lease/LeaseRevoke": (pb.LeaseRevokeRequest, lambda lease: lease_field(lease.ID)),
+    "Cluster/MemberAdd": (pb.MemberAddRequest, _urls),
+    "Cluster/MemberRemove": (pb.MemberRemoveRequest, lambda member: _member(member.ID)),
+    "Cluster/MemberUpdate": (pb.MemberUpdateRequest, lambda member: _member(member.ID) + _urls(member)),
+    "Cluster/MemberPromote": (pb.MemberPromoteRequest, lambda member: _member(member.ID)),
+    "Maintenance/Alarm": (pb.AlarmRequest, _alarm),
+    "Maintenance/Defragment": (pb.DefragmentRequest, _nothing),
+    "Maintenance/Hash": (pb.HashRequest, _nothing),
+    "Maintenance/HashKV": (pb.HashKVRequest, _nothing),
+    "Maintenance/Snapshot": (pb.SnapshotRequest, _nothing),
+    "Maintenance/MoveLeader": (pb.MoveLeaderRequest, lambda move: _member(move.targetID)),
+    "Maintenance/Downgrade": (pb.DowngradeRequest, _downgrade),
+    "Auth/AuthEnable": (pb.AuthEnableRequest, _nothing),
+    "Auth/AuthDisable": (pb.AuthDisableRequest, _nothing),
+    "Auth/Authenticate": (pb.AuthenticateRequest, _name),
+    "Auth/UserAdd": (pb.AuthUserAddRequest, _name),
+    "Auth/UserList": (pb.AuthUserListRequest, _nothing),
+    "Auth/UserDelete": (pb.AuthUserDeleteRequest, _name),
+    "Auth/UserChangePassword": (pb.AuthUserChangePasswordRequest, _name),
+    "Auth/UserGrantRole": (pb.AuthUserGrantRoleRequest, lambda to: text_field("name", to.user) + _role(to)),
+    "Auth/UserRevokeRole": (pb.AuthUserRevokeRoleRequest, lambda user: _name(user) + _role(user)),
+    "Auth/RoleAdd": (pb.AuthRoleAddRequest, lambda role: text_field("role", role.name)),
+    "Auth/RoleList": (pb.AuthRoleListRequest, _nothing),
+    "Auth/RoleDelete": (pb.AuthRoleDeleteRequest, _role),
+    "Auth/RoleGrantPermission": (pb.AuthRoleGrantPermissionRequest, _grant),
+    "Auth/RoleRevokePermission": (
+        pb.AuthRoleRevokePermissionRequest,
+        lambda role: _role(role) + one_key("revoke", role.key, role.range_end),
+    ),
+    "Lock/Lock": (lock.LockRequest, _queued),
+    "Lock/Unlock": (lock.UnlockRequest, lambda held: one_key(DELETE, held.key)),
+    "Election/Campaign": (election.CampaignRequest, _queued),
+    "Election/Proclaim": (election.ProclaimRequest, lambda won: one_key(PUT, won.leader.key)),
+    "Election/Resign": (election.ResignRequest, lambda won: one_key(DELETE, won.leader.key)),
+}
+"""The methods whose calls have a line, whatever the result."""
+
+READS: Final[dict[str, Subject | None]] = {
+    "KV/Range": (pb.RangeRequest, lambda keys: one_key(READ, keys.key, keys.range_end)),
+    "KV/RangeStream": None,
+    "Watch/Watch": None,
+    "Lease/LeaseKeepAlive": None,
+    "Lease/LeaseTimeToLive": (pb.LeaseTimeToLiveRequest, lambda lease: lease_field(lease.ID)),
+    "Lease/LeaseLeases": None,
+    "Cluster/MemberList": None,
+    "Maintenance/Status": None,
+    "Auth/AuthStatus": None,
+    "Auth/UserGet": (pb.AuthUserGetRequest, _name),
+    "Auth/RoleGet": (pb.AuthRoleGetRequest, _role),
+    "Election/Leader": (election.LeaderRequest, lambda of: one_key(READ, of.name + b"/", of.name + b"0")),
+    "Election/Observe": None,
+}
+"""The methods whose calls have a line only if they are refused."""
+
+READING_PACKAGES: Final = ("/kvorumpb.", "/grpc.")
+"""All methods of these packages count as ``READS``. A method that no table has counts as ``RECORDED``."""
+
+
+def call_name(path: str) -> str:
+    """Return the name of a method in the lines, such as ``KV/Put``."""
+    return path.rpartition(".")[2]
+
+
+def operations_of(txn: pb.TxnRequest, succeeded: bool | None, answer: pb.TxnResponse | None) -> list[Write]:
+    """Return the operations of the branches that a transaction has taken, or of both if that is unknown.
+
+    protobuf bounds the depth of the recursion.
+    """
+    found: list[Write] = []
+    operations = (
+        [*txn.success, *txn.failure] if succeeded is None else txn.success if succeeded else txn.failure
+    )
+    for at, operation in enumerate(operations):
+        response = answer.responses[at] if answer is not None and at < len(answer.responses) else None
+        kind = operation.WhichOneof("request")
+        if kind == "request_put":
+            found.append((PUT, operation.request_put.key, b"", -1))
+        elif kind == "request_range":
+            found.append((READ, operation.request_range.key, operation.request_range.range_end, -1))
+        elif kind == "request_delete_range":
+            keys = operation.request_delete_range
+            deleted = -1 if response is None else response.response_delete_range.deleted
+            found.append((DELETE, keys.key, keys.range_end, deleted))
+        elif kind == "request_txn":
+            inner = None if response is None else response.response_txn
+            found += operations_of(operation.request_txn, None if inner is None else inner.succeeded, inner)
+    return found
+
+
+def operations_field(operations: Sequence[Write]) -> str:
+    """Return the field ``keys``. The operations that do not fit are not formatted."""
+    return keys_field(map(_object_of, operations), len(operations))
+
+
+def _object_of(operation: Write) -> str:
+    return key_object(*operation)
