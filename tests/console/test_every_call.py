@@ -33,6 +33,7 @@ FOR_ALL: Final = ("readable", "check_yaml", "transaction_code")
 """Calls that need no login, because they ask no member."""
 FOR_USERS: Final = (
     "revision_at",
+    "revision_times",
     "request_limits",
     "leases",
     "preview_revoke",
@@ -106,6 +107,8 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "space sizes": keys | {"ranges": [{"first": KEY, "last": KEY}]},
         "events": {"prefix": "", "after": 1, "replay": True},
         "revision_at": {"time": 2**50},
+        "revision_times": {"revisions": [{"revision": 2}]},
+        "slow": {},
         "plan_delete plan_import delete_batch import_batch export": many,
         "plan_copy copy_batch": copy,
         "transaction transaction_code": steps,

@@ -67,6 +67,7 @@ OWN_SERVICES: Final = "/kvorumpb."
 """The services that only Kvorum has. Learners answer them too."""
 INSPECT: Final = OWN_SERVICES + "Inspect/"
 SIZES: Final = OWN_SERVICES + "Space/Sizes"
+TIMING: Final = OWN_SERVICES + "Timing/"
 
 RPC_RULES: Final[dict[str, str]] = {
     "/etcdserverpb.KV/Range": KEYS,
@@ -123,6 +124,8 @@ RPC_RULES: Final[dict[str, str]] = {
     INSPECT + "RevisionAt": USER,
     INSPECT + "TraceRaft": USER,
     OWN_SERVICES + "Audit/Search": ROOT,
+    TIMING + "Slow": ROOT,
+    TIMING + "RevisionTimes": USER,
     "/grpc.health.v1.Health/Check": OPEN,
     "/grpc.health.v1.Health/List": OPEN,
     "/grpc.health.v1.Health/Watch": OPEN,

@@ -34,6 +34,16 @@ MAX_GAP_BETWEEN_APPLY_AND_COMMIT: Final = 5000
 # --- logging and tracing -----------------------------------------------------------------------
 LOG_SAMPLE_FIRST: Final = 100
 """Equal log lines written in one second before sampling starts (etcd ``logutil``: ``Sampling.Initial``)."""
+SLOW_CALLS: Final = 500
+"""Slow requests that a member keeps for ``kvorumctl slow``, in at most 700 KB."""
+SLOW_CALLS_PER_SECOND: Final = 20
+"""Slow requests that are kept and logged in one second. A further one must be twice as slow as these."""
+UNREAD_SLOW_CALLS: Final = 64
+"""Answers that wait for their clients, and whose time of sending is measured."""
+REVISION_TIME_ROWS: Final = 1 << 19
+"""Seconds with changes whose revisions have a time, in 17 MB. Then the older half is merged in pairs."""
+TIMED_REVISIONS: Final = 1000
+"""Revisions whose times one call returns, in about 2 ms."""
 
 # --- server -------------------------------------------------------------------------------------------------
 SHORT_REQUEST_BYTES: Final = 4096

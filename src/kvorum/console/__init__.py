@@ -27,7 +27,7 @@ Keys:
     changes.py           the stream that keeps the tree up to date
     audit.py             who has changed keys, from the audit logs
     history.py           the versions of a key
-    revision_times.py    the revision at a time
+    revision_times.py    the times of revisions, and the revision at a time
     values.py            the editor's check of YAML
     yaml_text.py         the parser and formatter for that check
     selection.py         selected keys and branches, and their export
@@ -57,6 +57,7 @@ Members, Raft, Charts, Users:
     raft_events.py       the events of that stream
     simulator.py         a run of the simulator, as the same events
     charts.py            the stream of points for the charts
+    slow.py              the recent slow requests
     readings.py          rates and durations from samples or from /metrics
     users.py             users, roles and permissions
 """

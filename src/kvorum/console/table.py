@@ -25,6 +25,7 @@ from kvorum.console import (
     search,
     selection,
     simulator,
+    slow,
     space,
     transaction,
     transaction_code,
@@ -51,6 +52,7 @@ READS: Final[dict[str, CallHandler]] = {
     "history": history.list_versions,
     "audit": audit.search,
     "revision_at": revision_times.revision_at,
+    "revision_times": revision_times.times_of,
     "check_yaml": values.check_yaml,
     "request_limits": bulk_plan.request_limits,
     "plan_delete": bulk_plan.plan_delete,
@@ -73,6 +75,7 @@ READS: Final[dict[str, CallHandler]] = {
     "raft": raft.follow,
     "simulate": simulator.simulate,
     "charts": charts.follow,
+    "slow": slow.list_slow,
     # Users
     "users": users.matrix,
     "check_access": users.check,

@@ -50,3 +50,9 @@ STATUS_SECONDS: Final = 2.0
 """How long a member may take to send its status. A question to all members waits for the slowest one."""
 CLIENT_URLS: Final = 3
 """Advertised URLs at which one member is asked. Each may take ``STATUS_SECONDS``."""
+
+# --- times of revisions -------------------------------------------------------------------------------------
+SHORT_SPAN_MS: Final = 2500
+"""The longest span that is shown as one time. Members record a row each second, and a timer may be late."""
+LAST_TIME_MS: Final = 200_000_000_000_000
+"""A later time comes from a broken clock. Dates end with the year 9999."""

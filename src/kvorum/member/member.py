@@ -30,6 +30,8 @@ from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.request_checks import CheckedMethods
+from kvorum.api.v3.slow_calls import SlowCalls
+from kvorum.api.v3.timing import TimingService
 from kvorum.api.v3.tracing import Traces, open_traces
 from kvorum.archive.archiver import Archiver
 from kvorum.base import limits
@@ -65,12 +67,14 @@ from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision
 from kvorum.server.node import Node, NodeOptions
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
+from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.server.publish import Publisher
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots.local import SnapshotOptions, Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink
 from kvorum.server.versions import cluster_version as versions
+from kvorum.storage.layout import REVISION_TIMES_FILE
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.writer import WalWriter
 from kvorum.telemetry.logging import Logger, hex_id
@@ -123,6 +127,7 @@ class Member:
         self._transport: MemberTransport
         self._cluster_services: ClusterServices
         self._ready: ReadyLoop
+        self._revision_clock: RevisionClock
         self.node: Node
 
     # --- start -------------------------------------------------------------------------------------------
@@ -157,6 +162,7 @@ class Member:
         bootstrap, joined = await self._bootstrap(security)
         had_data = bootstrap.has_data
         self._open(bootstrap, joined)
+        self._revision_clock = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, self.log)
         self._is_open = True
         assert self._parts is not None, "opened before"
         join_check = JoinCheck(config, self.node.cluster, self._parts.raft)
@@ -177,6 +183,7 @@ class Member:
         join_check.finish()
         if self._archiver is not None:
             self._archiver.start()
+        await self._revision_clock.start()
         if self._recent is not None:
             self._recent.start()
         self.log.info("ready to serve client requests")
@@ -335,10 +342,10 @@ class Member:
         assert self._parts is not None, "opened before"
         node = self.node
         sample = partial(take_sample, node, self._parts.disk_metrics, grpc.call_counters)
-        self._recent = RecentPast(node.timers, lambda: node.revision, sample)
+        self._recent = RecentPast(node.timers, sample)
         assert self._streams is not None, "installed before"
         tracer = RaftTracer(self._parts.raft, self._ready, node.timers, self.log)
-        service = InspectService(self._recent, tracer, self._streams)
+        service = InspectService(self._recent, self._revision_clock, tracer, self._streams)
         service.register(CheckedMethods(grpc, node.position, node.cluster, gate))
 
     async def _defragment_if_asked(self) -> None:
@@ -411,8 +418,9 @@ class Member:
         self._install_console(grpc, gate)
         audit = AuditService(self._audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled)
         audit.register(CheckedMethods(grpc, node.position, node.cluster, gate))
+        slow_calls = self._install_timing(grpc, gate)
         ReflectionService(grpc).install()
-        reports = self._report_calls(grpc)
+        reports = self._report_calls(grpc, slow_calls)
         health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
         for server in (http, self._ports.peer_http):
             install_version(server, node.cluster)
@@ -470,7 +478,16 @@ class Member:
         v2.install(self._ports.http, config.max_request_bytes)
         return v2
 
-    def _report_calls(self, grpc: GrpcServer) -> CallReports:
+    def _install_timing(self, grpc: GrpcServer, gate: Gate) -> SlowCalls:
+        """Serve ``kvorumpb.Timing``."""
+        node, config = self.node, self.config
+        threshold = min(config.warning_apply_duration.seconds, config.warning_unary_request_duration.seconds)
+        slow_calls = SlowCalls(node, self._callers, self.log, threshold)
+        service = TimingService(slow_calls, self._revision_clock)
+        service.register(CheckedMethods(grpc, node.position, node.cluster, gate))
+        return slow_calls
+
+    def _report_calls(self, grpc: GrpcServer, slow_calls: SlowCalls) -> CallReports:
         """Begin to log slow calls. All methods must be registered."""
         self._reports = CallReports(
             grpc.call_counters,
@@ -478,6 +495,7 @@ class Member:
             self.node.timers,
             self.log,
             self.config.warning_unary_request_duration.seconds,
+            slow_calls,
             extensive=self.config.metrics == "extensive",
             traces=self._traces,
         )
@@ -574,6 +592,7 @@ class Member:
             await self._archiver.stop()
         if not self.failed.done():
             await self._cluster_services.leader_transfer.before_stop()
+            await self._revision_clock.stop()
         self.node.stop()
         # Stop the Ready loop first: it may be installing a snapshot whose database the transport holds.
         idle = asyncio.Event()

@@ -153,6 +153,7 @@ class ApplyQueue:
         gap = min(self._gap_until - now, limits.HASH_POLL_SECONDS)  # in parts, for the health checks
         if store.backend.is_held:
             gap = limits.HASH_POLL_SECONDS
+            self._loop.timeline.held.add(now, now + gap)
         while waiting:
             if gap > 0 or self._watch_hub.delivery is not None:
                 self._is_deferred = True

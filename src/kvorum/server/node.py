@@ -53,6 +53,7 @@ from kvorum.server.key_observers import KeyObservers
 from kvorum.server.leases.keeper import LeaseClock, Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.observe.durations import NodeTimes
+from kvorum.server.observe.timeline import Timeline
 from kvorum.server.options import NodeOptions as NodeOptions
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done, Proposals
@@ -208,6 +209,11 @@ class Node:
     def is_finishing_write(self) -> bool:
         """Whether a long entry's revision may be visible, while the leases have not followed it yet."""
         return self.store.paused and self.store.head >= 0
+
+    @property
+    def timeline(self) -> Timeline:
+        """What the member has waited for in the last seconds."""
+        return self._loop.timeline
 
     @property
     def election_seconds(self) -> float:

@@ -76,6 +76,7 @@ class Proposals:
         "_schedule_round",
         "_timeout_error",
         "_timeout_seconds",
+        "answering",
         "failed_total",
         "times",
     )
@@ -108,6 +109,8 @@ class Proposals:
         self._proposed = 0
         self._queue: list[bytes] = []
         self._queued_bytes = 0
+        self.answering: _Waiting | None = None
+        """The call that gets the result of its entry at this moment."""
         self.failed_total = 0
         self.times: Final = RequestTimes(clock)
 
@@ -263,7 +266,9 @@ class Proposals:
             if not arrivals.answered:
                 self.times.answered.append(arrivals)
             arrivals.answered += 1
+            self.answering = waiting
             self._answer(waiting, result)
+            self.answering = None
 
     def _answer(self, waiting: _Waiting, result: Result) -> None:
         """Answer a call; if its callback raises, answer it again with an internal error."""

@@ -38,6 +38,7 @@ from kvorum.raft.rawnode import RawNode, Ready, Write
 from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Message, Snapshot
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import Timers
+from kvorum.server.observe.timeline import Timeline
 from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Proposals
 from kvorum.server.reads.linearizable import LinearizableReads
@@ -165,6 +166,7 @@ class ReadyLoop:
         self._in_background: Final = in_background
         self._fatal: Final = fatal
         self._observe_fsync: Final = observe_fsync
+        self.timeline: Final = Timeline(timers.time)
         self._proposals: Proposals
         self._reads: LinearizableReads
         self._machine: StateMachine
@@ -184,6 +186,7 @@ class ReadyLoop:
         """Set the loop's inputs and its state machine; call once, before the first ``schedule_round``."""
         self._proposals = proposals
         self._reads = reads
+        reads.timeline = self.timeline
         self._machine = machine
 
     def set_observer(self, observer: Observer | None) -> None:
@@ -269,6 +272,7 @@ class ReadyLoop:
         now = self._clock()
         gathers = self._gathers(now)
         self._pass_input_to_raft(now, gathers)
+        self.timeline.mark(now, raft.last_index, raft.durable_index, raft.commit)
         while raft.has_ready() and not self._stopped:
             self._handle_ready(raft.ready())
         self._write_log()

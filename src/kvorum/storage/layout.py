@@ -5,6 +5,7 @@
 | ``member/wal``, or ``--wal-dir`` | the log, in the same format for etcd and Kvorum |
 | ``member/snap`` | the snapshots and the database |
 | ``member/snap/db`` | the database: a bbolt file for etcd, an LMDB file for Kvorum |
+| ``member/revision-times`` | when the revisions were made; the member works without this file |
 | ``member/etcd-original`` | etcd's files at the time of a takeover; the member never reads them |
 
 The type of the database says whose member it is. So one rename hands a member over, and etcd refuses to start
@@ -22,6 +23,7 @@ CONVERTED_SUFFIX: Final = ".kvorum"
 UNFINISHED_SUFFIX: Final = ".tmp"
 DATABASE_FILE: Final = "db"
 OLD_DATABASE_FILE: Final = "kvorum.lmdb"
+REVISION_TIMES_FILE: Final = "revision-times"
 ETCD_ORIGINAL: Final = "etcd-original"
 
 

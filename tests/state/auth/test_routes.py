@@ -171,6 +171,8 @@ GRPC: Final = {
     "/kvorumpb.Inspect/Samples": V3_USER,
     "/kvorumpb.Inspect/TraceRaft": V3_USER,
     "/kvorumpb.Space/Sizes": V3_KEYS,
+    "/kvorumpb.Timing/RevisionTimes": V3_USER,
+    "/kvorumpb.Timing/Slow": V3_ROOT,
     "/v3electionpb.Election/Campaign": V3_KEYS,
     "/v3electionpb.Election/Leader": V3_KEYS,
     "/v3electionpb.Election/Observe": V3_KEYS,

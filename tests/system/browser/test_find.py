@@ -77,6 +77,7 @@ def test_a_restore_is_exact_and_replaces_nothing(page: Page, console: Console, c
         client.delete(key)
     go(page, console, "deleted")
     expect(keys(page)).to_have_text(["a", "b", "c"])
+    expect(page.locator("tbody time[datetime]")).to_have_count(3)
     restore = page.locator("tbody button").first
     newest = client.put("b", "new").revision
     for done, labels in enumerate((["Restore"], ["Restore", "Close"]), 1):

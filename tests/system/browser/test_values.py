@@ -327,6 +327,7 @@ def test_versions_before_a_deletion_are_compared_and_restored(
     visit(page, console, "lives")
     press(page, "Look for deleted versions")
     expect(page.locator("key-history li")).to_contain_text(["blue", "Deleted", "green", "red"])
+    expect(page.locator("key-history time[datetime]")).to_have_count(4)
     page.get_by_role("button", name="Version 2").click()
     expect(page.locator("del, ins")).to_have_text(["green", "blue"])
     page.get_by_label("Compare with").select_option(label=f"version 1, revision {first}")

@@ -192,7 +192,8 @@ def test_a_revision_that_cannot_be_read_is_explained(ctl, client):
         (["a", "--to-revision=999999"], 1, f"is in the future: the cluster is at {now}"),
         (["a", "--to-revision=-1"], 128, "1 or more"),
         (["a"], 128, "either --to-revision or --to-time"),
-        (["a", "--to-time=2026-01-01T00:00:00Z"], 128, "needs --archive-url"),
+        (["a", "--to-time=2026-01-01T00:00:00Z"], 1, "no member knows the revision at that time"),
+        (["a", "--to-time=2026-01-01T00:00:00"], 128, "give its zone"),
         ([then], 128, "one prefix"),
     ]:
         done = ctl("revert", *words, "--yes")

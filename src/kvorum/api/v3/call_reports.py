@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
 
+from kvorum.api.v3.slow_calls import SlowCalls
 from kvorum.api.v3.tracing import Traces
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
@@ -37,6 +38,8 @@ from kvorum.telemetry.logging import Logger
 LEAST_REPORT_PERIOD_SECONDS: Final = 0.01
 """Shortest time between two searches for slow calls. With a lower threshold, each call is timed."""
 
+_TICK_SECONDS: Final = 0.025
+"""Longest time between two ticks of ``SlowCalls``. It finds the end of sending with this precision."""
 _PARSED_BYTES: Final = 64 * 1024
 """Longest answer that is parsed for its counts."""
 _KV: Final = "/etcdserverpb.KV/"
@@ -65,6 +68,7 @@ class CallReports:
 
     Args:
         slow_seconds: unary calls that take longer are logged (``--warning-unary-request-duration``).
+        slow_calls: receives the unary calls that may be slow.
         extensive: whether to measure all calls.
         traces: receives all calls, unless it is None.
     """
@@ -76,6 +80,7 @@ class CallReports:
         timers: Timers,
         log: Logger,
         slow_seconds: float,
+        slow_calls: SlowCalls,
         *,
         extensive: bool,
         traces: Traces | None = None,
@@ -85,6 +90,7 @@ class CallReports:
         self._timers: Final = timers
         self._log: Final = log
         self._slow_seconds: Final = slow_seconds
+        self._slow_calls: Final = slow_calls
         self._stopped = False
         self.durations: Final = Durations("grpc_server_handling_seconds") if extensive else None
         self._shortest: Final = min(slow_seconds, self._times.slow_seconds)
@@ -98,14 +104,14 @@ class CallReports:
     def start(self) -> None:
         """Begin to receive calls."""
         self._counters.report = self._report
+        self._counters.clock = self._timers.time
         self._times.was_slow = self.move
         if self.durations is not None:
             for method in self._counters.methods.values():
                 self.durations.observe((method.method, method.service, method.kind), 0.0, 0)
         if self._period_seconds < LEAST_REPORT_PERIOD_SECONDS:
             self._counters.reported_before = math.inf
-        else:
-            self._tick()
+        self._tick()
 
     def stop(self) -> None:
         """Stop the timer."""
@@ -114,7 +120,10 @@ class CallReports:
     def _tick(self) -> None:
         if not self._stopped:
             self.move()
-            self._timers.call_later(self._period_seconds, self._tick)
+            is_moving = LEAST_REPORT_PERIOD_SECONDS <= self._period_seconds < _TICK_SECONDS
+            seconds = self._period_seconds if is_moving else _TICK_SECONDS
+            self._timers.call_later(seconds, self._tick)
+            self._slow_calls.tick(self._timers.time(), seconds)
 
     def move(self) -> None:
         """Let all calls be reported that will have taken too long before the next move."""
@@ -130,8 +139,9 @@ class CallReports:
             self.durations.observe((method.method, method.service, method.kind), seconds)
         if self._traces is not None:
             self._traces.record(call, code, seconds)
-        if seconds <= self._shortest or not isinstance(call, UnaryCall):
+        if not isinstance(call, UnaryCall) or (seconds <= self._shortest and call.outgoing is None):
             return
+        self._slow_calls.ended(call, code, sum(map(len, pieces)), now)
         is_read = seconds > self._times.slow_seconds and call.request.path in _READS
         if (is_read or seconds > self._slow_seconds) and self._may_describe(int(now)):
             with suppress(DecodeError):  # a malformed request is not described

@@ -11,14 +11,18 @@ from kvorum.net.grpc.small_requests import parse_small
 from kvorum.proto import inspect_pb2 as pb
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
+from kvorum.server.observe.revision_clock import RevisionClock
 
 
 @final
 class InspectService:
     """The handlers. Their answers contain no keys and no values, so each user may call them."""
 
-    def __init__(self, recent: RecentPast, tracer: RaftTracer, streams: LongLivedStreams) -> None:
+    def __init__(
+        self, recent: RecentPast, revisions: RevisionClock, tracer: RaftTracer, streams: LongLivedStreams
+    ) -> None:
         self._recent: Final = recent
+        self._revisions: Final = revisions
         self._tracer: Final = tracer
         self._streams: Final = streams
 
@@ -33,7 +37,7 @@ class InspectService:
         call.reply(self._recent.samples(request.run, request.after_ms))
 
     def _revision_at(self, call: UnaryCall, body: bytes) -> None:
-        time_ms, revision = self._recent.revision_at(parse_small(pb.RevisionAtRequest, body).time_ms)
+        time_ms, revision = self._revisions.revision_at(parse_small(pb.RevisionAtRequest, body).time_ms)
         call.reply(pb.RevisionAtResponse(revision=revision, time_ms=time_ms).SerializeToString())
 
     async def _trace_raft(self, call: StreamCall) -> None:

@@ -4,6 +4,7 @@ The counters are plain ints on the event loop's thread, without locks. Other mod
 metrics of ``/metrics`` (``facts/metrics.csv``: ``grpc_server_*``, ``etcd_network_client_grpc_*``).
 """
 
+import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
@@ -74,12 +75,14 @@ class RpcCounters:
     since the start. ``clients`` has a counter for each version of the API that clients name.
 
     ``report`` is called at the end of every call that began before ``reported_before``, with the call, its
-    status code and the pieces of its answer. So calls that end soon cost no reading of the clock.
+    status code and the pieces of its answer. So calls that end soon cost no reading of the ``clock``. It is
+    also called if a part of the answer has to wait for the client.
     """
 
     __slots__ = (
         "_active",
         "clients",
+        "clock",
         "connections",
         "failed",
         "methods",
@@ -96,6 +99,7 @@ class RpcCounters:
         self.sent_bytes = 0
         self.connections = 0
         self.clients: Final[dict[str, ClientCounters]] = {}
+        self.clock: Callable[[], float] = time.monotonic
         self.reported_before = float("-inf")
         self.report: Callable[[Any, int, Sequence[bytes]], None] = _ignore
         self.failed: Final = [0] * len(CODE_NAMES)

@@ -104,6 +104,8 @@ class CallObserver:
         """Take note that the client no longer waits."""
 
 
+_SAME_WAIT_SECONDS: Final = 0.01
+"""A call that is deferred again so soon continues its wait."""
 _ABSTRACT: Final = "GrpcProtocol implements this"
 
 
@@ -114,10 +116,13 @@ class CallConnection(asyncio.Protocol):
     ``held`` counts the bytes of messages that are incomplete or not read yet. ``grants`` are requests for
     larger stream windows that have to wait. ``granted`` counts the bytes that were granted to clients beyond
     their normal windows. When a congested client has read again, ``waiting`` is what to run for each call,
-    with the size of its request, and ``writers`` are the streams to resume.
+    with the size of its request, and ``writers`` are the streams to resume. Calls have last waited so from
+    ``blocked_since`` to ``blocked_until``.
     """
 
     __slots__ = (
+        "blocked_since",
+        "blocked_until",
         "call_counters",
         "client",
         "engine",
@@ -144,6 +149,7 @@ class CallConnection(asyncio.Protocol):
         self.peer = ""
         self.client: Any = None  # what ``api/caller.py`` knows of it
         self.flush_pending = False
+        self.blocked_since = self.blocked_until = 0.0
         self.held = 0
         self.granted = 0
         self.windows: RequestWindows | None = None
@@ -185,6 +191,8 @@ class CallConnection(asyncio.Protocol):
         """
         if not self.hold(size):
             return False
+        if not self.waiting and (now := self.call_counters.clock()) > self.blocked_until + _SAME_WAIT_SECONDS:
+            self.blocked_since = now
         self.waiting[call] = size, work
         self.flush_soon()  # which reports the size
         return True
@@ -198,6 +206,7 @@ class CallConnection(asyncio.Protocol):
     def resume_first(self) -> None:
         """Run what has waited longest."""
         _, (size, work) = self.waiting.popitem(last=False)
+        self.blocked_until = self.call_counters.clock()
         self.release(size)
         work()
 

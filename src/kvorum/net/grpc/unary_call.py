@@ -125,10 +125,10 @@ class UnaryCall(Stream):
         handled[OK] = handled[OK] + 1  # mypyc has no native ``+=`` for an item
         counters = connection.call_counters
         counters.sent_bytes += len(message)
-        if self.started < counters.reported_before:
+        connection.engine.respond(self, message)
+        if self.started < counters.reported_before or self.outgoing is not None:
             counters.report(self, OK, [message])
         self.message = b""  # the answer may wait for long
-        connection.engine.respond(self, message)
         if not connection.flush_pending:
             connection.flush_soon()
 
@@ -148,10 +148,10 @@ class UnaryCall(Stream):
             self.request.plan.counters.handled[OK] += 1
             counters = connection.call_counters
             counters.sent_bytes += length
-            if self.started < counters.reported_before:
+            connection.engine.respond_in_pieces(self, pieces, length)
+            if self.started < counters.reported_before or self.outgoing is not None:
                 counters.report(self, OK, pieces)
             self.message = b""
-            connection.engine.respond_in_pieces(self, pieces, length)
             connection.flush_soon()
 
     def fail(self, code: int, message: str) -> None:

@@ -15,6 +15,7 @@ from kvorum import errors
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED, call_back, log_callback_failure
 from kvorum.runtime.memory import Pool
+from kvorum.server.observe.timeline import Timeline
 from kvorum.telemetry.logging import Logger
 
 READ_INDEX_RETRY_SECONDS: Final = 0.5
@@ -53,13 +54,14 @@ class HealthCheck:
 
 @final
 class _Batch:
-    __slots__ = ("asked_at", "contexts", "deadline", "index", "reads", "size")
+    __slots__ = ("asked_at", "began", "contexts", "deadline", "index", "reads", "size")
 
     def __init__(self, reads: list[Read], size: int, now: float, deadline: float) -> None:
         self.reads = reads
         self.size: Final = size
         self.contexts: Final[list[bytes]] = []
         """One for each request. The batch's deadline limits their number."""
+        self.began: Final = now
         self.asked_at = now
         self.deadline = deadline
         self.index = -1
@@ -90,6 +92,7 @@ class LinearizableReads:
         "pool",
         "run_batch",
         "slow_total",
+        "timeline",
     )
 
     def __init__(
@@ -116,6 +119,7 @@ class LinearizableReads:
         self._failed: Final[deque[tuple[Read, errors.EtcdError]]] = deque()
         self.failed_total = 0
         self.slow_total = 0
+        self.timeline: Timeline | None = None
         self.run_batch: Callable[[Callable[[], None]], None] = _run
         """Runs the reads of a round. It may measure them."""
 
@@ -167,6 +171,8 @@ class LinearizableReads:
         asked.index = index
         self._asked = None
         self._confirmed.append(asked)
+        if self.timeline is not None:
+            self.timeline.confirm_reads(asked.began, index)
         if self._waiting:
             self._schedule_round()
 

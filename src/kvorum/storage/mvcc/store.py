@@ -471,6 +471,12 @@ class Store:
         cursor = self.backend.txn.cursor(self.backend.key_db)
         return cursor.iternext() if cursor.set_range(start) else iter(())
 
+    def first_change(self, main: int) -> bytes:
+        """Return the first KeyValue that is stored for a revision, or b"" if there is none."""
+        for packed, kv in self.records(pack_revision(main, 0)):
+            return kv if main_of(packed) == main else b""
+        return b""
+
     def kv_at(self, key: bytes, revision: int) -> bytes | None:
         """Return a key's KeyValue at a revision, not before ``intact_revision``; None if it has none."""
         self.ranges += 1

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         mirror,
         offline,
         revert,
+        slow,
         space,
         transfer,
         txn,
@@ -51,6 +52,7 @@ else:
     offline = _Late("offline")
     revert = _Late("revert")
     space = _Late("space")
+    slow = _Late("slow")
     transfer = _Late("transfer")
     txn = _Late("txn")
     users = _Late("users")
@@ -106,6 +108,8 @@ COMMANDS: Final = (
        revert.revert_options, needs_full_name=True),
     _C("audit", "[KEY]", "Print who has changed keys, from the audit logs.", audit.run_audit,
        audit.audit_options, needs_full_name=True),
+    _C("slow", "", "Print the recent slow requests, and where their time went.", slow.run_slow,
+       slow.slow_options, needs_full_name=True),
     _C("move-leader", "MEMBER", "Transfer leadership to another member.", members.run_move_leader),
     _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag, offline.defrag_options),
     _C("endpoint health", "", "Check that endpoints are healthy.", endpoints.run_health,

@@ -14,6 +14,7 @@ from kvorum.base.golang import json_text, quote
 from kvorum.client import KeyRange, KeyValue, prefix
 from kvorum.client.results import key_value
 from kvorum.config.flags import BOOL, INT, STRING, Flag
+from kvorum.diagnosis import times
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
@@ -54,7 +55,7 @@ def revert_options() -> list[Flag]:
     """Return the flags of ``revert``."""
     return [
         Flag("to-revision", INT, "0", "make the keys as they were at this revision"),
-        Flag("to-time", STRING, "", "or at this time, such as 2026-12-29T10:15:00Z (with --archive-url)"),
+        Flag("to-time", STRING, "", "or at this time, such as 2026-12-29T10:15:00Z"),
         Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
         Flag("yes", BOOL, "false", "write the changes without a question", short="y"),
         Flag("dry-run", BOOL, "false", "only show what differs"),
@@ -65,6 +66,8 @@ def revert_options() -> list[Flag]:
 def run_revert(session: Session, words: Words, params: Params) -> None:
     """Show what differs, and write the old keys once that is confirmed."""
     _check(words, params)
+    if params["to_time"] and not params["archive_url"]:
+        params = {**params, "to_revision": _revision_at(session, params["to_time"])}
     form = session.printer.format
     if form not in ("simple", "json"):
         raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
@@ -101,10 +104,25 @@ def _check(words: Words, params: Params) -> None:
         problem = "--to-revision must be 1 or more"
     elif bool(params["to_revision"]) == bool(params["to_time"]):
         problem = "revert needs either --to-revision or --to-time"
-    elif params["to_time"] and not params["archive_url"]:
-        problem = "--to-time needs --archive-url, because only the archive has the times of revisions"
     if problem:
         raise CtlError(EXIT_BAD_ARGUMENTS, problem)
+
+
+def _revision_at(session: Session, text: str) -> int:
+    """Return the revision at a time, if the members know it to about a second."""
+    from kvorum.archive.catalogue import parse_time  # imported late, because few calls need it
+    from kvorum.archive.errors import ArchiveError
+
+    try:
+        time_ms = parse_time(text)
+    except ArchiveError as error:
+        raise CtlError(EXIT_BAD_ARGUMENTS, str(error)) from None
+    client = session.client
+    endpoints = [one.endpoint for one in client.locate() if one.endpoint]
+    if revision := client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms)):
+        return revision
+    advice = "use --to-revision (history --times shows the known times), or --archive-url"
+    raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {advice}")
 
 
 def _compare(session: Session, revert: Revert, keys: KeyRange, params: Params) -> tuple[int, int]:

@@ -5,17 +5,22 @@ imported, too.
 """
 
 import os
+from base64 import b64encode
+from collections.abc import Sequence
+from contextlib import suppress
 from itertools import islice
-from typing import Final
+from typing import Final, final
 
-from kvorum.base.golang import MAX_INT64, quote
+from kvorum.base.golang import MAX_INT64, json_text, quote
 from kvorum.base.key_range import prefix_end
 from kvorum.config.flags import BOOL, INT, Flag
+from kvorum.diagnosis.times import TimeRange, spans_of
 from kvorum.errors import ERR_COMPACTED
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.exported_keys import ExportedKeys, exported_line
 from kvorum.tools.ctl.keys import Params, Words, key_pages
 from kvorum.tools.ctl.mirror import MOST_OPERATIONS, Copy
@@ -40,7 +45,10 @@ def import_options() -> list[Flag]:
 
 def history_options() -> list[Flag]:
     """Return the flags of ``history``."""
-    return [Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix")]
+    return [
+        Flag("prefix", BOOL, "false", "print the changes of all keys with this prefix"),
+        Flag("times", BOOL, "false", "print the time after each revision, as on a terminal"),
+    ]
 
 
 def diff_options() -> list[Flag]:
@@ -87,12 +95,14 @@ def run_history(session: Session, words: Words, params: Params) -> None:
     key, end = words[0], b""
     if params["prefix"]:
         key, end = key or b"\0", prefix_end(key) or b"\0"
+    changes = _ChangePrinter(session, has_times=params["times"] or session.streams.columns() > 0)
     start: int | None = 1
     while start is not None:
-        start = _print_changes(session, pb.WatchCreateRequest(key=key, range_end=end, start_revision=start))
+        request = pb.WatchCreateRequest(key=key, range_end=end, start_revision=start)
+        start = _print_changes(session, request, changes)
 
 
-def _print_changes(session: Session, request: pb.WatchCreateRequest) -> int | None:
+def _print_changes(session: Session, request: pb.WatchCreateRequest, changes: "_ChangePrinter") -> int | None:
     """Print the changes up to now. If the first ones are compacted, return the revision to continue at."""
     start = request.start_revision
     watch = LastingWatch(session, request)
@@ -107,11 +117,9 @@ def _print_changes(session: Session, request: pb.WatchCreateRequest) -> int | No
                 sort_target=pb.RangeRequest.MOD,
                 sort_order=pb.RangeRequest.ASCEND,
             )
-            for pair in session.range(compacted).kvs:
-                _print_change(session, mvccpb.Event(kv=pair))
+            changes.show([mvccpb.Event(kv=pair) for pair in session.range(compacted).kvs])
             return response.compact_revision + 1
-        for event in response.events:
-            _print_change(session, event)
+        changes.show(response.events)
         if response.created:
             watch.ask_progress()
         elif not response.events:
@@ -119,11 +127,36 @@ def _print_changes(session: Session, request: pb.WatchCreateRequest) -> int | No
     return None
 
 
-def _print_change(session: Session, event: mvccpb.Event) -> None:
-    what = f"delete\t{quote(event.kv.key)}"
-    if event.type == mvccpb.Event.PUT:
-        what = f"put\t{quote(event.kv.key)}\t{quote(event.kv.value)}"
-    session.printer.line(f"{event.kv.mod_revision}\t{what}")
+@final
+class _ChangePrinter:
+    """Prints a line for each change. JSON always has the times."""
+
+    def __init__(self, session: Session, *, has_times: bool) -> None:
+        self._session: Final = session
+        self._is_json: Final = session.printer.format == "json"
+        self._has_times: Final = has_times or self._is_json
+        self._endpoints: list[str] = []
+        if self._has_times:
+            with suppress(CallError):  # the times are unknown then
+                self._endpoints = [one.endpoint for one in session.client.locate() if one.endpoint]
+
+    def show(self, events: Sequence[mvccpb.Event]) -> None:
+        client, spans = self._session.client, {}
+        if self._endpoints and events:
+            revisions = [event.kv.mod_revision for event in events]
+            spans = client.run(spans_of(client.for_recipes(), self._endpoints, revisions))
+        for event in events:
+            self._session.printer.line(self._line(event, spans.get(event.kv.mod_revision, TimeRange())))
+
+    def _line(self, event: mvccpb.Event, span: TimeRange) -> str:
+        pair, is_put = event.kv, event.type == mvccpb.Event.PUT
+        action, data = ("put", (pair.key, pair.value)) if is_put else ("delete", (pair.key,))
+        if self._is_json:
+            fields = {"revision": pair.mod_revision, "time": str(span), **span._asdict(), "action": action}
+            encoded = (b64encode(one).decode() for one in data)
+            return json_text(fields | dict(zip(("key", "value"), encoded, strict=False)))
+        when = [str(span)] if self._has_times else []
+        return "\t".join([str(pair.mod_revision), *when, action, *map(quote, data)])
 
 
 def run_diff(session: Session, words: Words, params: Params) -> None:

@@ -18,6 +18,7 @@ import {
   warning,
 } from "../lib/dom.js";
 import { queryForm, Results, revisionIn, revisionInput } from "../lib/query.js";
+import { revisionTime } from "../lib/revision-time.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/deleted.js";
 import { diffView } from "../values/diff-view.js";
@@ -124,7 +125,7 @@ class DeletedKeys extends Results {
     return h(
       "tr",
       {},
-      h("td", { "data-label": texts.revision }, revision),
+      h("td", { "data-label": texts.revision }, revision, revisionTime(revision)),
       h("td", { class: "code" }, name),
       value,
       cell,

@@ -2,6 +2,7 @@
 
 import { call, failure } from "../lib/api.js";
 import { button, Component, errorBox, fill, h } from "../lib/dom.js";
+import { revisionTime } from "../lib/revision-time.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
 import { previewOf } from "../values/preview.js";
@@ -152,7 +153,8 @@ export class KeyHistory extends Component {
   }
 
   #item(version) {
-    const revision = h("span", { class: "hint" }, texts.revisionNumber(version.mod_revision));
+    const time = revisionTime(version.mod_revision);
+    const revision = h("span", { class: "hint" }, texts.revisionNumber(version.mod_revision), time);
     if (version.deleted)
       return h("li", {}, h("div", { class: "version deletion" }, h("span", {}, texts.deletion), revision));
     const isChosen = this.#isChosen(version);

@@ -3,6 +3,7 @@
 import { texts as keys } from "./keys.js";
 
 const moment = (time) => new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "long" });
+const short = (time) => new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "medium" });
 
 export const texts = {
   ...keys,
@@ -14,6 +15,9 @@ export const texts = {
   showTime: "Show time",
   aboutTime: "The page shows the last revision that the member has recorded up to that time.",
   noRevisionAt: (reason) => `There is no revision for this time: ${reason}`,
+
+  madeAt: (time) => short(time),
+  madeBetween: (earliest, latest) => `between ${short(earliest)} and ${short(latest)}`,
 
   asOf: (revision, time) => `As of revision ${revision}${time ? `, ${moment(time)}` : ""}.`,
   isPast: ({ newest }) => `The store has reached revision ${newest}.`,

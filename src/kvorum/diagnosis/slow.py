@@ -1,0 +1,84 @@
+"""Why was that slow? The recent slow requests of all members, with the time of each step."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final, NamedTuple, final
+
+from kvorum.client import AsyncClient, EtcdError
+from kvorum.diagnosis import inspect, limits
+from kvorum.diagnosis.members import LocatedMember, problem_of
+from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED
+from kvorum.proto import timing_pb2 as pb
+
+STEPS: Final = ("queue", "consensus", "disk", "apply", "sending")
+
+
+@final
+class SlowRequest(NamedTuple):
+    """``time_ms`` is the arrival. The ``steps`` add up to ``seconds``, and ``cause`` is the longest."""
+
+    member: str
+    time_ms: int
+    method: str
+    key: bytes
+    range_end: bytes
+    user: str
+    certificate: str
+    address: str
+    result: str
+    response_bytes: int
+    seconds: float
+    steps: dict[str, float]
+    cause: str
+
+
+@final
+class AskedMember(NamedTuple):
+    """A member with the ``total`` of its slow requests since its start, or with a ``problem``."""
+
+    name: str
+    total: int = 0
+    threshold_seconds: float = 0.0
+    problem: str = ""
+
+
+@final
+class SlowRequests(NamedTuple):
+    """The requests, newest first, and the members that were asked."""
+
+    requests: list[SlowRequest]
+    members: list[AskedMember]
+
+
+async def slow_requests(client: AsyncClient, located: Sequence[LocatedMember]) -> SlowRequests:
+    """Ask all members. Raises EtcdError if the user is not root."""
+    quick = client.with_timeout(limits.STATUS_SECONDS)
+    answers = await asyncio.gather(*(_ask(quick, one) for one in located))
+    requests = [request for _, found in answers for request in found]
+    requests.sort(key=lambda request: -request.time_ms)
+    return SlowRequests(requests, [member for member, _ in answers])
+
+
+async def _ask(client: AsyncClient, located: LocatedMember) -> tuple[AskedMember, list[SlowRequest]]:
+    name = located.member.name or f"{located.member.id:x}"
+    if not located.endpoint:
+        return AskedMember(name, problem=located.problem), []
+    try:
+        answer = await inspect.ask(client, located.endpoint, "Timing/Slow", pb.SlowRequest(), pb.SlowResponse)
+    except inspect.NeedsKvorumError:
+        return AskedMember(name, problem="it is etcd or an older Kvorum, which list no slow requests"), []
+    except EtcdError as error:
+        if error.code in (PERMISSION_DENIED, UNAUTHENTICATED):
+            raise
+        return AskedMember(name, problem=problem_of(error)), []
+    requests = [_request(name, call) for call in answer.calls if call.steps]
+    return AskedMember(name, answer.total, answer.threshold_seconds), requests
+
+
+def _request(member: str, call: pb.SlowCall) -> SlowRequest:
+    steps = dict.fromkeys(STEPS, 0.0) | {k: round(v, 6) for k, v in zip(STEPS, call.steps, strict=False)}
+    return SlowRequest(
+        member, call.time_ms, call.method, call.key, call.range_end, call.user, call.certificate,
+        call.address, call.result, call.response_bytes, round(sum(steps.values()), 6), steps,
+        max(steps, key=steps.__getitem__),
+    )  # fmt: skip

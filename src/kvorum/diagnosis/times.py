@@ -1,0 +1,103 @@
+"""When? The times of revisions, and the revision at a time.
+
+All members are asked, because one of them may have been down or behind at that time.
+"""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import NamedTuple, final
+
+from kvorum.base.golang import MAX_INT64
+from kvorum.base.limits import TIMED_REVISIONS
+from kvorum.client import AsyncClient, EtcdError
+from kvorum.diagnosis import inspect, limits
+from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
+from kvorum.proto.timing_pb2 import RevisionTimesRequest, RevisionTimesResponse
+
+
+@final
+class TimeRange(NamedTuple):
+    """A revision was made between two times, in milliseconds since 1970. 0 means that a time is unknown."""
+
+    earliest_ms: int = 0
+    latest_ms: int = 0
+
+    @property
+    def time_ms(self) -> int:
+        """The middle of a short span, or else 0."""
+        is_short = self.earliest_ms and self.latest_ms - self.earliest_ms <= limits.SHORT_SPAN_MS
+        return (self.earliest_ms + self.latest_ms) // 2 if is_short else 0
+
+    def __str__(self) -> str:
+        if self.time_ms:
+            return time_text(self.time_ms)
+        if self.earliest_ms:
+            return f"{time_text(self.earliest_ms)}..{time_text(self.latest_ms + 999)}"
+        return "unknown"
+
+
+def time_text(time_ms: int) -> str:
+    """Return a time in UTC, with whole seconds."""
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+async def spans_of(
+    client: AsyncClient, endpoints: list[str], revisions: Iterable[int]
+) -> dict[int, TimeRange]:
+    """Return the shortest span that a member has for each revision.
+
+    A member that does not answer is removed from ``endpoints``, so that it delays only one call.
+    """
+    spans = dict.fromkeys(revisions, TimeRange())
+    quick, wanted = client.with_timeout(limits.STATUS_SECONDS), list(spans)
+
+    async def ask(endpoint: str, part: list[int]) -> None:
+        request = RevisionTimesRequest(revisions=part)
+        try:
+            found = await inspect.ask(quick, endpoint, "Timing/RevisionTimes", request, RevisionTimesResponse)
+        except EtcdError:
+            endpoints.remove(endpoint)
+            return
+        for revision, one in zip(part, found.spans, strict=False):
+            if 0 < one.earliest_ms <= one.latest_ms < limits.LAST_TIME_MS:
+                spans[revision] = min(spans[revision], TimeRange(one.earliest_ms, one.latest_ms), key=_length)
+
+    for at in range(0, len(wanted), TIMED_REVISIONS):
+        await asyncio.gather(*[ask(one, wanted[at : at + TIMED_REVISIONS]) for one in endpoints])
+    return spans
+
+
+def _length(span: TimeRange) -> int:
+    return span.latest_ms - span.earliest_ms if span.earliest_ms else limits.LAST_TIME_MS
+
+
+async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> RevisionAtResponse:
+    """Return the newest revision that a member had at a time, or 0 and the beginning of the records.
+
+    Raises:
+        EtcdError: No member answers.
+    """
+    request = RevisionAtRequest(time_ms=time_ms)
+    answers = []
+    for endpoint in endpoints:
+        with suppress(EtcdError):
+            answers.append(
+                await inspect.ask(client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse)
+            )
+    if not answers:  # this call raises the reason
+        answers.append(await inspect.ask(client, None, "Inspect/RevisionAt", request, RevisionAtResponse))
+    return max(answers, key=lambda answer: (answer.revision, -answer.time_ms))
+
+
+async def certain_revision_at(client: AsyncClient, endpoints: list[str], time_ms: int) -> int:
+    """Return a revision from before a time, if it lacks only changes of the last moments. Otherwise 0."""
+    try:
+        revision = (await revision_at(client, endpoints, time_ms)).revision
+    except inspect.NeedsKvorumError:
+        return 0
+    spans = await spans_of(client, endpoints, [revision + 1])
+    if spans[revision + 1].earliest_ms >= time_ms - limits.SHORT_SPAN_MS:
+        return revision
+    return revision if revision == (await revision_at(client, endpoints, MAX_INT64)).revision else 0

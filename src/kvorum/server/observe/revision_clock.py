@@ -1,0 +1,141 @@
+"""Records when revisions are made, once a second, and keeps that in a file (``revision_times.py``).
+
+The latest time of a revision is when this member has seen it. The earliest time needs a proof, because the
+member may be behind without knowing it. A linearizable read is that proof: each revision that it does not
+see is made after the read began. So a member that was down or cut off has a long span, not a wrong time.
+"""
+
+import asyncio
+import time
+import zlib
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, final
+
+from kvorum.errors import EtcdError
+from kvorum.runtime.system.own_thread import in_own_thread
+from kvorum.server.node import Node
+from kvorum.server.observe.revision_times import RevisionTimes, Row, TimesFile
+from kvorum.telemetry.logging import Logger
+
+_PERIOD_SECONDS: Final = 1.0
+_CHECKED_ROWS: Final = 16
+"""The newest rows of the file are compared with the store. They differ if the store has another history."""
+_STOP_SECONDS: Final = 1.0
+"""How long a member that stops waits for each write of the file."""
+_RETRY_SECONDS: Final = 30.0
+"""The pause after a write has failed. The next one writes the whole file."""
+_THREAD: Final = "kvorum-times"
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+@final
+class RevisionClock:
+    """The times of one member's revisions. A thread writes the file, so a stalled disk delays only that."""
+
+    def __init__(self, node: Node, path: Path, log: Logger) -> None:
+        self._node: Final = node
+        self._file: Final = TimesFile(path, node.cluster.id, node.member_id)
+        self._log: Final = log
+        self._times = RevisionTimes()
+        self._revision = 0
+        """The revision of the last row."""
+        self._current_ms = 0
+        """Newer revisions than that are made after this time."""
+        self._saved = 0
+        """The rows that the file has. With 0, it is written anew."""
+        self._writing: asyncio.Future[None] | None = None
+        self._is_running = self._is_reading = False
+        self._retry_at = 0.0
+
+    async def start(self) -> None:
+        """Read the file, and begin to record. The member must have applied its log."""
+        times = await in_own_thread(self._file.read, _THREAD, daemon=True)
+        if self._is_of_store(times):
+            self._times, self._revision, self._current_ms = times, times[-1].revision, times[-1].earliest_ms
+        self._is_running = True
+        self._note()
+        self._tick()
+
+    async def stop(self) -> None:
+        """Record the last revisions. The store must still be open."""
+        if self._is_running:
+            self._note()
+            self._is_running = False
+            for _ in range(2):  # a running write lacks the last row
+                self._save()
+                if self._writing is not None:
+                    await asyncio.wait([self._writing], timeout=_STOP_SECONDS)
+
+    def span_of(self, revision: int) -> tuple[int, int]:
+        """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
+        if self._revision < revision <= self._node.revision:
+            now_ms = _now_ms()
+            return self._current_ms if self._current_ms <= now_ms else 0, now_ms
+        return self._times.span_of(revision)
+
+    def revision_at(self, time_ms: int) -> tuple[int, int]:
+        """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
+        now_ms = _now_ms()
+        return (now_ms, self._node.revision) if time_ms >= now_ms else self._times.find(time_ms)
+
+    def _is_of_store(self, times: RevisionTimes) -> bool:
+        """Return whether the rows are about the store's history, and not from before a restore."""
+        store = self._node.store
+        if not times or not store.compact_revision <= times[-1].revision <= store.revision:
+            return False
+        first = max(times.rows_up_to(store.compact_revision), len(times) - _CHECKED_ROWS)
+        rows = [times[at] for at in range(min(first, len(times) - 1), len(times))]
+        return all(row.content == self._content_of(row.revision) for row in rows)
+
+    def _content_of(self, revision: int) -> int:
+        return zlib.crc32(self._node.store.first_change(revision))
+
+    def _tick(self) -> None:
+        if not self._is_running:
+            return
+        self._node.timers.call_later(_PERIOD_SECONDS, self._tick)
+        if self._node.leader and not self._is_reading:
+            self._is_reading = True
+            self._node.reads.wait(partial(self._confirmed, _now_ms()))
+        else:
+            self._note()
+
+    def _confirmed(self, asked_ms: int, error: EtcdError | None) -> None:
+        self._is_reading = False
+        if self._is_running:
+            self._note()
+            if error is None:
+                self._current_ms = asked_ms
+
+    def _note(self) -> None:
+        """Add a row if there are new revisions."""
+        revision = self._node.revision
+        if revision > self._revision:
+            self._times.add(Row(*self.span_of(revision), revision, self._content_of(revision)))
+            self._revision = revision
+            if self._times.thin_out(self._node.store.compact_revision):
+                self._saved = 0
+        self._save()
+
+    def _save(self) -> None:
+        is_due = self._node.timers.time() >= self._retry_at or not self._is_running
+        if is_due and self._writing is None and self._saved < len(self._times):
+            write: Callable[[RevisionTimes], None] = self._file.append if self._saved else self._file.replace
+            with suppress(RuntimeError):  # the system has no thread now; the next second tries again
+                rows = self._times.copy(self._saved)
+                self._writing = in_own_thread(partial(write, rows), _THREAD, daemon=True)
+                self._writing.add_done_callback(self._written)
+                self._saved = len(self._times)
+
+    def _written(self, writing: asyncio.Future[None]) -> None:
+        self._writing = None
+        error = writing.exception()
+        if error is not None:
+            self._saved, self._retry_at = 0, self._node.timers.time() + _RETRY_SECONDS
+            self._log.warn("failed to save the times of revisions", error=error)

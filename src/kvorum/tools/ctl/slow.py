@@ -1,0 +1,82 @@
+"""``slow``: print the recent slow requests of all members (``diagnosis/slow.py``)."""
+
+from base64 import b64encode
+
+from kvorum.base.golang import json_text, quote
+from kvorum.config.flags import INT, Flag
+from kvorum.diagnosis.slow import STEPS, SlowRequest, SlowRequests, slow_requests
+from kvorum.diagnosis.times import time_text
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
+from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.session import Session
+
+
+def slow_options() -> list[Flag]:
+    """Return the flags of ``slow``."""
+    return [Flag("limit", INT, "20", "print this many of the newest requests; 0 prints all")]
+
+
+def run_slow(session: Session, words: Words, params: Params) -> None:
+    """Print the newest slow requests, each with the time of its steps."""
+    if words or params["limit"] < 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "slow takes no arguments, and --limit must be 0 or more")
+    form = session.printer.format
+    if form not in ("simple", "table", "json"):
+        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    client = session.client
+    found = client.run(slow_requests(client.for_recipes(), client.locate()))
+    shown = found.requests[: params["limit"] or None]
+    if form == "json":
+        requests = [
+            one._asdict()
+            | {"key": b64encode(one.key).decode(), "range_end": b64encode(one.range_end).decode()}
+            for one in shown
+        ]
+        session.printer.line(
+            json_text({"requests": requests, "members": [m._asdict() for m in found.members]})
+        )
+        return
+    if shown:
+        titles = ["time", "member", "method", "total", *STEPS, "cause", "result", "caller", "key"]
+        rows = [[title.upper() for title in titles], *map(_row, shown)]
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        for row in rows:
+            session.printer.line("  ".join(map(str.ljust, row, widths)).rstrip())
+    _print_summary(session, found, len(shown))
+
+
+def _row(request: SlowRequest) -> list[str]:
+    name = request.user or request.certificate
+    keys = [quote(key) for key in (request.key, request.range_end) if key]
+    return [
+        time_text(request.time_ms),
+        _text(request.member),
+        _text(request.method),
+        *map(_milliseconds, (request.seconds, *request.steps.values())),
+        request.cause,
+        _text(request.result),
+        _text(f"{name}@{request.address}" if name else request.address),
+        "..".join(keys) or "-",
+    ]
+
+
+def _print_summary(session: Session, found: SlowRequests, shown: int) -> None:
+    answered = [member for member in found.members if not member.problem]
+    total = sum(member.total for member in answered)
+    if answered and not total:
+        threshold = _milliseconds(max(member.threshold_seconds for member in answered))
+        session.printer.line(f"No request took longer than {threshold} since the members started.")
+    elif total > shown:
+        more = f" --limit 0 prints {len(found.requests)}." if len(found.requests) > shown else ""
+        session.printer.line(f"These are {shown} of {total} slow requests since the members started.{more}")
+    for member in found.members:
+        if member.problem:
+            session.printer.line(f"Member {_text(member.name)} is missing: {_text(member.problem)}")
+
+
+def _milliseconds(seconds: float) -> str:
+    return f"{1000 * seconds:.0f}ms"
+
+
+def _text(text: str) -> str:
+    return text if text.isprintable() else quote(text.encode())
