@@ -34,7 +34,8 @@ def _row(member: Member, name: str, is_running: Callable[[], bool]) -> list[str]
             latencies.append(1000 * (time.perf_counter() - asked))
             time.sleep(0.005)
     seconds = time.perf_counter() - began, sum(used()[:2]) - before
-    spread = statistics.median(latencies), statistics.quantiles(latencies, n=100)[-1], max(latencies)
+    percentiles = statistics.quantiles(latencies, n=100, method="inclusive")
+    spread = percentiles[49], percentiles[98], max(latencies)
     return [name, *(f"{one:.1f} s" for one in seconds), *(f"{one:.1f} ms" for one in spread)]
 
 
