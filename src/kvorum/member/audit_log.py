@@ -10,11 +10,9 @@ from kvorum.telemetry.log_outputs import STREAMS, RotatingFileOutput, RotationCo
 from kvorum.telemetry.logging import Logger
 
 
-def open_audit_log(config: Config, log: Logger) -> AuditFile | None:
-    """Return the audit log, or None without the flag. Raises FlagError."""
+def check_audit_flags(config: Config) -> RotationConfig:
+    """Check the flags without a change to any file, and return the rotation. Raises FlagError."""
     path = config.audit_log
-    if not path:
-        return None
     try:
         rotation = RotationConfig.parse(config.audit_log_rotation_config_json)
     except ValueError as error:
@@ -23,6 +21,15 @@ def open_audit_log(config: Config, log: Logger) -> AuditFile | None:
         raise FlagError("--audit-log-rotation-config-json: the numbers must not be negative")
     if path in STREAMS or path.endswith("/") or (os.path.exists(path) and not os.path.isfile(path)):
         raise FlagError(f"--audit-log must name a regular file, and {path} is none")
+    return rotation
+
+
+def open_audit_log(config: Config, log: Logger) -> AuditFile | None:
+    """Return the audit log, or None without the flag. Raises FlagError."""
+    path = config.audit_log
+    if not path:
+        return None
+    rotation = check_audit_flags(config)
     try:
         output = RotatingFileOutput(os.path.realpath(path), rotation)
     except OSError as error:

@@ -17,6 +17,7 @@ from kvorum.config.flag_table import REMOVED, SETTINGS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config, ConfigError, ShadowedVariableError
 from kvorum.member.archiving import Archiving
+from kvorum.member.audit_log import check_audit_flags
 from kvorum.member.security import Security, SecurityError
 from kvorum.member.tokens import Tokens
 from kvorum.net.sockets import ListenError
@@ -53,6 +54,8 @@ def run(load: Callable[[Logger], Config]) -> int:
         checks.append(partial(Tokens, config.auth_token, log))
     if config.archive_url:
         checks.append(partial(Archiving, config))
+    if config.audit_log:
+        checks.append(partial(check_audit_flags, config))
     code = 0
     for check in checks:
         try:

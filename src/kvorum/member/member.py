@@ -448,7 +448,7 @@ class Member:
         if audit is not None:
             servers = [ports.http, ports.peer_http]
             observe_all(audit, self._callers, self.node, gate, ports.grpc, servers, self.config.max_txn_ops)
-            metrics.bind("kvorum_audit_lost_lines_total", lambda: audit.lost_total)
+        metrics.bind("kvorum_audit_lost_lines_total", lambda: 0 if audit is None else audit.lost_total)
 
     def _bind_metrics(self, health: HealthHandlers, reports: CallReports) -> Metrics:
         assert self._parts is not None, "opened before"

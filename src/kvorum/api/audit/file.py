@@ -43,8 +43,8 @@ class AuditFile:
         self._dropped = 0
         self._unwritten = 0
         self._quiet_until = 0.0
-        self._thread: Final = threading.Thread(target=self._run, name="audit-log", daemon=True)
-        self._thread.start()
+        self._writer: Final = threading.Thread(target=self._run, name="audit-log", daemon=True)
+        self._writer.start()
 
     @property
     def lost_total(self) -> int:
@@ -85,8 +85,8 @@ class AuditFile:
 
     def wait_closed(self, seconds: float) -> None:
         """Wait for the end of the thread. This blocks."""
-        self._thread.join(seconds)
-        if self._thread.is_alive():
+        self._writer.join(seconds)
+        if self._writer.is_alive():
             self._log.warn("the last lines of the audit log are lost, because its disk does not answer")
 
     def _flush(self) -> None:
