@@ -37,6 +37,7 @@ FOR_USERS: Final = (
     "request_limits",
     "leases",
     "preview_revoke",
+    "doctor",
     "members",
     "raft",
     "charts",
@@ -102,7 +103,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
     steps = {"when": [], "then": [{"action": "delete", "key": "", "is_prefix": True}], "otherwise": []}
     modified = json.loads(v2(guarded, "GET", "keys/old"))["node"]["modifiedIndex"]
     groups: dict[str, dict[str, Any]] = {
-        "audit readable request_limits locks members raft charts users": {},
+        "audit readable request_limits locks doctor members raft charts users": {},
         "list revision_span get changes history check_yaml search deleted put delete compact": keys,
         "space sizes": keys | {"ranges": [{"first": KEY, "last": KEY}]},
         "events": {"prefix": "", "after": 1, "replay": True},

@@ -120,6 +120,7 @@ RPC_RULES: Final[dict[str, str]] = {
     _ELECTION + "Leader": INNER_KEYS,
     _ELECTION + "Observe": STREAM_KEYS,
     _ELECTION + "Resign": INNER_KEYS,
+    OWN_SERVICES + "Checkup/Vitals": USER,
     INSPECT + "Samples": USER,
     INSPECT + "RevisionAt": USER,
     INSPECT + "TraceRaft": USER,

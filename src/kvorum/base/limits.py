@@ -145,6 +145,12 @@ WAL_SEGMENT_BYTES: Final = 64 * 1000 * 1000
 ``SegmentSizeBytes``)."""
 SLOW_FSYNC_SECONDS: Final = 1.0
 """A sync that takes longer is logged (etcd ``warnSyncDuration``)."""
+SLOW_SYNC_SECONDS: Final = 0.064
+"""``kvorumctl doctor`` counts longer syncs of the log as slow. This is a bound of etcd's histogram."""
+RECENT_SYNC_SECONDS: Final = 60.0
+"""How long such a sync counts. A disk that has recovered is no finding after this time."""
+RECENT_ELECTION_SECONDS: Final = 900.0
+"""How long an election counts for ``kvorumctl doctor``. etcd's alert looks back as far."""
 MAX_PLAUSIBLE_TERM: Final = 1 << 48
 """Largest term accepted. No cluster holds as many elections; a record with a larger term is corrupt."""
 

@@ -116,6 +116,21 @@ UNIX_CLIENT: Final = "@"
 """How Go prints the address of a client on a Unix socket, which has none."""
 
 
+def is_loopback(host: str) -> bool:
+    """Return whether a name or an IP address always means this machine."""
+    from ipaddress import ip_address  # imported late, as above
+
+    host = host.lower().rstrip(".")
+    if host == "localhost" or host.endswith(".localhost"):
+        return True
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return False
+    mapped = getattr(address, "ipv4_mapped", None)
+    return address.is_loopback or (mapped is not None and mapped.is_loopback)
+
+
 def format_remote_address(peername: object) -> str:
     """Return a transport's ``peername`` as Go prints a remote address.
 

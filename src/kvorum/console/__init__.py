@@ -20,7 +20,6 @@ For several pages:
     txn_limits.py        the largest transaction that a cluster accepts
     revisions.py         the oldest and the current revision
     polling.py           streams of repeated reads, for data without a watch
-    member_http.py       HTTP/1.1 requests to members
 
 Keys:
     keys.py              branches of the tree, values, writes
@@ -58,6 +57,7 @@ Members, Raft, Charts, Users:
     simulator.py         a run of the simulator, as the same events
     charts.py            the stream of points for the charts
     slow.py              the recent slow requests
+    doctor.py            the findings of kvorumctl doctor
     readings.py          rates and durations from samples or from /metrics
     users.py             users, roles and permissions
 """

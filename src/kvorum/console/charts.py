@@ -10,12 +10,12 @@ from collections.abc import AsyncGenerator
 from typing import Final, final
 
 from kvorum.client import EtcdError
-from kvorum.client.address import parse_address
-from kvorum.console import limits, member_http, readings
-from kvorum.console.calls import Answer, ConsoleError
+from kvorum.console import limits, readings
+from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.members import locate
-from kvorum.diagnosis import inspect
+from kvorum.diagnosis import inspect, metric_lines
+from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import LocatedMember
 from kvorum.proto.inspect_pb2 import SamplesRequest, SamplesResponse
 
@@ -57,7 +57,7 @@ class _Source:
                 await self._read_metrics(found.endpoint)
         except EtcdError as error:
             self._problem = error.message
-        except ConsoleError as error:
+        except NoResponseError as error:
             self._problem = str(error)
 
     def describe(self, found: LocatedMember) -> Answer:
@@ -85,10 +85,7 @@ class _Source:
         return True
 
     async def _read_metrics(self, endpoint: str) -> None:
-        address, tls = parse_address(endpoint), self._call.cluster.tls
-        response = await member_http.request(address, tls, "GET", "/metrics", limits.STATUS_SECONDS)
-        if not response.is_complete or b"\netcd_server_has_leader " not in response.body:
-            raise ConsoleError("refused", f"/metrics has no metrics of a member (status {response.status})")
+        response = await metric_lines.fetch(endpoint, self._call.cluster.tls)
         now = time.monotonic()
         self._add(now, readings.from_metrics(response.body.decode("latin-1"), now))
 

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from kvorum.diagnosis.limits import HTTP_BYTES as HTTP_BYTES
 from kvorum.diagnosis.limits import PAGE_BYTES as PAGE_BYTES
 from kvorum.diagnosis.limits import ROWS as ROWS
 from kvorum.diagnosis.limits import STATUS_SECONDS as STATUS_SECONDS
@@ -158,8 +159,6 @@ CHART_SECONDS: Final = 5.0
 """Time between two readings of each member. Members of Kvorum take their samples as often."""
 FIRST_CHART_SECONDS: Final = 1.0
 """Time until the second reading. A rate needs two readings of ``/metrics``."""
-HTTP_BYTES: Final = 10 * 1024 * 1024
-"""The part of a member's HTTP response that is read. Each v2 value fits, or about 100,000 short entries."""
 V2_SECONDS: Final = 20.0
 """Time for a request of the v2 API. A member makes the whole listing before it answers."""
 V2_REST_SECONDS: Final = 0.5

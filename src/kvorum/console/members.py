@@ -1,18 +1,13 @@
 """The members of the cluster, each with its status. This also works while the cluster has no leader."""
 
-import re
 from collections.abc import AsyncGenerator, Iterable
-from typing import Final
 
 from kvorum.client import ListedMember
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.polling import changed_fields
 from kvorum.diagnosis import members
-from kvorum.diagnosis.members import LocatedMember, is_barred, leader_of
-
-_ALARM: Final = re.compile(r"(?:memberID:(\d{1,20})\s+)?alarm:(NOSPACE|CORRUPT)")
-"""An alarm among the errors of a status. The call that lists alarms would add an entry to the Raft log."""
+from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
 
 
 async def locate(call: PageCall) -> list[LocatedMember]:
@@ -31,15 +26,14 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
 
     async def look() -> Answer:
         located = await locate(call)
-        errors = [error for one in located if one.status for error in one.status.errors]
-        alarms = {(int(found[1] or 0), found[2]) for found in map(_ALARM.match, errors) if found}
+        alarms = alarms_of(one.status for one in located if one.status)
         return {
             "members": [
                 _described(one) | {"is_only_endpoint": one.endpoint == only_endpoint} for one in located
             ],
             "leader": f"{leader_of(located):x}",
             "voters": voters_of(one.member for one in located),
-            "alarms": [{"id": f"{member_id:x}", "kind": kind} for member_id, kind in sorted(alarms)],
+            "alarms": [{"id": f"{member_id:x}", "kind": kind} for member_id, kind in alarms],
         }
 
     return changed_fields(look)
@@ -66,6 +60,6 @@ def _described(found: LocatedMember) -> Answer:
             "applied": status.raft_applied_index,
             "size": status.size_bytes,
             "size_in_use": status.size_in_use_bytes,
-            "errors": [error for error in status.errors if not _ALARM.match(error)],
+            "errors": [error for error in status.errors if not ALARM.match(error)],
         }
     }

@@ -1,28 +1,15 @@
 """A member's metrics at one moment, and the point of the charts that two such readings give."""
 
 import math
-import re
-from collections import defaultdict
-from collections.abc import Collection, Iterator
 from itertools import accumulate
 from typing import Final, NamedTuple, final
 
 from kvorum.console.calls import Answer
+from kvorum.diagnosis.metric_lines import MetricLines, Timings
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
 
 _READS: Final = ("Range", "RangeStream")
 _WRITES: Final = ("Put", "DeleteRange", "Txn", "ReadonlyTxn")
-_LINE: Final = re.compile(r"^(\w+)(?:\{(.{0,300})\})? (\d{1,20}(?:\.\d+)?(?:e[+-]\d\d)?)$", re.MULTILINE)
-_METHOD: Final = re.compile(r'\b(?:grpc_method|type)="(\w+)"')
-_BOUND: Final = re.compile(r'\ble="(\d{1,9}(?:\.\d+)?(?:e-\d\d)?|\+Inf)"')
-
-
-@final
-class Timings(NamedTuple):
-    """A histogram. ``within`` has the number of durations up to each bound, and up to infinity."""
-
-    within: dict[float, float]
-    total_seconds: float
 
 
 @final
@@ -55,7 +42,7 @@ def _timings(durations: DurationCounts) -> Timings:
 
 def from_metrics(text: str, seconds: float) -> Reading:
     """Return the reading for the text of ``/metrics``."""
-    metrics = _MetricLines(text)
+    metrics = MetricLines(text)
     started, latency = "grpc_server_started_total", "etcd_server_request_duration_seconds"
     if not metrics.total(f"{latency}_count"):
         latency = "grpc_server_handling_seconds"  # older releases have only this, with --metrics=extensive
@@ -74,31 +61,6 @@ def from_metrics(text: str, seconds: float) -> Reading:
             "watchers": metrics.total("etcd_debugging_mvcc_watcher_total"),
         },
     )
-
-
-@final
-class _MetricLines:
-    """The text format of Prometheus. ``methods`` selects the lines of some requests."""
-
-    def __init__(self, text: str) -> None:
-        self._lines: Final[defaultdict[str, list[tuple[str, float]]]] = defaultdict(list)
-        for name, labels, value in _LINE.findall(text):
-            self._lines[name].append((labels, float(value)))
-
-    def total(self, name: str, methods: Collection[str] = ()) -> float:
-        return sum(value for _, value in self._select(name, methods))
-
-    def timings(self, name: str, methods: Collection[str] = ()) -> Timings:
-        within = defaultdict(float, {math.inf: 0.0})
-        for labels, value in self._select(f"{name}_bucket", methods):
-            if bound := _BOUND.search(labels):
-                within[float(bound[1])] += value
-        return Timings(dict(within), self.total(f"{name}_sum", methods))
-
-    def _select(self, name: str, methods: Collection[str]) -> Iterator[tuple[str, float]]:
-        for labels, value in self._lines[name]:
-            if not methods or ((method := _METHOD.search(labels)) and method[1] in methods):
-                yield labels, value
 
 
 def point(before: Reading | None, after: Reading) -> Answer:

@@ -26,13 +26,13 @@ from kvorum.console import (
     ROOT,
     TICKET_HEADER,
     limits,
-    member_http,
     streams,
     table,
 )
 from kvorum.console.calls import Answer, CallArguments, ConsoleError, console_error, decode, encode
 from kvorum.console.clusters import PageCall, ShownCluster
 from kvorum.console.tickets import WriteTickets
+from kvorum.diagnosis import member_http
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
 from kvorum.telemetry.logging import Logger
@@ -99,7 +99,7 @@ class ConsoleServer:
     def _add_call(self, name: str, handler: _Handler, *, writes: bool = False) -> None:
         async def answer(request: HttpRequest) -> HttpResponse:
             if self.access_key is None and (browser := request.header(BROWSER_HEADER)):
-                member_http.call_for(browser)
+                member_http.call_for(BROWSER_HEADER, browser)
             try:
                 if ticket := request.header(TICKET_HEADER):
                     self._tickets.use(ticket)

@@ -14,6 +14,7 @@ from kvorum.console import (
     changes,
     charts,
     deleted,
+    doctor,
     events,
     history,
     keys,
@@ -70,6 +71,7 @@ READS: Final[dict[str, CallHandler]] = {
     "preview_revoke": leases.preview,
     "locks": locks.follow,
     # Members
+    "doctor": doctor.examine,
     "members": members.list_members,
     # Raft, Charts
     "raft": raft.follow,

@@ -9,10 +9,11 @@ from typing import Final, NamedTuple, final
 from urllib.parse import quote, urlencode
 
 from kvorum.client.address import Address
-from kvorum.console import limits, member_http
+from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall, ShownCluster
-from kvorum.console.member_http import MemberResponse
+from kvorum.diagnosis import member_http
+from kvorum.diagnosis.member_http import MemberResponse, NoResponseError
 
 _NOT_FOUND, _COMPARE_FAILED, _NOT_A_FILE, _NOT_A_DIRECTORY, _EXISTS = 100, 101, 102, 104, 105
 """Error codes of the API."""
@@ -70,15 +71,18 @@ class V2Key:
         self._address = self._address or await _choose_member(self._cluster)
         encoded = urlencode(fields)
         target, form = (self._path, encoded) if method == "PUT" else (f"{self._path}?{encoded}", "")
-        return await member_http.request(
-            self._address,
-            self._cluster.tls,
-            method,
-            target,
-            limits.V2_SECONDS,
-            headers=self._headers,
-            form=form,
-        )
+        try:
+            return await member_http.request(
+                self._address,
+                self._cluster.tls,
+                method,
+                target,
+                limits.V2_SECONDS,
+                headers=self._headers,
+                form=form,
+            )
+        except NoResponseError as error:
+            raise ConsoleError("uncertain" if error.is_uncertain else "unavailable", str(error)) from None
 
 
 def path_of(key: bytes) -> str:
@@ -111,7 +115,7 @@ async def _choose_member(cluster: ShownCluster) -> Address:
         return chosen
 
     async def probe(address: Address) -> tuple[Address, int]:
-        with suppress(ConsoleError):
+        with suppress(NoResponseError):
             response = await member_http.request(
                 address, cluster.tls, "GET", "/v2/members", limits.V2_SECONDS
             )

@@ -48,6 +48,8 @@ SIZES_SECONDS: Final = 30.0
 # --- members ------------------------------------------------------------------------------------------------
 STATUS_SECONDS: Final = 2.0
 """How long a member may take to send its status. A question to all members waits for the slowest one."""
+HTTP_BYTES: Final = 10 * 1024 * 1024
+"""The part of a member's HTTP response that is read. Each v2 value fits, or about 100,000 short entries."""
 CLIENT_URLS: Final = 3
 """Advertised URLs at which one member is asked. Each may take ``STATUS_SECONDS``."""
 
@@ -56,3 +58,41 @@ SHORT_SPAN_MS: Final = 2500
 """The longest span that is shown as one time. Members record a row each second, and a timer may be late."""
 LAST_TIME_MS: Final = 200_000_000_000_000
 """A later time comes from a broken clock. Dates end with the year 9999."""
+
+# --- doctor -------------------------------------------------------------------------------------------------
+CATCH_UP_SECONDS: Final = 1.0
+"""A member lags if it needs longer to apply what was committed. Statuses of one moment always differ."""
+CATCH_UP_LOOKS: Final = 5
+"""How often a member is asked in that time."""
+FAR_BEHIND_ENTRIES: Final = 5000
+"""A lag that needs action. A member refuses writes when it has so many entries to apply."""
+WATCH_DISK_SECONDS: Final = 1.0
+"""The time between two readings of etcd's metrics, which have only totals."""
+STALLED_SECONDS: Final = 1.0
+"""A sync that has run so long needs action. It is the default election timeout."""
+SLOW_SYNCS: Final = 3
+"""Fewer slow syncs are no finding, unless they fill half of the time."""
+SLOW_DISK_SECONDS: Final = 0.5
+"""Slow syncs are a finding if they take so long together. They need action if that is their mean."""
+SLOW_DISK_SHARE: Final = 0.1
+"""They also need action if they fill this share of the time."""
+FREQUENT_ELECTIONS: Final = 4
+"""Recent elections that are a finding, as in etcd's alert. A restart of three members causes fewer."""
+QUOTA_WARNING_SHARE: Final = 0.8
+"""The use of the quota that is a warning."""
+QUOTA_ACTION_SHARE: Final = 0.95
+"""The use of the quota that needs action."""
+LONG_HISTORY_REVISIONS: Final = 100_000
+"""A shorter history is no finding, even if nothing compacts it."""
+UNCOMPACTED_SECONDS: Final = 24 * 3600
+"""After this time without a compaction, an earlier one no longer shows that somebody compacts."""
+KEPT_REVISIONS: Final = 10_000
+"""The history that the advised compaction keeps for watches, unless the quota is nearly full."""
+CERTIFICATE_WARNING_DAYS: Final = 21
+"""Tools renew a certificate of 90 days when 30 are left. With fewer days, the renewal has failed."""
+CERTIFICATE_ACTION_DAYS: Final = 7
+"""A certificate that ends so soon needs action."""
+ARCHIVE_WARNING_LAGS: Final = 3
+"""The multiple of ``--archive-max-lag`` that is a warning. One failed upload stays below it."""
+ARCHIVE_ACTION_LAGS: Final = 12
+"""The multiple that needs action. It is a minute by default."""

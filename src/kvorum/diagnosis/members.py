@@ -12,6 +12,8 @@ from kvorum.diagnosis import limits
 
 _TLS_ERROR: Final = re.compile(r"[ _]certificate\b(?![-.:]\w)")
 """A refused certificate in the error of a connection. The name of a host may contain the word, too."""
+ALARM: Final = re.compile(r"(?:memberID:(\d{1,20})\s+)?alarm:(NOSPACE|CORRUPT)")
+"""An alarm among the errors of a status. The call that lists alarms would add an entry to the Raft log."""
 _NO_CERTIFICATE: Final = "the console needs certificates to ask it; use kvorum console --cacert --cert --key"
 _NO_URL: Final = "it advertises no URL that the console can use"
 
@@ -67,6 +69,11 @@ def is_barred(problem: str) -> bool:
     return problem.startswith((_NO_CERTIFICATE, _NO_URL))
 
 
+def without_advice(problem: str) -> str:
+    """Return a problem in words that also fit outside the console."""
+    return problem.replace(_NO_CERTIFICATE, "TLS fails").replace(_NO_URL, "it advertises no usable URL")
+
+
 async def _find(
     member: ListedMember, client: AsyncClient, answers: dict[Address, Status | str], needs_tls: bool
 ) -> LocatedMember:
@@ -99,3 +106,9 @@ def leader_of(located: Iterable[LocatedMember]) -> int:
     """
     statuses = [one.status for one in located if one.status and not one.status.is_learner]
     return max(((one.raft_term, one.leader_id) for one in statuses if one.leader_id), default=(0, 0))[1]
+
+
+def alarms_of(statuses: Iterable[Status]) -> list[tuple[int, str]]:
+    """Return the alarms that any status has, each as the ID of a member and a kind."""
+    matches = (ALARM.match(error) for status in statuses for error in status.errors)
+    return sorted({(int(found[1] or 0), found[2]) for found in matches if found})

@@ -13,9 +13,8 @@ from contextlib import AsyncExitStack, closing
 from tempfile import TemporaryDirectory
 from typing import Final, final
 
-from kvorum.api.http.access_control import is_loopback
 from kvorum.base.limits import HTTP1_REQUEST_SECONDS
-from kvorum.base.urls import Url, join_host_port
+from kvorum.base.urls import Url, is_loopback, join_host_port
 from kvorum.config.settings import Config
 from kvorum.console import BROWSER_HEADER, HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
 from kvorum.member.ports import Ports

@@ -44,6 +44,7 @@ from kvorum.member.archiving import Archiving
 from kvorum.member.audit_log import open_audit_log
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
+from kvorum.member.checkup import CheckupService
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.console import MemberConsole
 from kvorum.member.files import MemberFiles
@@ -68,6 +69,7 @@ from kvorum.server.node import Node, NodeOptions
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
 from kvorum.server.observe.revision_clock import RevisionClock
+from kvorum.server.observe.slow_syncs import SlowSyncs
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.server.publish import Publisher
 from kvorum.server.ready import ReadyLoop
@@ -128,6 +130,7 @@ class Member:
         self._cluster_services: ClusterServices
         self._ready: ReadyLoop
         self._revision_clock: RevisionClock
+        self._syncs: SlowSyncs
         self.node: Node
 
     # --- start -------------------------------------------------------------------------------------------
@@ -258,8 +261,8 @@ class Member:
         tokens = self._tokens = Tokens(config.auth_token, log)
         parts = self._parts = bootstrap.begin(joined)
         versions.check_not_older(parts.cluster.version)
-        observe_write = parts.disk_metrics.write_seconds.observe
-        writer = self._writer = WalWriter(parts.wal, loop, observe_write=observe_write)
+        self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time)
+        self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
         transport = self._transport = MemberTransport(
             config,
             self._security.to_peers,
@@ -271,14 +274,14 @@ class Member:
         ready = self._ready = ReadyLoop(
             parts.raft,
             parts.wal,
-            writer,
+            self._writer,
             parts.store.backend.syncs,
             transport=transport.notices,
             timers=loop,
             call_soon=loop.call_soon,
             in_background=self._in_background,
             fatal=self.fail,
-            observe_fsync=parts.disk_metrics.fsync_seconds.observe,
+            observe_fsync=self._syncs.observe,
         )
         snapshots = Snapshots(
             parts.raft,
@@ -330,6 +333,19 @@ class Member:
         self._health.install(grpc)
         if self.config.features.is_enabled("StopGRPCServiceOnDefrag"):
             self.node.background_jobs.defragmenter.on_change = set_status
+
+    def _install_checkup(self, grpc: GrpcServer, gate: Gate) -> None:
+        assert self._writer is not None, "opened before"
+        node = self.node
+        CheckupService(
+            self.config,
+            node,
+            gate,
+            self._security,
+            writer=self._writer,
+            syncs=self._syncs,
+            archiver=self._archiver,
+        ).register(CheckedMethods(grpc, node.position, node.cluster, gate))
 
     def _install_console(self, grpc: GrpcServer, gate: Gate) -> None:
         if self.config.console:
@@ -415,6 +431,7 @@ class Member:
             check_member_change=None if v2 is None else v2.membership.check_call,
         )
         self._install_health(grpc)
+        self._install_checkup(grpc, gate)
         self._install_console(grpc, gate)
         audit = AuditService(self._audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled)
         audit.register(CheckedMethods(grpc, node.position, node.cluster, gate))

@@ -25,10 +25,17 @@ class MemberPosition:
         self.former_leaders: Final[deque[tuple[int, float]]] = deque(maxlen=_FORMER_LEADERS)
         """The last leaders that another one has replaced, each with the time of that."""
         self._last_leader = raft.lead
+        self.elections: Final[deque[float]] = deque(maxlen=_FORMER_LEADERS)
+        """The times of the last elections, without the first after the start. A leader may have won again."""
+        self._elected_term = raft.term if raft.lead else 0
 
     def set_leader(self, leader: int, now: float) -> None:
         """Record a new leader, or with 0 the loss of the leader."""
         self.leader, self.leader_since = leader, now
+        if leader and self._raft.term != self._elected_term:
+            if self._elected_term:
+                self.elections.append(now)
+            self._elected_term = self._raft.term
         if leader and leader != self._last_leader:
             if self._last_leader:
                 self.former_leaders.append((self._last_leader, now))

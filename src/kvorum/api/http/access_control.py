@@ -19,11 +19,10 @@ balancer, ``host.docker.internal``, or a name that a gRPC library derives from i
 """
 
 from collections.abc import Callable, Collection, Iterable
-from ipaddress import ip_address
 from typing import Any, Final, Protocol, final
 
 from kvorum.base.golang import quote
-from kvorum.base.urls import is_ip_address
+from kvorum.base.urls import is_ip_address, is_loopback
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 
 ANY: Final = "*"
@@ -196,19 +195,6 @@ def _is_local(connection: TransportInfo, authority: str) -> bool:
     if isinstance(own, tuple) and is_loopback(str(own[0])):
         return True
     return is_loopback(host_of(authority))
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a name or an IP address always means this machine."""
-    host = host.lower().rstrip(".")
-    if host == "localhost" or host.endswith(".localhost"):
-        return True
-    try:
-        address = ip_address(host)
-    except ValueError:
-        return False
-    mapped = getattr(address, "ipv4_mapped", None)
-    return address.is_loopback or (mapped is not None and mapped.is_loopback)
 
 
 def _foreign_origin(origin: str) -> HttpResponse:

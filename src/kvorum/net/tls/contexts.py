@@ -15,6 +15,7 @@ import ssl
 from typing import TYPE_CHECKING, Final, final
 
 from kvorum.net.tls.certificate import go_strings
+from kvorum.net.tls.ends import CertificateEnd, ends_in
 from kvorum.net.tls.files import load_pair, machine_authorities, read_certificates
 from kvorum.net.tls.info import TlsError, TlsInfo
 from kvorum.net.tls.names import check_cipher_suites, check_versions, set_cipher_suites, set_versions
@@ -31,6 +32,8 @@ class ServerContext(ssl.SSLContext):
     """A listener's context. ``names_users``: the common name of a client certificate may stand for a user."""
 
     names_users = False
+    ends: list[CertificateEnd]
+    """Those of its chain and its authorities. Their uses lack the name of the port."""
     only_p256: ssl.SSLContext
     """The same with one group, for clients that might choose a slow one. Python 3.11 cannot set a list."""
 
@@ -38,6 +41,7 @@ class ServerContext(ssl.SSLContext):
 def server_context(info: TlsInfo) -> ServerContext:
     """Return the context of a listener. Raises TlsError."""
     context = _server_context(info)
+    context.ends = ends_in("", info.cert_file, info.trusted_ca_file)
     context.only_p256 = _server_context(info)
     context.only_p256.set_ecdh_curve("prime256v1")
     return context

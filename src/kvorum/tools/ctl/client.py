@@ -103,6 +103,7 @@ class Client:
                 addresses[parse_address(self._url(endpoint))] = None
             except ValueError as error:
                 self._malformed.append(f"{endpoint}: {error}")
+        self.addresses: Final = tuple(addresses)
         options = ConnectionOptions(
             _tls_context(settings, tuple(addresses)),
             settings.server_name,
@@ -134,9 +135,13 @@ class Client:
 
     def for_recipes(self) -> "AsyncClient":
         """Log in, and return a client with the same connections. Pass its coroutines to ``run``."""
+        self.run(self._login())
+        return self.before_login()
+
+    def before_login(self) -> "AsyncClient":
+        """Return the same client, which logs in with its first call."""
         from kvorum.client.asynchronous import AsyncClient  # imported here, because few commands need it
 
-        self.run(self._login())
         return AsyncClient._of(self._session, self._seconds)
 
     def locate(self) -> "list[LocatedMember]":

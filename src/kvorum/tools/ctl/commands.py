@@ -12,6 +12,7 @@ if TYPE_CHECKING:
         about,
         audit,
         check,
+        doctor,
         endpoints,
         keys,
         leases,
@@ -42,6 +43,7 @@ else:
     about = _Late("about")
     audit = _Late("audit")
     check = _Late("check")
+    doctor = _Late("doctor")
     endpoints = _Late("endpoints")
     keys = _Late("keys")
     leases = _Late("leases")
@@ -110,6 +112,7 @@ COMMANDS: Final = (
        audit.audit_options, needs_full_name=True),
     _C("slow", "", "Print the recent slow requests, and where their time went.", slow.run_slow,
        slow.slow_options, needs_full_name=True),
+    _C("doctor", "", "Print what is wrong, and how to mend it.", doctor.run_doctor, needs_full_name=True),
     _C("move-leader", "MEMBER", "Transfer leadership to another member.", members.run_move_leader),
     _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag, offline.defrag_options),
     _C("endpoint health", "", "Check that endpoints are healthy.", endpoints.run_health,

@@ -13,8 +13,7 @@ from kvorum.client import Tls
 from kvorum.client.address import Address
 from kvorum.client.security import context_for, server_name_of
 from kvorum.client.session import MORE_FIELDS
-from kvorum.console import BROWSER_HEADER, limits
-from kvorum.console.calls import ConsoleError
+from kvorum.diagnosis import limits
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.client_connection import Headers, ResponseHead
 from kvorum.net.http1.forms import FORM_TYPE
@@ -25,6 +24,15 @@ _BROWSER: Final[ContextVar[Headers]] = ContextVar("browser", default=())
 
 
 @final
+class NoResponseError(Exception):
+    """A member has not responded. ``is_uncertain``: a write was sent, so it may have happened."""
+
+    def __init__(self, message: str, *, is_uncertain: bool) -> None:
+        super().__init__(message)
+        self.is_uncertain: Final = is_uncertain
+
+
+@final
 class MemberResponse(NamedTuple):
     """A response. If it is longer than HTTP_BYTES, ``body`` is its beginning."""
 
@@ -32,12 +40,14 @@ class MemberResponse(NamedTuple):
     head: ResponseHead
     body: bytearray
     is_complete: bool
+    certificate: bytes = b""
+    """That of the member, as DER. It is empty without TLS."""
 
 
-def call_for(browser: str) -> None:
+def call_for(header: str, browser: str) -> None:
     """Let all requests and gRPC calls of the current task name a browser's address (``api/caller.py``)."""
-    _BROWSER.set([(BROWSER_HEADER, browser)])
-    MORE_FIELDS.set(encode_fields([(BROWSER_HEADER, browser)]))
+    _BROWSER.set([(header, browser)])
+    MORE_FIELDS.set(encode_fields([(header, browser)]))
 
 
 async def request(
@@ -53,7 +63,7 @@ async def request(
     """Return a member's response. The caller must have escaped ``target``, ``headers`` and ``form``.
 
     Raises:
-        ConsoleError: There is no response. The kind is "uncertain" if a write was sent.
+        NoResponseError: There is no response.
     """
     headers = (*headers, *_BROWSER.get())
     if form:
@@ -66,15 +76,18 @@ async def request(
             url = Url(scheme, address.path or address.authority)
             with closing(HttpClient(tls=security, connect_seconds=None)) as client:
                 response = await client.open(method, url, target, headers=headers, body=form.encode())
+                secured = response.connection.extra_info("ssl_object")
+                certificate = secured.getpeercert(True) if secured else b""
                 body = bytearray()
                 while len(body) <= limits.HTTP_BYTES and (piece := await response.read()):
                     body += piece
     except (OSError, ValueError) as error:
-        kind = "uncertain" if client and client.has_connected and method != "GET" else "unavailable"
-        raise ConsoleError(kind, f"no answer over HTTP ({str(error) or 'timeout'})") from None
+        is_uncertain = bool(client and client.has_connected and method != "GET")
+        message = f"no answer over HTTP ({str(error) or 'timeout'})"
+        raise NoResponseError(message, is_uncertain=is_uncertain) from None
     is_complete = len(body) <= limits.HTTP_BYTES
     del body[limits.HTTP_BYTES :]
-    return MemberResponse(response.status, response.head, body, is_complete)
+    return MemberResponse(response.status, response.head, body, is_complete, certificate)
 
 
 async def _security(address: Address, tls: Tls | None) -> ClientTls | None:

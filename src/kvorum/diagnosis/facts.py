@@ -1,0 +1,245 @@
+"""Gathers the facts that ``doctor.py`` judges. No call adds a log entry, and only a login needs a quorum."""
+
+import asyncio
+import math
+import time
+from collections.abc import Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple, final
+
+from kvorum.base.limits import RECENT_ELECTION_SECONDS, RECENT_SYNC_SECONDS, SLOW_SYNC_SECONDS
+from kvorum.base.urls import is_loopback
+from kvorum.client import (
+    AsyncClient,
+    DeadlineExceededError,
+    EtcdError,
+    ListedMember,
+    Status,
+    Tls,
+    UnavailableError,
+)
+from kvorum.client.address import Address, parse_address
+from kvorum.diagnosis import inspect, limits, metric_lines
+from kvorum.diagnosis.member_http import NoResponseError
+from kvorum.diagnosis.members import LocatedMember, is_barred, locate, problem_of, without_advice
+from kvorum.diagnosis.metric_lines import MetricLines
+from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
+from kvorum.net.tls.ends import CertificateEnd, end_of, ends_in
+from kvorum.proto.checkup_pb2 import VitalsRequest, VitalsResponse
+
+_FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
+_VITALS: Final = ("disk", "elections", "quota", "history", "certificates", "access", "archive")
+"""The checks that need more than a status."""
+
+
+@final
+class Disk(NamedTuple):
+    """The slow syncs of the log within ``window_seconds``, and the age of the sync that runs now."""
+
+    window_seconds: float
+    slow: int = 0
+    slow_seconds: float = 0.0
+    stalled_seconds: float = 0.0
+
+
+@final
+@dataclass
+class MemberFacts:
+    """What is known of a member. The defaults cause no finding."""
+
+    member: ListedMember
+    endpoint: str = ""
+    status: Status | None = None
+    problem: str = ""
+    """Why there is no status."""
+    is_hidden: bool = False
+    """Whether the caller's settings or permissions cause the problem, so that the member may be healthy."""
+    behind_entries: int = 0
+    """The committed entries that it had not applied after ``CATCH_UP_SECONDS``."""
+    disk: Disk = field(default_factory=lambda: Disk(RECENT_SYNC_SECONDS))
+    elections: int = 0
+    quota_bytes: int = 0
+    used_bytes: int = 0
+    """What counts for the quota: the data in Kvorum, and the file in etcd."""
+    compact_revision: int = 0
+    uncompacted_seconds: float = 0.0
+    """The time since the last compaction or the start. It is 0 if the member compacts by itself."""
+    certificates: list[CertificateEnd] = field(default_factory=list)
+    open_client_urls: Sequence[str] = ()
+    open_peer_urls: Sequence[str] = ()
+    archive_lag_seconds: float = 0.0
+    archive_max_lag_seconds: float = 0.0
+    """0 without an archive."""
+    unchecked: dict[str, str] = field(default_factory=dict)
+    """The reasons, by the names of the checks that could not be made."""
+
+
+@final
+class Facts(NamedTuple):
+    """A cluster at ``now``, in seconds since 1970. Without members, there is a ``problem``."""
+
+    now: float
+    members: Sequence[MemberFacts]
+    own_certificates: Sequence[CertificateEnd] = ()
+    problem: str = ""
+    leaderless: Sequence[str] = ()
+    """The endpoints that have no leader. They are only asked if no member lists the members."""
+
+
+async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None) -> Facts:
+    """Return the facts. Raises EtcdError if the cluster refuses the caller."""
+    own = await asyncio.to_thread(ends_in, "caller", tls.cert, tls.ca) if tls else []
+    client = client.with_timeout(limits.STATUS_SECONDS)
+    try:
+        located = await locate(client, endpoints, has_tls=tls is not None)
+    except (UnavailableError, DeadlineExceededError) as error:
+        lacks = await asyncio.gather(*(_lacks_leader(address.endpoint, tls) for address in endpoints))
+        leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
+        return Facts(time.time(), (), own, error.message, leaderless)
+    committed = max((one.status.raft_index for one in located if one.status), default=0)
+    members = await asyncio.gather(*(_of_member(client, one, tls, committed) for one in located))
+    return Facts(time.time(), members, own)
+
+
+async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool:
+    """Ask without a login, because a login needs a leader."""
+    with suppress(NoResponseError, TimeoutError):
+        async with asyncio.timeout(limits.WATCH_DISK_SECONDS):
+            return b"\netcd_server_has_leader 0" in (await metric_lines.fetch(endpoint, tls)).body
+    return False
+
+
+async def _of_member(
+    client: AsyncClient, found: LocatedMember, tls: Tls | None, committed: int
+) -> MemberFacts:
+    facts = MemberFacts(found.member, found.endpoint, found.status, without_advice(found.problem))
+    if found.status is None:
+        is_refused = any(one.message in found.problem for one in (ERR_PERMISSION_DENIED, ERR_USER_EMPTY))
+        facts.is_hidden = is_refused or (is_barred(found.problem) and "expired" not in found.problem)
+        if facts.is_hidden:
+            facts.unchecked["everything"] = facts.problem
+        return facts
+    await asyncio.gather(_add_lag(client, facts, committed), _add_vitals(client, facts, found.status, tls))
+    return facts
+
+
+async def _add_lag(client: AsyncClient, facts: MemberFacts, committed: int) -> None:
+    """Wait until the member has applied an index. Also renew its status, which may be seconds old."""
+    deadline = time.monotonic() + limits.CATCH_UP_SECONDS
+    while True:
+        is_last = time.monotonic() >= deadline
+        try:
+            facts.status = await client.maintenance.status(facts.endpoint)
+        except EtcdError as error:
+            facts.status, facts.problem = None, without_advice(problem_of(error))
+            return
+        facts.behind_entries = max(0, committed - facts.status.raft_applied_index)
+        if is_last or not facts.behind_entries:
+            return
+        await asyncio.sleep(limits.CATCH_UP_SECONDS / limits.CATCH_UP_LOOKS)
+
+
+async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, tls: Tls | None) -> None:
+    try:
+        answers = inspect.stream(client, facts.endpoint, "Checkup/Vitals", VitalsRequest(), VitalsResponse)
+        async with asyncio.timeout(limits.STATUS_SECONDS), aclosing(answers):
+            async for vitals in answers:
+                _add_kvorums(facts, status, vitals)
+    except (EtcdError, TimeoutError) as error:
+        # A learner of etcd refuses all streams, also those that it does not know.
+        if isinstance(error, inspect.NeedsKvorumError) or status.is_learner:
+            await asyncio.gather(_add_etcds(facts, status, tls), _add_etcds_access(client, facts, tls))
+        else:
+            facts.unchecked |= dict.fromkeys(_VITALS, str(error) or "it does not answer in time")
+
+
+def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> None:
+    facts.disk = Disk(
+        RECENT_SYNC_SECONDS, vitals.slow_syncs, vitals.slow_sync_seconds, vitals.stalled_seconds
+    )
+    facts.elections = vitals.elections
+    facts.quota_bytes, facts.used_bytes = vitals.quota_bytes, status.size_in_use_bytes
+    facts.compact_revision = max(0, vitals.compact_revision)
+    facts.uncompacted_seconds = vitals.uncompacted_seconds
+    facts.archive_lag_seconds = vitals.archive_lag_seconds
+    facts.archive_max_lag_seconds = vitals.archive_max_lag_seconds
+    facts.certificates = [
+        CertificateEnd(one.use, one.file, one.subject, one.end_seconds) for one in vitals.certificates
+    ]
+    facts.open_client_urls, facts.open_peer_urls = list(vitals.open_client_urls), list(vitals.open_peer_urls)
+    if not vitals.is_root:
+        facts.unchecked |= dict.fromkeys(("certificates", "access"), "only root may see this")
+
+
+async def _add_etcds(facts: MemberFacts, status: Status, tls: Tls | None) -> None:
+    if any(url.startswith("https") for url in (facts.endpoint, *facts.member.peer_urls)):
+        facts.unchecked["certificates"] = "etcd shows only that of its client port"
+    try:
+        first = await metric_lines.fetch(facts.endpoint, tls)
+        await asyncio.sleep(limits.WATCH_DISK_SECONDS)
+        second = await metric_lines.fetch(facts.endpoint, tls)
+    except NoResponseError as error:
+        facts.unchecked |= dict.fromkeys(("disk", "elections", "quota", "history"), str(error))
+        return
+    if certificate := second.certificate and end_of(second.certificate, "client port"):
+        facts.certificates = [certificate]
+    before, after = (MetricLines(one.body.decode("latin-1")) for one in (first, second))
+    add_metrics(facts, status, before, after, time.time())
+
+
+def add_metrics(
+    facts: MemberFacts, status: Status, before: MetricLines, after: MetricLines, now: float
+) -> None:
+    """Add what two readings of etcd's metrics say. They are ``WATCH_DISK_SECONDS`` apart."""
+    facts.quota_bytes = int(after.total("etcd_server_quota_backend_bytes"))
+    facts.used_bytes = status.size_bytes
+    facts.compact_revision = int(after.total("etcd_debugging_mvcc_compact_revision"))
+    started = after.total("process_start_time_seconds")
+    compacted = after.total("etcd_debugging_mvcc_db_compaction_last")
+    if compacted or not facts.compact_revision:  # older releases do not say when they have compacted
+        facts.uncompacted_seconds = now - (compacted or started)
+    changes = "etcd_server_leader_changes_seen_total"
+    is_young = now - started <= RECENT_ELECTION_SECONDS
+    facts.elections = int(after.total(changes) - (1 if is_young else before.total(changes)))
+    if not is_young and after.total(changes) > limits.FREQUENT_ELECTIONS:
+        facts.unchecked["elections"] = f"etcd does not say when its {after.total(changes):.0f} elections were"
+    old, new = before.timings(_FSYNC), after.timings(_FSYNC)
+    within = {bound: count - old.within.get(bound, 0) for bound, count in sorted(new.within.items())}
+    if within[math.inf] <= 0:
+        facts.unchecked["disk"] = "etcd shows only totals, and no sync has ended during the check"
+        return
+    fast = fast_seconds = 0.0
+    for bound, count in within.items():
+        if bound <= SLOW_SYNC_SECONDS:
+            fast, fast_seconds = count, fast_seconds + (count - fast) * bound
+    if slow := int(within[math.inf] - fast):
+        seconds = max(new.total_seconds - old.total_seconds - fast_seconds, slow * SLOW_SYNC_SECONDS)
+        facts.disk = Disk(limits.WATCH_DISK_SECONDS, slow, seconds)
+
+
+async def _add_etcds_access(client: AsyncClient, facts: MemberFacts, tls: Tls | None) -> None:
+    """Try a read if the caller is anonymous. etcd would add a log entry for ``AuthStatus``."""
+    urls = [url for url in facts.member.client_urls if _is_remote(url)]
+    peer_urls = [url for url in facts.member.peer_urls if _is_remote(url)]
+    facts.open_peer_urls = [url for url in peer_urls if url.startswith("http:")]
+    if not urls or client._session._token:
+        return
+    if tls and tls.cert:
+        facts.unchecked["access"] = "etcd does not say whether it requires certificates"
+        return
+    try:
+        await client.get(b"\0", serializable=True)
+    except EtcdError as error:
+        if error.message != ERR_USER_EMPTY.message:
+            facts.unchecked["access"] = error.message
+    else:
+        facts.open_client_urls = urls
+
+
+def _is_remote(url: str) -> bool:
+    try:
+        address = parse_address(url)
+    except ValueError:
+        return False
+    return not address.path and not is_loopback(address.host)

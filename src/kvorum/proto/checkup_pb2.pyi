@@ -1,0 +1,53 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class VitalsRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class VitalsResponse(_message.Message):
+    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls")
+    QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
+    COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    UNCOMPACTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    SLOW_SYNCS_FIELD_NUMBER: _ClassVar[int]
+    SLOW_SYNC_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    STALLED_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    ELECTIONS_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVE_LAG_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVE_MAX_LAG_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    IS_ROOT_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    OPEN_CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
+    OPEN_PEER_URLS_FIELD_NUMBER: _ClassVar[int]
+    quota_bytes: int
+    compact_revision: int
+    uncompacted_seconds: float
+    slow_syncs: int
+    slow_sync_seconds: float
+    stalled_seconds: float
+    elections: int
+    archive_lag_seconds: float
+    archive_max_lag_seconds: float
+    is_root: bool
+    certificates: _containers.RepeatedCompositeFieldContainer[CertificateInUse]
+    open_client_urls: _containers.RepeatedScalarFieldContainer[str]
+    open_peer_urls: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class CertificateInUse(_message.Message):
+    __slots__ = ("use", "file", "subject", "end_seconds")
+    USE_FIELD_NUMBER: _ClassVar[int]
+    FILE_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    END_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    use: str
+    file: str
+    subject: str
+    end_seconds: int
+    def __init__(self, use: _Optional[str] = ..., file: _Optional[str] = ..., subject: _Optional[str] = ..., end_seconds: _Optional[int] = ...) -> None: ...

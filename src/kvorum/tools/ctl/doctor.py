@@ -1,0 +1,82 @@
+"""``doctor``: print what is wrong with the cluster, and how to mend it."""
+
+import json
+import os
+import sys
+from collections.abc import Iterator
+
+from kvorum.base.golang import human_bytes
+from kvorum.client import Tls
+from kvorum.diagnosis.doctor import Report, Shell, judge
+from kvorum.diagnosis.facts import gather
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
+from kvorum.tools.cli.terminal import coloured
+from kvorum.tools.ctl.keys import Params, Words
+from kvorum.tools.ctl.session import Session
+from kvorum.tools.ctl.settings import Settings
+
+
+def run_doctor(session: Session, words: Words, params: Params) -> None:
+    """Print the report. The exit status is 1 if something needs action now."""
+    if words:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "doctor takes no arguments")
+    form, settings = session.printer.format, session.settings
+    if form not in ("simple", "json"):
+        raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
+    client, tls = session.client, None
+    if not client.addresses:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"no endpoint is valid{client.unreachable()}")
+    if settings.wants_tls and any(address.secured for address in client.addresses):
+        verify = not settings.insecure_skip_tls_verify
+        tls = Tls(settings.cacert, settings.cert, settings.key, settings.server_name, verify)
+    facts = client.run(gather(client.before_login(), client.addresses, tls))
+    report = judge(facts, _shell(settings))
+    for line in [json.dumps(report.as_json())] if form == "json" else _lines(report):
+        session.printer.line(line)
+    if report.needs_action:
+        raise CtlError(EXIT_ERROR)
+
+
+def _shell(settings: Settings) -> Shell:
+    """Return the flags that reach the same cluster. They have no password, and repeat no variable."""
+    endpoints = ",".join(settings.endpoints)
+    values = {
+        "endpoints": "" if endpoints == "127.0.0.1:2379" else endpoints,
+        "cacert": settings.cacert,
+        "cert": settings.cert,
+        "key": settings.key,
+        "user": settings.user,
+        "insecure-skip-tls-verify": "true" if settings.insecure_skip_tls_verify else "",
+    }
+    given = {name: value for name, value in values.items() if value and not _has_variable(name)}
+    endpoints = given.pop("endpoints", "")
+    return Shell(
+        [f"--{name}={value}" for name, value in given.items()], endpoints, _has_variable("endpoints")
+    )
+
+
+def _has_variable(flag: str) -> bool:
+    return bool(os.environ.get(f"ETCDCTL_{flag.upper().replace('-', '_')}"))
+
+
+def _lines(report: Report) -> Iterator[str]:
+    for finding in report.findings:
+        level = coloured("ACTION", "red", sys.stdout) if finding.level == "action" else "WARNING"
+        yield f"{level}: {finding.summary}"
+        yield f"  {finding.evidence}"
+        yield f"  {finding.advice}"
+        yield from (f"    {command}" for command in finding.commands)
+        yield ""
+    if report.members:
+        answering = sum(one.state == "up" for one in report.members)
+        leader = f" The leader is {report.leader}." if report.leader else ""
+        spare = "" if report.can_lose is None else f" Voters that may still fail: {report.can_lose}."
+        yield f"Members that answer: {answering} of {len(report.members)}.{leader}{spare}"
+    if full := report.fullest:
+        share = full.used_bytes / full.quota_bytes
+        yield f"Quota: {human_bytes(full.used_bytes)} of {human_bytes(full.quota_bytes)} ({share:.0%})."
+    for checks, members, reason in report.unchecked:
+        yield f"Not checked on {', '.join(members)}: {', '.join(checks)} ({reason})."
+    if not report.needs_action:
+        verdict = "Nothing needs action now." if report.findings else "No problem found."
+        yield coloured(verdict, "green", sys.stdout)

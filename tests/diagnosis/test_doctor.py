@@ -1,0 +1,147 @@
+"""The doctor's judgement of given facts, and the records behind those facts."""
+
+import shlex
+from dataclasses import replace
+
+import pytest
+
+from kvorum.client import ListedMember, Status
+from kvorum.diagnosis.doctor import Shell, judge
+from kvorum.diagnosis.facts import Disk, Facts, MemberFacts, add_metrics
+from kvorum.diagnosis.metric_lines import MetricLines
+from kvorum.net.tls.ends import CertificateEnd, ends_in
+from kvorum.server.observe.slow_syncs import SlowSyncs
+from tests.support.certificates import DAY, Authority
+
+NOW = 1_800_000_000
+STATUS = Status(0, 0xA1, "3.7.1", 500_000, 2, 9, 9, 100, 100, False, ())
+
+
+def member(number, *, name="", learner=False, status=STATUS, **facts):
+    listed = ListedMember(0xA0 + number, name or f"m{number}", [f"http://m{number}:2380"], [], learner)
+    own = status and replace(status, member_id=listed.id, is_learner=learner)
+    return MemberFacts(listed, f"http://m{number}:2379", own, **facts)
+
+
+def report(*members):
+    """Judge three members. Those that are not given are healthy, and m1 leads."""
+    return judge(Facts(NOW, [*members, *(member(n) for n in range(len(members) + 1, 4))]), Shell())
+
+
+def found(*members):
+    return [(one.level, one.check, one.member) for one in report(*members).findings]
+
+
+def ending(days):
+    return [CertificateEnd("peer port", "/a b.pem", "CN=m1", NOW + days * 86400)]
+
+
+@pytest.mark.parametrize(
+    ("facts", "level", "check"),
+    [
+        ({"disk": Disk(60, 2, 0.9)}, "", ""),
+        ({"disk": Disk(60, 4, 0.3)}, "", ""),
+        ({"disk": Disk(60, 8, 0.8)}, "warning", "disk"),
+        ({"disk": Disk(60, 70, 7)}, "action", "disk"),
+        ({"disk": Disk(1, 1, 0.8)}, "action", "disk"),
+        ({"disk": Disk(60, stalled_seconds=2)}, "action", "disk"),
+        ({"behind_entries": 10}, "warning", "lag"),
+        ({"behind_entries": 5000}, "action", "lag"),
+        ({"elections": 3}, "", ""),
+        ({"elections": 4}, "warning", "elections"),
+        ({"used_bytes": 79, "quota_bytes": 100}, "", ""),
+        ({"used_bytes": 80, "quota_bytes": 100}, "warning", "quota"),
+        ({"used_bytes": 95, "quota_bytes": 100}, "action", "quota"),
+        ({"certificates": ending(22)}, "", ""),
+        ({"certificates": ending(20)}, "warning", "certificate"),
+        ({"certificates": ending(-1)}, "action", "certificate"),
+        ({"open_client_urls": ["http://0.0.0.0:2379"]}, "warning", "access"),
+        ({"open_peer_urls": ["http://0.0.0.0:2380"]}, "warning", "access"),
+        ({"archive_lag_seconds": 6, "archive_max_lag_seconds": 5}, "", ""),
+        ({"archive_lag_seconds": 20, "archive_max_lag_seconds": 5}, "warning", "archive"),
+        ({"archive_lag_seconds": 60, "archive_max_lag_seconds": 5}, "action", "archive"),
+        ({"status": replace(STATUS, leader_id=0)}, "action", "member"),
+        ({"status": replace(STATUS, errors=["memberID:161 alarm:CORRUPT "])}, "action", "alarm"),
+    ],
+)
+def test_the_level_of_a_fact(facts, level, check):
+    assert found(member(1, **facts)) == ([(level, check, "m1")] if level else [])
+
+
+def test_the_quorum_counts_only_voters_and_blames_no_hidden_member():
+    assert report().can_lose == 1
+    learner = report(member(1), member(2), member(3), member(4, learner=True, status=None))
+    assert (learner.can_lose, learner.needs_action, len(learner.findings)) == (1, False, 1)
+    hidden = report(member(1), *(member(n, status=None, is_hidden=True) for n in (2, 3)))
+    assert (hidden.can_lose, hidden.findings) == (None, [])
+    lost = report(member(1), member(2, status=None), member(3, status=None))
+    assert [one.check for one in lost.findings] == ["quorum", "member", "member"]
+    assert "member remove" not in str(lost.findings)
+
+
+def test_the_lowest_lag_of_the_archive_counts():
+    lags = [member(n, archive_lag_seconds=lag, archive_max_lag_seconds=5) for n, lag in ((1, 900), (2, 1))]
+    assert found(*lags) == []
+
+
+def test_a_long_history_is_a_finding_only_if_nothing_compacts_it():
+    def commands(**facts):
+        return [one.commands for one in report(*(member(n, **facts) for n in (1, 2, 3))).findings]
+
+    assert commands(uncompacted_seconds=5) == [["kvorumctl compaction 490000"]]
+    assert commands(uncompacted_seconds=300, compact_revision=7) == []
+    assert commands(uncompacted_seconds=200_000, compact_revision=7) == [["kvorumctl compaction 490000"]]
+    assert commands(uncompacted_seconds=200_000, compact_revision=450_000) == []
+
+
+def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():
+    slow = Disk(60, 9, 9)
+    first = report(member(1, disk=slow), member(2, disk=slow)).findings[0]
+    assert first.commands == ["kvorumctl --endpoints=http://m1:2379 move-leader a3"]
+    with_variable = Shell(has_variable=True).ctl("defrag", endpoint="m1:1")
+    assert with_variable == "ETCDCTL_ENDPOINTS=m1:1 kvorumctl defrag"
+
+
+@pytest.mark.parametrize(
+    ("name", "word"), [("a b;'$(x)", "a b;'$(x)"), ("\x1b[31m\n", "a2"), ("--help", "a2")]
+)
+def test_names_stay_text(name, word):
+    (finding,) = report(member(1), member(2, name=name, status=None, problem="\x1b[2J")).findings
+    assert finding.commands[0] == "kvorumctl member remove a2"
+    assert shlex.split(finding.commands[1])[1:4] == ["member", "add", word]
+    assert (finding.member + finding.summary + finding.evidence).isprintable()
+
+
+def test_totals_of_etcd_are_no_finding_but_their_growth_is():
+    def reading(slow, changes):
+        name = "etcd_disk_wal_fsync_duration_seconds"
+        return MetricLines(
+            f'{name}_bucket{{le="0.064"}} 5\n{name}_bucket{{le="+Inf"}} {5 + slow}\n'
+            f"{name}_sum {slow * 0.3:.1f}\n"
+            f"etcd_server_leader_changes_seen_total {changes}\netcd_debugging_mvcc_compact_revision 499999\n"
+        )
+
+    old, new = member(1), member(1)
+    add_metrics(old, STATUS, reading(900, 50), reading(900, 50), NOW)
+    assert (found(old), sorted(old.unchecked)) == ([], ["disk", "elections"])
+    add_metrics(new, STATUS, reading(900, 1), reading(903, 1), NOW)
+    assert found(new) == [("action", "disk", "m1")]
+
+
+def test_a_slow_sync_is_forgotten_after_a_minute():
+    times, seen = [0.0], []
+    syncs = SlowSyncs(seen.append, lambda: times[-1])
+    syncs.observe(0.001)
+    syncs.observe(0.3)
+    assert (syncs.recent(), seen) == ([0.3], [0.001, 0.3])
+    times.append(61.0)
+    assert syncs.recent() == []
+
+
+def test_authorities_that_were_replaced_do_not_count(tmp_path):
+    old, new = Authority(tmp_path / "old", ends=DAY), Authority(tmp_path / "new", ends=90 * DAY)
+    ended = Authority(tmp_path, "ended", ends=-DAY / 2)
+    (bundle := tmp_path / "all.pem").write_bytes(b"".join(one.path.read_bytes() for one in (new, old, ended)))
+    _, authority = ends_in("port", str(new.issue("m1").cert), str(bundle))
+    assert authority.end_seconds == new.certificate.not_valid_after_utc.timestamp()
+    assert [one.subject for one in ends_in("port", "", str(ended.path))] == ["CN=ended"]
