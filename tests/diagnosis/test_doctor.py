@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.client import ListedMember, Status
 from kvorum.diagnosis.doctor import Shell, judge
-from kvorum.diagnosis.facts import Disk, Facts, MemberFacts, add_metrics
+from kvorum.diagnosis.facts import Facts, MemberFacts, RecentSyncs, add_metrics
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.net.tls.ends import CertificateEnd, ends_in
 from kvorum.server.observe.slow_syncs import SlowSyncs
@@ -39,12 +39,12 @@ def ending(days):
 @pytest.mark.parametrize(
     ("facts", "level", "check"),
     [
-        ({"disk": Disk(60, 2, 0.9)}, "", ""),
-        ({"disk": Disk(60, 4, 0.3)}, "", ""),
-        ({"disk": Disk(60, 8, 0.8)}, "warning", "disk"),
-        ({"disk": Disk(60, 70, 7)}, "action", "disk"),
-        ({"disk": Disk(1, 1, 0.8)}, "action", "disk"),
-        ({"disk": Disk(60, stalled_seconds=2)}, "action", "disk"),
+        ({"disk": RecentSyncs(60, 2, 0.9)}, "", ""),
+        ({"disk": RecentSyncs(60, 4, 0.3)}, "", ""),
+        ({"disk": RecentSyncs(60, 8, 0.8)}, "warning", "disk"),
+        ({"disk": RecentSyncs(60, 70, 7)}, "action", "disk"),
+        ({"disk": RecentSyncs(1, 1, 0.8)}, "action", "disk"),
+        ({"disk": RecentSyncs(60, stalled_seconds=2)}, "action", "disk"),
         ({"behind_entries": 10}, "warning", "lag"),
         ({"behind_entries": 5000}, "action", "lag"),
         ({"elections": 3}, "", ""),
@@ -95,7 +95,7 @@ def test_a_long_history_is_a_finding_only_if_nothing_compacts_it():
 
 
 def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():
-    slow = Disk(60, 9, 9)
+    slow = RecentSyncs(60, 9, 9)
     first = report(member(1, disk=slow), member(2, disk=slow)).findings[0]
     assert first.commands == ["kvorumctl --endpoints=http://m1:2379 move-leader a3"]
     with_variable = Shell(has_variable=True).ctl("defrag", endpoint="m1:1")

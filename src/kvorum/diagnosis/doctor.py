@@ -21,7 +21,7 @@ _DAY_SECONDS: Final = 24 * 3600
 
 
 @final
-class Finding(NamedTuple):
+class Trouble(NamedTuple):
     """Something that is wrong. ``member`` is a name, or "" for the cluster and the caller."""
 
     level: Level
@@ -56,10 +56,10 @@ class MemberSummary(NamedTuple):
 
 
 @final
-class Report(NamedTuple):
+class Diagnosis(NamedTuple):
     """The findings, the most urgent first. ``can_lose`` more voters may fail, if that is known."""
 
-    findings: Sequence[Finding]
+    findings: Sequence[Trouble]
     unchecked: Sequence[Unchecked] = ()
     members: Sequence[MemberSummary] = ()
     leader: str = ""
@@ -111,12 +111,12 @@ class Shell(NamedTuple):
         )
 
 
-def judge(facts: Facts, shell: Shell) -> Report:
+def judge(facts: Facts, shell: Shell) -> Diagnosis:
     """Return the report about a cluster."""
     cluster = _Cluster(facts, shell)
     findings = [*cluster.findings(), *_certificates(facts.own_certificates, "", facts.now)]
     findings.sort(key=lambda finding: finding.level != "action")
-    return Report(
+    return Diagnosis(
         [_printable_finding(finding) for finding in findings],
         _unchecked(facts.members),
         [cluster.summary(one) for one in facts.members],
@@ -148,7 +148,7 @@ class _Cluster:
         state = "up" if one.status else "unknown" if one.is_hidden else "down"
         return MemberSummary(f"{one.member.id:x}", _name(one), role, state, one.used_bytes, one.quota_bytes)
 
-    def findings(self) -> Iterator[Finding]:
+    def findings(self) -> Iterator[Trouble]:
         if not self._facts.members:
             yield self._silence()
             return
@@ -168,16 +168,16 @@ class _Cluster:
 
     # --- members ------------------------------------------------------------------------------------------
 
-    def _silence(self) -> Finding:
+    def _silence(self) -> Trouble:
         if leaderless := self._facts.leaderless:
             evidence = f"The metrics of {', '.join(leaderless)} show no leader. A login needs one."
             advice = "Start the members that are down, or repair the network between them."
-            return Finding("action", "quorum", "", "The cluster has no quorum", evidence, advice, [])
+            return Trouble("action", "quorum", "", "The cluster has no quorum", evidence, advice, [])
         advice = "Start the members. If they run, check the endpoints, certificates and disks."
         commands = [self._ctl("endpoint", "health")]
-        return Finding("action", "quorum", "", "No member answers", self._facts.problem, advice, commands)
+        return Trouble("action", "quorum", "", "No member answers", self._facts.problem, advice, commands)
 
-    def _no_quorum(self) -> Finding:
+    def _no_quorum(self) -> Trouble:
         evidence = (
             f"Voters that answer and have a leader: {self._working} of {len(self._voters)}."
             f" Writes need {self._quorum}."
@@ -187,9 +187,9 @@ class _Cluster:
             " restart one member with --force-new-cluster, or restore a backup."
         )
         commands = [self._ctl("endpoint", "status")]
-        return Finding("action", "quorum", "", "The cluster has no quorum", evidence, advice, commands)
+        return Trouble("action", "quorum", "", "The cluster has no quorum", evidence, advice, commands)
 
-    def _absence(self, one: MemberFacts) -> Iterator[Finding]:
+    def _absence(self, one: MemberFacts) -> Iterator[Trouble]:
         member, name = one.member, _name(one)
         level: Level = "warning" if member.is_learner else "action"
         if one.status and not one.status.leader_id and self._has_quorum:
@@ -198,7 +198,7 @@ class _Cluster:
             )
             commands = [self._ctl("endpoint", "status", "--cluster")]
             evidence = "It answers, but it has no leader."
-            yield Finding(level, "member", name, f"{name} is cut off", evidence, advice, commands)
+            yield Trouble(level, "member", name, f"{name} is cut off", evidence, advice, commands)
         elif not one.status and not one.is_hidden:
             advice, commands = "Start it, or repair the network to it.", []
             if self._has_quorum:
@@ -209,12 +209,12 @@ class _Cluster:
                     self._ctl("member", "remove", f"{member.id:x}"),
                     self._ctl(*add, f"--peer-urls={','.join(member.peer_urls)}"),
                 ]
-            yield Finding(level, "member", name, f"{name} does not answer", one.problem, advice, commands)
+            yield Trouble(level, "member", name, f"{name} does not answer", one.problem, advice, commands)
 
-    def _lag(self, one: MemberFacts) -> Iterator[Finding]:
+    def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
         if one.behind_entries and _follows(one):
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
-            yield Finding(
+            yield Trouble(
                 "action" if is_far else "warning",
                 "lag",
                 _name(one),
@@ -225,7 +225,7 @@ class _Cluster:
                 [self._ctl("endpoint", "status", "--cluster")],
             )
 
-    def _disk(self, one: MemberFacts) -> Iterator[Finding]:
+    def _disk(self, one: MemberFacts) -> Iterator[Trouble]:
         if not (trouble := _disk_trouble(one)):
             return
         advice = "Stop other users of its disk, or give its log a faster disk (--wal-dir)."
@@ -238,14 +238,14 @@ class _Cluster:
         else:
             advice += " To see the requests that it delays:"
         level, verb, evidence = trouble
-        yield Finding(
+        yield Trouble(
             level, "disk", _name(one), f"The disk of {_name(one)} {verb}", evidence, advice, commands
         )
 
-    def _elections(self) -> Iterator[Finding]:
+    def _elections(self) -> Iterator[Trouble]:
         most = max(self._facts.members, key=lambda one: one.elections)
         if most.elections >= limits.FREQUENT_ELECTIONS:
-            yield Finding(
+            yield Trouble(
                 "warning",
                 "elections",
                 _name(most),
@@ -259,7 +259,7 @@ class _Cluster:
 
     # --- data ---------------------------------------------------------------------------------------------
 
-    def _space(self) -> Iterator[Finding]:
+    def _space(self) -> Iterator[Trouble]:
         """Yield one finding, because all members have the same data and the same commands mend them."""
         alarmed = [member_id for member_id, kind in alarms_of(self._statuses) if kind == "NOSPACE"]
         full = max(self._facts.members, key=_quota_share)
@@ -281,16 +281,16 @@ class _Cluster:
             evidence.insert(0, f"The alarm NOSPACE is raised for {', '.join(names)}.")
             commands.append(self._ctl("alarm", "disarm"))
             summary = "The quota was exceeded, so the cluster refuses puts"
-            yield Finding("action", "quota", names[0], summary, " ".join(evidence), advice, commands)
+            yield Trouble("action", "quota", names[0], summary, " ".join(evidence), advice, commands)
         else:
             level: Level = "action" if share >= limits.QUOTA_ACTION_SHARE else "warning"
-            yield Finding(level, "quota", _name(full), "The quota is nearly full", used, advice, commands)
+            yield Trouble(level, "quota", _name(full), "The quota is nearly full", used, advice, commands)
 
-    def _corruption(self) -> Iterator[Finding]:
+    def _corruption(self) -> Iterator[Trouble]:
         for member_id, kind in alarms_of(self._statuses):
             if kind == "CORRUPT":
                 name = self._name_of(member_id) if member_id else ""
-                yield Finding(
+                yield Trouble(
                     "action",
                     "alarm",
                     name,
@@ -300,7 +300,7 @@ class _Cluster:
                     [self._ctl("endpoint", "hashkv", "--cluster", f"--rev={self._revision}")],
                 )
 
-    def _history(self) -> Iterator[Finding]:
+    def _history(self) -> Iterator[Trouble]:
         known = [one for one in self._facts.members if one.status and "history" not in one.unchecked]
         compacted = max((one.compact_revision for one in known), default=0)
         idle_seconds = min((one.uncompacted_seconds for one in known), default=0.0)
@@ -310,7 +310,7 @@ class _Cluster:
         ):
             return
         last = f"The last compaction was at revision {compacted}." if compacted else "It was never compacted."
-        yield Finding(
+        yield Trouble(
             "warning",
             "history",
             "",
@@ -320,7 +320,7 @@ class _Cluster:
             [self._ctl("compaction", str(self._revision - limits.KEPT_REVISIONS))],
         )
 
-    def _archive(self) -> Iterator[Finding]:
+    def _archive(self) -> Iterator[Trouble]:
         """Judge the lowest lag, because one member that knows a change to be restorable is enough."""
         archiving = (one for one in self._facts.members if one.archive_max_lag_seconds)
         best = min(archiving, key=lambda one: one.archive_lag_seconds, default=None)
@@ -328,7 +328,7 @@ class _Cluster:
             return
         lag, allowed = best.archive_lag_seconds, best.archive_max_lag_seconds
         if lag >= limits.ARCHIVE_WARNING_LAGS * allowed:
-            yield Finding(
+            yield Trouble(
                 "action" if lag >= limits.ARCHIVE_ACTION_LAGS * allowed else "warning",
                 "archive",
                 _name(best),
@@ -339,10 +339,10 @@ class _Cluster:
                 [self._ctl("snapshot", "save", f"revision-{self._revision}.db", endpoint=best.endpoint)],
             )
 
-    def _access(self) -> Iterator[Finding]:
+    def _access(self) -> Iterator[Trouble]:
         if exposed := [one for one in self._facts.members if one.open_client_urls]:
             urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.open_client_urls))
-            yield Finding(
+            yield Trouble(
                 "warning",
                 "access",
                 _name(exposed[0]) if len(exposed) == 1 else "",
@@ -357,7 +357,7 @@ class _Cluster:
             )
         if exposed := [one for one in self._facts.members if one.open_peer_urls]:
             urls = ", ".join(dict.fromkeys(url for one in exposed for url in one.open_peer_urls))
-            yield Finding(
+            yield Trouble(
                 "warning",
                 "access",
                 _name(exposed[0]) if len(exposed) == 1 else "",
@@ -400,7 +400,7 @@ def _disk_trouble(one: MemberFacts) -> tuple[Level, str, str] | None:
     return "action" if is_urgent else "warning", "is slow", evidence
 
 
-def _certificates(certificates: Sequence[CertificateEnd], member: str, now: float) -> Iterator[Finding]:
+def _certificates(certificates: Sequence[CertificateEnd], member: str, now: float) -> Iterator[Trouble]:
     """Yield one finding for each certificate near its end, also if it has several uses."""
     uses: dict[CertificateEnd, list[str]] = {}
     for one in certificates:
@@ -421,7 +421,7 @@ def _certificates(certificates: Sequence[CertificateEnd], member: str, now: floa
         named = " in ".join(filter(None, (one.subject, one.file))) or "It"
         when = f"ends in {left}" if days > 0 else "has ended"
         advice = "Issue a new one, and replace its file."
-        yield Finding(
+        yield Trouble(
             "action" if days <= limits.CERTIFICATE_ACTION_DAYS else "warning",
             "certificate",
             member,
@@ -443,7 +443,7 @@ def _unchecked(members: Sequence[MemberFacts]) -> list[Unchecked]:
     return [Unchecked(checks, names, reason) for (checks, reason), names in groups.items()]
 
 
-def _printable_finding(found: Finding) -> Finding:
+def _printable_finding(found: Trouble) -> Trouble:
     return found._replace(
         summary=_printable(found.summary),
         evidence=_printable(found.evidence),

@@ -34,7 +34,7 @@ _VITALS: Final = ("disk", "elections", "quota", "history", "certificates", "acce
 
 
 @final
-class Disk(NamedTuple):
+class RecentSyncs(NamedTuple):
     """The slow syncs of the log within ``window_seconds``, and the age of the sync that runs now."""
 
     window_seconds: float
@@ -57,7 +57,7 @@ class MemberFacts:
     """Whether the caller's settings or permissions cause the problem, so that the member may be healthy."""
     behind_entries: int = 0
     """The committed entries that it had not applied after ``CATCH_UP_SECONDS``."""
-    disk: Disk = field(default_factory=lambda: Disk(RECENT_SYNC_SECONDS))
+    disk: RecentSyncs = field(default_factory=lambda: RecentSyncs(RECENT_SYNC_SECONDS))
     elections: int = 0
     quota_bytes: int = 0
     used_bytes: int = 0
@@ -155,7 +155,7 @@ async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, t
 
 
 def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> None:
-    facts.disk = Disk(
+    facts.disk = RecentSyncs(
         RECENT_SYNC_SECONDS, vitals.slow_syncs, vitals.slow_sync_seconds, vitals.stalled_seconds
     )
     facts.elections = vitals.elections
@@ -215,7 +215,7 @@ def add_metrics(
             fast, fast_seconds = count, fast_seconds + (count - fast) * bound
     if slow := int(within[math.inf] - fast):
         seconds = max(new.total_seconds - old.total_seconds - fast_seconds, slow * SLOW_SYNC_SECONDS)
-        facts.disk = Disk(limits.WATCH_DISK_SECONDS, slow, seconds)
+        facts.disk = RecentSyncs(limits.WATCH_DISK_SECONDS, slow, seconds)
 
 
 async def _add_etcds_access(client: AsyncClient, facts: MemberFacts, tls: Tls | None) -> None:

@@ -85,7 +85,7 @@ QUOTA_ACTION_SHARE: Final = 0.95
 LONG_HISTORY_REVISIONS: Final = 100_000
 """A shorter history is no finding, even if nothing compacts it."""
 UNCOMPACTED_SECONDS: Final = 24 * 3600
-"""After this time without a compaction, an earlier one no longer shows that somebody compacts."""
+"""After this time without a compaction, an earlier one no longer shows that a client compacts."""
 KEPT_REVISIONS: Final = 10_000
 """The history that the advised compaction keeps for watches, unless the quota is nearly full."""
 CERTIFICATE_WARNING_DAYS: Final = 21

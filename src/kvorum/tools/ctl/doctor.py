@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from kvorum.base.golang import human_bytes
 from kvorum.client import Tls
-from kvorum.diagnosis.doctor import Report, Shell, judge
+from kvorum.diagnosis.doctor import Diagnosis, Shell, judge
 from kvorum.diagnosis.facts import gather
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured
@@ -59,7 +59,7 @@ def _has_variable(flag: str) -> bool:
     return bool(os.environ.get(f"ETCDCTL_{flag.upper().replace('-', '_')}"))
 
 
-def _lines(report: Report) -> Iterator[str]:
+def _lines(report: Diagnosis) -> Iterator[str]:
     for finding in report.findings:
         level = coloured("ACTION", "red", sys.stdout) if finding.level == "action" else "WARNING"
         yield f"{level}: {finding.summary}"
