@@ -68,6 +68,7 @@ OWN_SERVICES: Final = "/kvorumpb."
 INSPECT: Final = OWN_SERVICES + "Inspect/"
 SIZES: Final = OWN_SERVICES + "Space/Sizes"
 TIMING: Final = OWN_SERVICES + "Timing/"
+LOAD: Final = OWN_SERVICES + "Load/"
 
 RPC_RULES: Final[dict[str, str]] = {
     "/etcdserverpb.KV/Range": KEYS,
@@ -121,6 +122,7 @@ RPC_RULES: Final[dict[str, str]] = {
     _ELECTION + "Observe": STREAM_KEYS,
     _ELECTION + "Resign": INNER_KEYS,
     OWN_SERVICES + "Checkup/Vitals": USER,
+    LOAD + "Top": ROOT,
     INSPECT + "Samples": USER,
     INSPECT + "RevisionAt": USER,
     INSPECT + "TraceRaft": USER,

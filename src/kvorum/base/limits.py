@@ -360,6 +360,14 @@ ARCHIVE_SPARE_BYTES: Final = 256 * 1024 * 1024
 ARCHIVE_STOP_SECONDS: Final = 3.0
 """How long a member that stops tries to upload its last changes."""
 
+# --- the load of clients ------------------------------------------------------------------------------------
+LOAD_SECONDS: Final = 10
+"""The recent seconds that ``kvorumctl top`` shows. Each has a table."""
+LOAD_ROWS: Final = 1024
+"""Rows of such a table, 1 kB each with long names. A full one joins its smallest rows, in about 3 ms."""
+RATE_LIMITED_CLIENTS: Final = 20_000
+"""Clients whose budgets are remembered. With one more, the budgets of the lines with ``*`` start anew."""
+
 # --- auth ---------------------------------------------------------------------------------------------------
 MAX_AUTH_NAME_BYTES: Final = 32_768
 """Longest name of a user or a role: the longest key of bbolt. Members of etcd panic at a longer one."""

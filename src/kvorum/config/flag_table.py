@@ -59,6 +59,7 @@ def _member() -> list[Flag]:
         Flag("backend-batch-limit", INT, "10000", "Most operations between database commits.", group),
         Flag("max-txn-ops", UINT, "128", "Most operations in one transaction.", group),
         Flag("max-request-bytes", UINT, "1572864", "Largest request accepted from a client.", group),
+        Flag("rate-limits", STRING, "", "File with limits for clients; reloaded (Kvorum only).", group),
         Flag(
             "memory-budget-bytes",
             UINT,

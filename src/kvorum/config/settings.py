@@ -171,6 +171,7 @@ class Config:
     """If the flag is not given, only listeners on loopback serve the console."""
     console_read_only: bool
     max_txn_ops: int
+    rate_limits: str
     max_request_bytes: int
     memory_budget_bytes: int
     max_concurrent_streams: int

@@ -237,6 +237,10 @@ RANGES: Final = 50
 """Ranges of keys in the matrix. A role can have many thousands."""
 CHECKED_ROLES: Final = 1000
 """Roles of a user whose access is checked. Each takes one entry of the Raft log."""
+LOCKED_OUT: Final = 100
+"""Certificates that the page checks before it advises ``auth enable``. Each takes an entry in the log."""
+TOP_ROWS: Final = 50
+"""The busiest rows and clients in the answer of ``top``."""
 REASONS: Final = 3
 """Permissions that such a check names for reads, and for writes. One is enough to permit the call."""
 NEW_NAME_BYTES: Final = 1024

@@ -28,6 +28,7 @@ from kvorum.console import (
     simulator,
     slow,
     space,
+    top,
     transaction,
     transaction_code,
     upkeep,
@@ -78,9 +79,11 @@ READS: Final[dict[str, CallHandler]] = {
     "simulate": simulator.simulate,
     "charts": charts.follow,
     "slow": slow.list_slow,
+    "top": top.busiest,
     # Users
     "users": users.matrix,
     "check_access": users.check,
+    "locked_out": users.locked_out,
 }
 
 WRITES: Final[dict[str, CallHandler]] = {

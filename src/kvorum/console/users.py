@@ -14,7 +14,9 @@ from kvorum.client import AsyncClient, AuthenticationError, EtcdError, KeyRange,
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
+from kvorum.console.members import locate
 from kvorum.console.polling import read_each
+from kvorum.diagnosis.top import ask_members
 from kvorum.errors import ERR_AUTH_NOT_ENABLED, ERR_ROLE_NOT_FOUND, ERR_USER_NOT_FOUND
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.go_strings import with_bytes
@@ -99,6 +101,36 @@ async def _is_enabled(call: PageCall) -> bool:
         if error.message != ERR_AUTH_NOT_ENABLED.message:
             raise
     return False
+
+
+async def locked_out(call: PageCall) -> Answer:
+    """Return the ``certificates`` of connected and recent clients that ``auth enable`` would lock out.
+
+    Each has a ``name`` and a ``reason``: ``no_user``, ``no_roles``, or ``not_used`` if its member lacks
+    ``--client-cert-auth``. ``unchecked`` counts further certificates. ``silent`` are the members that have
+    not named theirs.
+    """
+    reports = await ask_members(call.client, await locate(call))
+    is_used: dict[bytes, bool] = {}
+    for _, answer in reports.answers:
+        for name in answer.certificates:
+            is_used[name] = is_used.get(name, True) and answer.certificates_name_users
+    names = sorted(is_used)[: limits.LOCKED_OUT]
+    users = set((await _ask(call.client, "UserList")).users) if names else set()
+
+    async def reason_of(name: bytes) -> str:
+        if not is_used[name]:
+            return "not_used"
+        if name not in users:
+            return "no_user"
+        return "" if await _roles_of(call.client, name) else "no_roles"
+
+    reasons = zip(names, await read_each(reason_of, names), strict=True)
+    return {
+        "certificates": [{"name": name, "reason": reason} for name, reason in reasons if reason],
+        "unchecked": len(is_used) - len(names),
+        "silent": [name for name, _ in reports.problems],
+    }
 
 
 async def check(call: PageCall) -> Answer:

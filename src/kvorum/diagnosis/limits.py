@@ -44,6 +44,9 @@ CROWDED_PREFIXES: Final = 2000
 """Such prefixes in one survey."""
 SIZES_SECONDS: Final = 30.0
 """How long a member may send no sizes. It sends none while it applies a very large entry."""
+# --- top ----------------------------------------------------------------------------------------------------
+TOP_SECONDS: Final = 10.0
+"""How long a member may take to report its load. It adds up its tables between the requests of others."""
 
 # --- members ------------------------------------------------------------------------------------------------
 STATUS_SECONDS: Final = 2.0

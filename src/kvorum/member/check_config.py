@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, final
 
+from kvorum.api.load.limit_file import read_rules
 from kvorum.base.golang import quote
 from kvorum.cluster.discovery.registry_client import settings_of
 from kvorum.config.flag_table import REMOVED, SETTINGS
@@ -56,6 +57,8 @@ def run(load: Callable[[Logger], Config]) -> int:
         checks.append(partial(Archiving, config))
     if config.audit_log:
         checks.append(partial(check_audit_flags, config))
+    if config.rate_limits:
+        checks.append(partial(read_rules, config.rate_limits))
     code = 0
     for check in checks:
         try:

@@ -24,6 +24,8 @@ from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
 from kvorum.api.json.handlers import JsonGateway
+from kvorum.api.load.limit_file import Rules, read_rules
+from kvorum.api.load.service import LoadService
 from kvorum.api.v2.install import V2Api, discovery_service
 from kvorum.api.v3.call_reports import CallReports
 from kvorum.api.v3.inspect import InspectService
@@ -118,6 +120,8 @@ class Member:
         self._audit: AuditFile | None = None
         self._reports: CallReports | None = None
         self._recent: RecentPast | None = None
+        self._load: LoadService | None = None
+        self._rate_limits: Rules = {}
         self._traces: Traces | None = None
         self._tokens: Tokens | None = None
         self._console: MemberConsole | None = None
@@ -152,6 +156,8 @@ class Member:
                 config.distributed_tracing_instance_id,
                 config.distributed_tracing_sampling_rate / MILLION,
             )
+        if config.rate_limits:
+            self._rate_limits = read_rules(config.rate_limits)
         archiving = Archiving(config) if config.archive_url else None
         self._audit = open_audit_log(config, self.log)
         security = self._security = Security(config, self.log)
@@ -347,6 +353,16 @@ class Member:
             archiver=self._archiver,
         ).register(CheckedMethods(grpc, node.position, node.cluster, gate))
 
+    def _install_load(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None) -> None:
+        """Count and limit the clients. The routes of the v2 API must be registered."""
+        node, by_cert = self.node, bool(self.config.value("client-cert-auth"))
+        load = LoadService(grpc, self._ports.http, self._callers, node.watch_hub, by_certificate=by_cert)
+        self._load = load
+        methods = CheckedMethods(grpc, node.position, node.cluster, gate)
+        load.register(methods, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
+        if self.config.rate_limits:
+            load.limit(self.config.rate_limits, self._rate_limits, self.log)
+
     def _install_console(self, grpc: GrpcServer, gate: Gate) -> None:
         if self.config.console:
             self._install_inspect(grpc, gate)
@@ -432,6 +448,7 @@ class Member:
         )
         self._install_health(grpc)
         self._install_checkup(grpc, gate)
+        self._install_load(grpc, gate, v2)
         self._install_console(grpc, gate)
         audit = AuditService(self._audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled)
         audit.register(CheckedMethods(grpc, node.position, node.cluster, gate))
@@ -484,6 +501,8 @@ class Member:
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
         self._cluster_services.care.bind(metrics)
+        if self._load is not None:
+            self._load.bind(metrics)
         if self._archiver is not None:
             self._archiver.bind(metrics)
         return metrics
@@ -580,6 +599,8 @@ class Member:
             self._reports.stop()
         if self._recent is not None:
             self._recent.stop()
+        if self._load is not None:
+            self._load.stop()
         if self._tokens is not None:
             self._tokens.stop()
         self._passwords.close()

@@ -138,5 +138,9 @@ class KeysHandler:
         is_allowed = await self._access.check_of_key(request, key, recursive=parsed.recursive)
         if not is_allowed():
             return self._responses.outcome(request, V2Error(UNAUTHORIZED, self._access.refusal))
+        if request.entry is not None:
+            refusal: HttpResponse | None = request.route.meter.observer.identified(request)
+            if refusal is not None:
+                return refusal
         answer = self._keys.run(request, parsed, no_value, is_allowed)
         return await answer if isinstance(answer, Coroutine) else answer

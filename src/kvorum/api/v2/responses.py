@@ -10,7 +10,7 @@ from typing import Final, final
 
 from kvorum.api.v2.long_values import line_in_steps
 from kvorum.base.golang import json_string
-from kvorum.errors import EtcdError
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, EtcdError
 from kvorum.net.http1.types import APPLICATION_JSON, NO_SNIFF, TEXT_PLAIN, HttpRequest, HttpResponse
 from kvorum.server.position import MemberPosition
 from kvorum.server.v2.store import Outcome
@@ -118,6 +118,12 @@ def internal_error() -> MessageError:
 
 
 NOT_AUTHORISED: Final = MessageError(401, "Insufficient credentials")
+
+
+def too_many_requests() -> HttpResponse:
+    """Return the response to a client beyond its rate limit. The body is that of etcd's overload."""
+    error = V2Error(RAFT_INTERNAL, ERR_REQUEST_TOO_MANY_REQUESTS.message)
+    return HttpResponse(429, error.to_json() + b"\n", (APPLICATION_JSON, ("Retry-After", "1")))
 
 
 def method_not_allowed(allowed: tuple[str, ...], *more: tuple[str, str]) -> HttpResponse:

@@ -21,7 +21,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.service import Methods, V3Service, parse
 from kvorum.base import limits
-from kvorum.errors import INTERNAL, UNAVAILABLE
+from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, INTERNAL, UNAVAILABLE
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import WatchRequest
 from kvorum.runtime import failpoint
@@ -96,6 +96,7 @@ class WatchService(V3Service):
         """
         with self._streams.track(call):
             stream = self._hub.open_stream(self.node.timers.time(), call.connection)
+            stream.caller = call.entry
             feed = self._feeds[stream] = _Feed(call, stream)
             try:
                 await self._read(feed)
@@ -139,6 +140,9 @@ class WatchService(V3Service):
             reason = None
             if self.users.enabled and asked.start_revision >= 0:  # the hub refuses a negative one, like etcd
                 reason = self.gate.watch_refusal(call, asked.key, asked.range_end)
+            observer = call.connection.call_counters.meter.observer
+            if reason is None and observer is not None and not observer.watched(call, asked.key):
+                reason = ERR_REQUEST_TOO_MANY_REQUESTS.message
             if reason is None:
                 stream.create(asked, self.node.timers.time())
             else:

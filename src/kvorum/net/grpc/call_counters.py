@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
 from kvorum.errors import CODE_NAMES
+from kvorum.net.metering import Meter
 
 CLIENT_VERSION_LABELS: Final = 32
 """Versions of the API with a metrics label of their own. Clients choose the text; all further ones share one
@@ -85,6 +86,7 @@ class RpcCounters:
         "clock",
         "connections",
         "failed",
+        "meter",
         "methods",
         "received_bytes",
         "report",
@@ -95,6 +97,7 @@ class RpcCounters:
     def __init__(self, active_streams: Callable[[], int]) -> None:
         self._active = active_streams
         self.methods: Final[dict[str, MethodCounters]] = {}
+        self.meter: Final = Meter()
         self.received_bytes = 0
         self.sent_bytes = 0
         self.connections = 0

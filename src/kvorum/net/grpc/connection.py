@@ -16,6 +16,7 @@ from kvorum.net.grpc.windows import RequestWindows
 from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.streams import OPEN, Stream
+from kvorum.net.metering import Tally
 
 if TYPE_CHECKING:
     from kvorum.net.grpc.stream_call import StreamCall
@@ -133,6 +134,7 @@ class CallConnection(asyncio.Protocol):
         "max_held",
         "max_message_bytes",
         "peer",
+        "tally",
         "waiting",
         "windows",
         "writers",
@@ -148,6 +150,7 @@ class CallConnection(asyncio.Protocol):
         self.max_message_bytes = max_message_bytes
         self.peer = ""
         self.client: Any = None  # what ``api/caller.py`` knows of it
+        self.tally = Tally()
         self.flush_pending = False
         self.blocked_since = self.blocked_until = 0.0
         self.held = 0

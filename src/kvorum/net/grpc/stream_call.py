@@ -9,11 +9,19 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import final
+from typing import Any, final
 
 from kvorum.base import limits
 from kvorum.errors import CANCELLED as CODE_CANCELLED
-from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, OK, RESOURCE_EXHAUSTED, EtcdError, drop_frames
+from kvorum.errors import (
+    DEADLINE_EXCEEDED,
+    ERR_REQUEST_TOO_MANY_REQUESTS,
+    INTERNAL,
+    OK,
+    RESOURCE_EXHAUSTED,
+    EtcdError,
+    drop_frames,
+)
 from kvorum.net.grpc.connection import (
     ANSWERED,
     CANCELLED,
@@ -33,6 +41,7 @@ from kvorum.net.grpc.messages import StatusError, metadata_of
 from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import Stream
+from kvorum.net.metering import LARGE_BYTES
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.scheduler import Lane
 from kvorum.runtime.tasks import checkpoint
@@ -48,6 +57,7 @@ class StreamCall(Stream):
 
     __slots__ = (
         "_ended",
+        "_has_received",
         "_lane",
         "_messages",
         "_on_writable",
@@ -56,6 +66,7 @@ class StreamCall(Stream):
         "_writers",
         "connection",
         "deadline",
+        "entry",
         "incomplete",
         "observer",
         "on_cancel",
@@ -77,6 +88,8 @@ class StreamCall(Stream):
         self.task: asyncio.Task[None] | None = None
         self.started = connection.engine.now
         self._messages: deque[tuple[bytes, int]] = deque()
+        self.entry: Any = None  # what ``api/load`` knows of this call
+        self._has_received = False
         self._ended = False
         self._started = False
         self._lane = lane
@@ -213,6 +226,11 @@ class StreamCall(Stream):
             connection.engine.stream_credit -= size + MESSAGE_OVERHEAD * messages
         self.request.plan.counters.sent += messages
         connection.call_counters.sent_bytes += size
+        meter = connection.call_counters.meter
+        if meter.answers.skipped and size < LARGE_BYTES and not meter.sees_all:
+            meter.answers.skipped -= 1
+        elif meter.observer is not None:
+            meter.observer.sent(self, size, 1 if size >= LARGE_BYTES else meter.answers.weight())
         if not connection.flush_pending:
             connection.flush_soon()
 
@@ -295,6 +313,10 @@ class StreamCall(Stream):
         self.phase = RUNNING
         plan.counters.started += 1
         plan.client.stream += 1
+        observer = self.connection.call_counters.meter.observer
+        if observer is not None and not observer.opened(self):
+            self.finish(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
+            return
         self.task = self.connection.start(self, self._run(plan.stream_handler))
 
     def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
@@ -416,12 +438,20 @@ class StreamCall(Stream):
             connection.held += len(message) + MESSAGE_OVERHEAD - size
             connection.call_counters.received_bytes += len(message)
             plan.counters.received += 1
+            self._count_request(message)
             self._messages.append((message, size - granted))
             if not known:
                 grown += len(message) - size
                 if grown > limit:
                     text = f"grpc: messages of one frame after decompression larger than max {limit}"
                     raise StatusError(RESOURCE_EXHAUSTED, text)
+
+    def _count_request(self, message: bytes) -> None:
+        meter = self.connection.call_counters.meter
+        weight = meter.weight(self.connection.tally, len(message)) if self._has_received else 1
+        self._has_received = True
+        if weight and meter.observer is not None:
+            meter.observer.received(self, message, weight)
 
     def _release_unread(self) -> None:
         """Free the buffers of unread messages."""

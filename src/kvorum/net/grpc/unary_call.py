@@ -11,7 +11,7 @@ Only a RUNNING call can be answered. A second answer, or one that comes too late
 
 import functools
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from kvorum.base import limits
 from kvorum.base.subclasses import mypyc_attr
@@ -42,6 +42,7 @@ from kvorum.net.grpc.messages import StatusError, metadata_of
 from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
 from kvorum.net.http2.streams import OPEN, Stream
+from kvorum.net.metering import LARGE_BYTES, Meter
 
 REPORTED_REQUEST_BYTES: Final = 16 * 1024
 """Longest request that is kept until its call ends, to describe it in the log if the call is slow."""
@@ -67,6 +68,7 @@ class UnaryCall(Stream):
     __slots__ = (
         "connection",
         "deadline",
+        "entry",
         "incomplete",
         "message",
         "observer",
@@ -90,6 +92,7 @@ class UnaryCall(Stream):
         self.on_cancel: Callable[[], None] | None = None
         self.observer: CallObserver | None = None
         self.phase: int = RECEIVING
+        self.entry: Any = None  # if ``api/load`` counts this call
         self.incomplete: IncompleteMessage | None = None
         self.started = connection.engine.now
 
@@ -125,6 +128,8 @@ class UnaryCall(Stream):
         handled[OK] = handled[OK] + 1  # mypyc has no native ``+=`` for an item
         counters = connection.call_counters
         counters.sent_bytes += len(message)
+        if self.entry is not None or len(message) >= LARGE_BYTES:
+            self._count_answer(len(message))
         connection.engine.respond(self, message)
         if self.started < counters.reported_before or self.outgoing is not None:
             counters.report(self, OK, [message])
@@ -148,11 +153,17 @@ class UnaryCall(Stream):
             self.request.plan.counters.handled[OK] += 1
             counters = connection.call_counters
             counters.sent_bytes += length
+            self._count_answer(length)
             connection.engine.respond_in_pieces(self, pieces, length)
             if self.started < counters.reported_before or self.outgoing is not None:
                 counters.report(self, OK, pieces)
             self.message = b""
             connection.flush_soon()
+
+    def _count_answer(self, size: int) -> None:
+        observer = self.connection.call_counters.meter.observer
+        if observer is not None:
+            observer.answered(self, size)
 
     def fail(self, code: int, message: str) -> None:
         """Answer with a status other than OK."""
@@ -249,13 +260,23 @@ class UnaryCall(Stream):
         )
         self.message = message if is_kept else b""
         assert plan.unary_handler is not None, "a call without a handler is answered when it opens"
+        meter = connection.call_counters.meter
         try:
+            if connection.tally.sampled_in == meter.period and meter.requests.skipped and size < LARGE_BYTES:
+                meter.requests.skipped -= 1
+            elif not self._is_admitted(meter, message):
+                self.fail(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
+                return
             plan.unary_handler(self, message)
         except EtcdError as refusal:
             self._fail_with(refusal)
         except Exception as error:
             connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")
+
+    def _is_admitted(self, meter: Meter, message: bytes) -> bool:
+        weight = meter.weight(self.connection.tally, len(message))
+        return meter.observer is None or meter.observer.called(self, message, weight)
 
     def wait(self, message: bytes) -> None:
         """Defer the request, because the client does not read its answers."""

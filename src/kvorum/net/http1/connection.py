@@ -22,6 +22,7 @@ from kvorum.net.http1 import wire
 from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
+from kvorum.net.metering import LARGE_BYTES, Tally
 from kvorum.net.sockets import end_sending
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
@@ -63,6 +64,7 @@ class HttpConnection(asyncio.Protocol):
         "_stall_since",
         "_started_at",
         "_step_ends_at",
+        "_tally",
         "_task",
         "_transport",
         "_unread_since",
@@ -77,6 +79,7 @@ class HttpConnection(asyncio.Protocol):
         self._lanes: Final = scheduler_of(loop)
         self._transport: asyncio.Transport | None = None
         self._attached: object = None
+        self._tally: Final = Tally()
         # Reading.
         self._parser: Final = RequestParser(server, self)
         self._feeding = False
@@ -219,6 +222,11 @@ class HttpConnection(asyncio.Protocol):
 
     # --- what the server calls ----------------------------------------------------------------------------
 
+    @property
+    def current(self) -> HttpRequest | None:
+        """The request that is being answered."""
+        return self._current
+
     def begin_shutdown(self) -> None:
         """Close the connection after the current answer, or now if it is idle or only a long poll waits."""
         current = self._current
@@ -338,10 +346,13 @@ class HttpConnection(asyncio.Protocol):
             request.keep_alive = False
         body = response.body
         if isinstance(body, bytes):
+            if request.entry is not None or len(body) >= LARGE_BYTES:
+                _count_answer(request, len(body))
             head = wire.response_head(request, response, len(body), self._server.date())
             self._write(head if request.method == "HEAD" else head + body)
             self._completed(request)
         else:
+            _count_answer(request, sum(map(len, body)) if isinstance(body, deque) else response.held_bytes)
             if request.version == "1.0":
                 request.keep_alive = False
             self._write(wire.response_head(request, response, -1, self._server.date()))
@@ -354,6 +365,7 @@ class HttpConnection(asyncio.Protocol):
             return
         assert request is self._current, "answered twice"
         request.waits = True
+        _count_answer(request, 0)
         if request.version == "1.0" or self._is_last():
             request.keep_alive = False
         self._write(wire.response_head(request, response, -1, self._server.date()))
@@ -364,6 +376,7 @@ class HttpConnection(asyncio.Protocol):
         """Send a piece of a stream. Returns False if the client should first read what it has."""
         if not request.cancelled and self._transport is not None:
             assert request is self._current, "the stream has not begun"
+            _count_answer(request, len(piece))
             self._write(wire.framed(request, piece))
             self._flush()
         return not self._write_paused
@@ -379,6 +392,7 @@ class HttpConnection(asyncio.Protocol):
         if not request.cancelled and self._transport is not None:
             assert request is self._current, "the stream has not begun"
             self._set_unwritten(0)
+            _count_answer(request, len(piece))
             self._write(wire.framed(request, piece, last=True))
             self._completed(request)
 
@@ -491,7 +505,14 @@ class HttpConnection(asyncio.Protocol):
             route: Route = request.route
             result: Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None
             try:
-                result = route.handler(request)
+                meter = route.meter
+                result = None
+                if meter is not None and meter.observer is not None:
+                    weight = meter.weight(self._tally, len(request.body))
+                    if weight or meter.sees_all:
+                        result = meter.observer.requested(request, weight)
+                if result is None:
+                    result = route.handler(request)
             except Exception as error:
                 result = self._failed(request, error)
             if isinstance(result, HttpResponse):
@@ -695,6 +716,14 @@ class HttpConnection(asyncio.Protocol):
 
     def _peer(self) -> str:
         return format_remote_address(self.extra_info("peername"))
+
+
+def _count_answer(request: HttpRequest, size: int) -> None:
+    meter = request.route.meter if isinstance(request.route, Route) else None
+    if meter is None or meter.observer is None:
+        return
+    if request.entry is not None or size >= LARGE_BYTES:
+        meter.observer.responded(request, size)
 
 
 def _waits_for_events(request: HttpRequest) -> bool:

@@ -20,6 +20,7 @@ from kvorum.net.http1.types import (
     HttpResponse,
     error_response,
 )
+from kvorum.net.metering import Meter
 
 Handler: TypeAlias = Callable[[HttpRequest], Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None]
 
@@ -30,13 +31,14 @@ NOT_FOUND: Final = HttpResponse(404, b"404 page not found\n", (TEXT_PLAIN, NO_SN
 class Route:
     """A handler, and how its requests are read."""
 
-    __slots__ = ("handler", "long_poll", "max_body_bytes", "stream_body")
+    __slots__ = ("handler", "long_poll", "max_body_bytes", "meter", "stream_body")
 
     def __init__(self, handler: Handler, *, max_body_bytes: int, long_poll: bool, stream_body: bool) -> None:
         self.handler = handler
         self.max_body_bytes: Final = max_body_bytes
         self.long_poll: Final = long_poll
         self.stream_body: Final = stream_body
+        self.meter: Meter | None = None
 
 
 @final
@@ -92,6 +94,13 @@ class Router:
         for path, entry in self._exact.items():
             for route in entry.by_method.values():
                 route.handler = wrapped(path, route.handler)
+
+    def set_meter(self, prefix: str, meter: Meter) -> None:
+        """Count and limit the requests of the present routes below ``prefix``."""
+        for path, entry in self._exact.items():
+            if path.startswith(prefix):
+                for route in entry.by_method.values():
+                    route.meter = meter
 
     def add_alias(self, prefix: str, target: str) -> None:
         """Serve the paths below ``prefix`` like those below ``target``; both end with a slash."""

@@ -117,6 +117,7 @@ class HttpRequest:
         "body",
         "cancelled",
         "early_answer",
+        "entry",
         "expects_continue",
         "extra_head",
         "headers",
@@ -160,6 +161,7 @@ class HttpRequest:
         self.size = 0  # the memory of headers and body
         self.received = bytearray()  # not a list, because a client can send a body in pieces of one byte
         self.route: Any = None
+        self.entry: Any = None  # if ``api/load`` counts this request
         self.reader: Any = None
         self.early_answer: HttpResponse | bytes | None = None
         self.extra_head = b""

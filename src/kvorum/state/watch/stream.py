@@ -60,6 +60,7 @@ class WatchStream:
         "_latest_start",
         "_next_id",
         "blocked",
+        "caller",
         "closed",
         "later",
         "live_watchers",
@@ -79,6 +80,8 @@ class WatchStream:
         self._hub: Final = hub
         self._client: Final = client
         self.opened_at: Final = opened_at
+        self.caller: object = None
+        """The client, for the API's reports."""
         self.watchers: Final[dict[bytes, Watcher]] = {}
         """Watchers by encoded ID. A watcher whose history was compacted stays until it is cancelled.
 

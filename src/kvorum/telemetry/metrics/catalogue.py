@@ -536,6 +536,13 @@ _METRICS: Final = (
     Metric("kvorum_audit_lost_lines_total", COUNTER, "Lines that are missing in the audit log.", since=""),
     Metric("kvorum_care_actions_total", COUNTER, "Completed actions of routine care.", ("action",), since=""),
     Metric("kvorum_care_failures_total", COUNTER, "Failed actions of routine care.", ("action",), since=""),
+    Metric(
+        "kvorum_rate_limited_requests_total",
+        COUNTER,
+        "Requests that --rate-limits has refused, by the kind of the limit.",
+        ("kind",),
+        since="",
+    ),
     Metric("kvorum_memory_budget_bytes", GAUGE, "Memory for all pools of buffers and queues.", since=""),
     Metric(
         "kvorum_memory_pool_closed_connections_total",

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
         revert,
         slow,
         space,
+        top,
         transfer,
         txn,
         users,
@@ -55,6 +56,7 @@ else:
     revert = _Late("revert")
     space = _Late("space")
     slow = _Late("slow")
+    top = _Late("top")
     transfer = _Late("transfer")
     txn = _Late("txn")
     users = _Late("users")
@@ -113,6 +115,7 @@ COMMANDS: Final = (
     _C("slow", "", "Print the recent slow requests, and where their time went.", slow.run_slow,
        slow.slow_options, needs_full_name=True),
     _C("doctor", "", "Print what is wrong, and how to mend it.", doctor.run_doctor, needs_full_name=True),
+    _C("top", "", "Show which clients cause the load.", top.run_top, top.top_options, needs_full_name=True),
     _C("move-leader", "MEMBER", "Transfer leadership to another member.", members.run_move_leader),
     _C("defrag", "", "Free the disk space of deleted data.", maintenance.run_defrag, offline.defrag_options),
     _C("endpoint health", "", "Check that endpoints are healthy.", endpoints.run_health,

@@ -9,8 +9,21 @@ export const texts = {
   about: "A user has roles. A role may read or write ranges of keys.",
   enabled: "Authentication is on",
   disabled: "Authentication is off",
-  whileDisabled:
-    "Each client may do everything now. To apply the permissions, add a user named root, grant it the role root, and run: kvorumctl auth enable",
+  whileDisabled: "Each client may do everything now.",
+  howToEnable:
+    "To apply the permissions, add a user named root, grant it the role root, and run: kvorumctl auth enable",
+  lockedOut:
+    "Do not turn authentication on yet. It would lock out the connected clients with these certificates:",
+  lockReasons: {
+    no_user: "no user has this name. Add one without a password, and grant it a role.",
+    no_roles: "the user has no roles. Grant it one.",
+    not_used: "its member lacks --client-cert-auth, so the client needs a user and a password.",
+  },
+  unchecked: (count) => `${counted(count, "more certificate")} were not checked.`,
+  unknownCertificates: (members) =>
+    `The certificates of the clients of ${members} are not known. Each needs a user with its common name, and a role.`,
+  allMembers: "all members",
+  needPasswords: "Clients without a certificate then need a password.",
   onlyOwn: "You see only your own roles. The role root may see and change all users.",
   reload: "Reload",
   role: "Role",

@@ -8,6 +8,7 @@ import { sleep } from "../lib/schedule.js";
 import { texts } from "../texts/users.js";
 import { AccessCheck } from "./check.js";
 import { addPermission, addRole, addUser } from "./dialogs.js";
+import { adviceToEnable } from "./enabling.js";
 import { rangeMatrix, userMatrix } from "./matrices.js";
 import { ROOT } from "./names.js";
 
@@ -22,6 +23,7 @@ export default class UsersPage extends Component {
   #loading = new AbortController();
   #badge = h("span");
   #notice = h("div");
+  #advice = h("div");
   #matrices = h("div", { class: "matrices" }, h("p", { class: "loading" }, texts.loading));
 
   constructor(about) {
@@ -38,6 +40,7 @@ export default class UsersPage extends Component {
       this,
       pageHeading(texts.heading, texts.about, this.#badge, reload),
       this.#notice,
+      this.#advice,
       this.#check,
       h("div", { class: "controls" }, filters),
       this.#matrices,
@@ -59,7 +62,9 @@ export default class UsersPage extends Component {
     this.#matrices.ariaBusy = "true";
     await sleep(delayMs, signal);
     try {
-      this.#draw(await call("users", this.#chosen, signal));
+      const answer = await call("users", this.#chosen, signal);
+      this.#draw(answer);
+      if (!answer.is_enabled) this.#advise(signal);
     } catch (error) {
       if (!failure(error)) return;
 
@@ -68,12 +73,24 @@ export default class UsersPage extends Component {
     this.#matrices.ariaBusy = "false";
   }
 
+  /** This asks all members, so the tables do not wait for it. */
+  async #advise(signal) {
+    try {
+      fill(this.#advice, adviceToEnable(await call("locked_out", {}, signal)));
+    } catch (error) {
+      if (!failure(error)) return;
+
+      fill(this.#advice, adviceToEnable({ certificates: [], unchecked: 0, silent: [texts.allMembers] }));
+    }
+  }
+
   #draw(answer) {
     const { is_enabled, may_change, parts, roles, users } = answer;
     const notice = !is_enabled ? texts.whileDisabled : !may_change && texts.onlyOwn;
     this.#badge.className = is_enabled ? "badge good" : "badge warning";
     fill(this.#badge, is_enabled ? texts.enabled : texts.disabled);
     fill(this.#notice, notice && h("p", { class: "notice" }, notice));
+    if (is_enabled) fill(this.#advice);
     this.#check.refresh(users.map(({ name }) => name));
 
     const run = may_change && !this.#about.read_only && ((dialog, subject) => this.#run(dialog, subject));

@@ -1,0 +1,19 @@
+// The advice to turn authentication on, or the clients that this would lock out (locked_out in users.py).
+
+import { h } from "../lib/dom.js";
+import { texts } from "../texts/users.js";
+import { showName } from "./names.js";
+
+export function adviceToEnable({ certificates, unchecked, silent }) {
+  const locked = ({ name, reason }) =>
+    h("li", {}, h("bdi", { class: "code" }, showName(name)), ": ", texts.lockReasons[reason]);
+  const isBlocked = certificates.length > 0;
+  return h(
+    "div",
+    { class: "notice advice" },
+    isBlocked && [h("strong", {}, texts.lockedOut), h("ul", {}, certificates.map(locked))],
+    unchecked > 0 && h("p", {}, texts.unchecked(unchecked)),
+    silent.length > 0 && h("p", {}, texts.unknownCertificates(silent.join(", "))),
+    !isBlocked && [h("p", {}, texts.howToEnable), h("p", {}, texts.needPasswords)],
+  );
+}

@@ -1,0 +1,129 @@
+"""The clients that cause the load: the recent requests of all members, by client, method and prefix."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
+from contextlib import aclosing
+from typing import Final, NamedTuple, final
+
+from kvorum.client import AsyncClient, AuthenticationError, EtcdError, PermissionDeniedError
+from kvorum.diagnosis import inspect, limits
+from kvorum.diagnosis.members import LocatedMember, problem_of
+from kvorum.proto import load_pb2 as pb
+
+COLUMNS: Final = ("client", "address", "method", "prefix")
+"""What rows can be grouped by. A client is a user and a certificate's name."""
+
+
+@final
+class GroupLoad(NamedTuple):
+    """The load of one group. Rates are for one second, and ``requests`` includes the ``refused`` ones.
+
+    A column that is not grouped by is empty. ``last_address`` has the port of one recent request.
+    ``is_others`` marks the sum of the clients for which a member has no room.
+    """
+
+    user: bytes
+    certificate: bytes
+    address: bytes
+    method: bytes
+    prefix: bytes
+    is_others: bool
+    requests: float
+    refused: float
+    received_bytes: float
+    sent_bytes: float
+    watches: int
+    is_estimate: bool
+    last_address: bytes
+    members: tuple[str, ...]
+
+
+ORDERS: Final[dict[str, Callable[[GroupLoad], float]]] = {
+    "load": lambda row: row.requests + (row.received_bytes + row.sent_bytes) / 10_000 + row.watches / 100,
+    "requests": lambda row: row.requests,
+    "bytes": lambda row: row.received_bytes + row.sent_bytes,
+    "watches": lambda row: row.watches,
+}
+"""For ``load``, a request in each second counts as much as 10 kB in each second, or as 100 watches."""
+
+
+@final
+class Reports(NamedTuple):
+    """The ``answers`` of the members by name, and the ``problems`` of those that have given none."""
+
+    answers: list[tuple[str, pb.TopResponse]]
+    problems: list[tuple[str, str]]
+
+    @property
+    def seconds(self) -> float:
+        """The longest time that a member's counts cover."""
+        return max((answer.seconds for _, answer in self.answers), default=0.0)
+
+
+async def ask_members(client: AsyncClient, located: Sequence[LocatedMember]) -> Reports:
+    """Return what all members have counted. Raises EtcdError if the user lacks the role root."""
+    found = await asyncio.gather(*(_ask(client, one) for one in located), return_exceptions=True)
+    reports = Reports([], [])
+    for one, answer in zip(located, found, strict=True):
+        name = one.member.name or f"{one.member.id:x}"
+        if isinstance(answer, BaseException):
+            raise answer
+        if isinstance(answer, str):
+            reports.problems.append((name, answer))
+        else:
+            reports.answers.append((name, answer))
+    return reports
+
+
+async def _ask(client: AsyncClient, member: LocatedMember) -> pb.TopResponse | str:
+    if member.status is None:
+        return member.problem
+    answers = inspect.stream(client, member.endpoint, "Load/Top", pb.TopRequest(), pb.TopResponse)
+    try:
+        async with asyncio.timeout(limits.TOP_SECONDS), aclosing(answers):
+            return await anext(answers, "it has sent no answer")
+    except (AuthenticationError, PermissionDeniedError):
+        raise
+    except inspect.NeedsKvorumError:
+        return "it is etcd, or an older Kvorum, and does not count its clients"
+    except EtcdError as error:
+        return problem_of(error)
+    except TimeoutError:
+        return "it does not answer in time"
+
+
+def grouped(reports: Reports, by: Collection[str] = COLUMNS, order: str = "load") -> list[GroupLoad]:
+    """Return the sums over all members for some of ``COLUMNS``, the largest first by one of ``ORDERS``."""
+    groups: dict[tuple[bytes, ...], list[tuple[str, float, pb.LoadRow]]] = defaultdict(list)
+    kept = [column in by for column in ("client", *COLUMNS)]
+    for name, answer in reports.answers:
+        for row in answer.rows:
+            parts = (row.user, row.certificate, row.host, row.method, row.prefix)
+            key = tuple(part if keep else b"" for part, keep in zip(parts, kept, strict=True))
+            groups[key if row.method else ()].append((name, max(1.0, answer.seconds), row))
+    return sorted((_sum(*group) for group in sorted(groups.items())), key=ORDERS[order], reverse=True)
+
+
+def _sum(key: tuple[bytes, ...], rows: list[tuple[str, float, pb.LoadRow]]) -> GroupLoad:
+    user, certificate, address, method, prefix = key or (b"",) * 5
+
+    def rate(field: str) -> float:
+        return round(sum(float(getattr(row, field)) / seconds for _, seconds, row in rows), 2)
+
+    return GroupLoad(
+        user,
+        certificate,
+        address,
+        method,
+        prefix,
+        is_others=not key,
+        requests=rate("requests"),
+        refused=rate("refused"),
+        received_bytes=rate("received_bytes"),
+        sent_bytes=rate("sent_bytes"),
+        watches=sum(row.watches for _, _, row in rows),
+        is_estimate=any(row.is_estimate for _, _, row in rows),
+        last_address=max((row for _, _, row in rows), key=lambda row: row.requests).address,
+        members=tuple(dict.fromkeys(name for name, _, _ in rows)),
+    )
