@@ -68,6 +68,10 @@ def test_the_search_works_with_small_transactions(tmp_path: Path) -> None:
         client.put("gone", "last")
         client.delete("gone")
         assert [one["mod_revision"] for one in whole_history(console, "gone")[0]] == [3, 2]
+        for _ in range(2 * limits.VERSIONS):  # more revisions than one call can try
+            client.put("other", "")
+        part = console.call("history", key="gone", revision=0)
+        assert [one["mod_revision"] for one in part["versions"]] == [3, 2]
 
 
 def test_the_oldest_version_after_a_compaction_can_be_read(console: Console, client: Client) -> None:

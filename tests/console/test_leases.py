@@ -115,12 +115,20 @@ def test_a_queue_is_in_the_order_of_creation(console: Console, leasing: Client) 
     assert (short["count"], short["places"]) == (10, whole["places"][: limits.FIRST_PLACES])
 
 
-def test_the_search_for_locks_takes_steps(console: Console, leasing: Client) -> None:
+def test_locks_among_many_leases_are_found_in_the_keys(console: Console, leasing: Client) -> None:
     total = limits.EXAMINED_LEASES + 1
     for lease_id in range(1, total + 1):
         grant(leasing, lease_id, f"q{lease_id}/{lease_id:x}")
+    leasing.txn(then=[Put("no lease/abc", ""), Put("1", "", lease=1)])
     with console.stream("locks", queue="") as messages:
-        assert next(messages)["search"] == {"examined": total - 1, "total": total}
+        found = next(messages)
+        while found["search"]["examined"] < total + 2:
+            found |= next(messages)
+    assert found["search"] == {"examined": total + 2, "total": total + 2, "unit": "key"}
+    assert len(found["others"]) == total - limits.QUEUES
+    fill(leasing, "k", limits.SCANNED_KEYS_PER_LEASE * total)  # now the leases are the shorter way
+    with console.stream("locks", queue="") as messages:
+        assert next(messages)["search"] == {"examined": total - 1, "total": total, "unit": "lease"}
         assert len(next(messages)["others"]) == total - limits.QUEUES
 
 

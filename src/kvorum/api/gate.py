@@ -123,6 +123,7 @@ RPC_RULES: Final[dict[str, str]] = {
     _ELECTION + "Resign": INNER_KEYS,
     OWN_SERVICES + "Checkup/Vitals": USER,
     LOAD + "Top": ROOT,
+    OWN_SERVICES + "Versions/LastChange": KEYS,
     INSPECT + "Samples": USER,
     INSPECT + "RevisionAt": USER,
     INSPECT + "TraceRaft": USER,

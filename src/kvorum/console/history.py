@@ -1,18 +1,22 @@
 """The versions of a key, also from before its deletions.
 
-The previous version is read one revision before a change. If the key is missing there, each earlier revision
-is tried. A watch could find the deletions, too. But etcd would read its whole history at once, and old
-releases do not say when a watch has sent all events.
+The previous version is read one revision before a change. If the key is missing there, a member of Kvorum
+names the revision of the deletion. With etcd, each earlier revision is tried. A watch could find the
+deletions, too. But etcd would read its whole history at once, and old releases do not say when a watch has
+sent all events.
 """
 
 import time
+from contextlib import suppress
 
 from kvorum.client import AsyncClient, CompactedError, EtcdError, Get, KeyValues
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.keys import previewed
+from kvorum.diagnosis.inspect import NeedsKvorumError, ask
 from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS
+from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse
 
 
 async def list_versions(call: PageCall) -> Answer:
@@ -49,6 +53,9 @@ async def list_versions(call: PageCall) -> Answer:
 
 async def _search(client: AsyncClient, key: bytes, before: int) -> tuple[int, bool]:
     """Try some revisions. Return the newest one that has the key and True, or the oldest one and False."""
+    with suppress(NeedsKvorumError):
+        request = LastChangeRequest(key=key, revision=before)
+        before = (await ask(client, None, "Versions/LastChange", request, LastChangeResponse)).revision
     count = max(min(limits.TRANSACTION_ROWS, limits.SEARCHED_KEY_BYTES // len(key)), 1)
     while revisions := range(before - 1, 0, -1)[:count]:
         try:

@@ -215,6 +215,10 @@ REVOKE_SECONDS: Final = 120.0
 """The timeout of a revocation, which may delete millions of keys."""
 EXAMINED_LEASES: Final = 100
 """Leases whose keys are searched for locks in each interval. Each takes one read."""
+SCANNED_KEYS_PER_LEASE: Final = 200
+"""With more leases, the search reads all keys instead, unless the store has more keys than this for each."""
+SCANNED_KEYS_PER_SECOND: Final = 5000
+"""The pace at which a stream repeats that search: every 20 s for 100,000 keys."""
 QUEUES: Final = 12
 """Queues on the page of all locks. Each takes two reads in each interval."""
 FIRST_PLACES: Final = 5

@@ -174,6 +174,7 @@ GRPC: Final = {
     "/kvorumpb.Space/Sizes": V3_KEYS,
     "/kvorumpb.Timing/RevisionTimes": V3_USER,
     "/kvorumpb.Timing/Slow": V3_ROOT,
+    "/kvorumpb.Versions/LastChange": V3_KEYS,
     "/v3electionpb.Election/Campaign": V3_KEYS,
     "/v3electionpb.Election/Leader": V3_KEYS,
     "/v3electionpb.Election/Observe": V3_KEYS,

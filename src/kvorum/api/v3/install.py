@@ -14,6 +14,7 @@ from kvorum.api.v3.maintenance import MaintenanceService
 from kvorum.api.v3.queues import Queues
 from kvorum.api.v3.request_checks import CheckedMethods
 from kvorum.api.v3.space import SpaceService
+from kvorum.api.v3.versions import VersionsService
 from kvorum.api.v3.watch import WatchService
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.reconfigure import Reconfigure
@@ -44,6 +45,7 @@ def install_services(
         node.position, node.timers, node.election_seconds, lambda: node.stalled_seconds
     )
     KvService(node, gate, max_txn_ops=max_txn_ops, max_request_bytes=max_request_bytes).register(methods)
+    VersionsService(node, gate).register(methods)
     WatchService(node, gate, streams).register(methods)
     SpaceService(node, gate, streams).register(methods)
     blocking_calls = BlockingCalls(node.memory.long_keys)

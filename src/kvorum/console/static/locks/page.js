@@ -26,12 +26,13 @@ export default class LocksPage extends Component {
   show({ name = "" }) {
     [this.#input.value, this.#back.hidden] = [showKey(name), !name];
     const [cards, lists] = [keptElements(card), keptElements(otherNames)];
-    const draw = ({ queues, others, search: { examined, total } }) => [
+    const draw = ({ queues, others, search: { examined, total, unit } }) => [
       ...cards(queues),
       ...lists([others]),
       !queues.length &&
+        examined === total &&
         emptyState(texts.noLocks, h("p", {}, texts.whyNoLocks), h("code", { class: "code" }, texts.example)),
-      examined < total && h("p", { class: "hint" }, texts.searching(examined, total)),
+      examined < total && h("p", { class: "hint" }, texts.searching(examined, total, unit)),
     ];
     const source = {
       name: "locks",

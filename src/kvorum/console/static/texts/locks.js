@@ -24,8 +24,8 @@ export const texts = {
     too_many: (count) => `There are ${counted(count, "key")} below this name. That is too many to sort them.`,
   },
   others: "Further names",
-  searching: (examined, total) =>
-    `The search has examined ${number(examined)} of ${counted(total, "lease")}. Type a name to see its queue at once.`,
+  searching: (examined, total, unit) =>
+    `The search has examined ${number(examined)} of ${counted(total, unit)}. Type a name to see its queue at once.`,
   noLocks: "No locks or elections found",
   whyNoLocks: "They appear here while a client holds one. Try:",
   example: "kvorumctl lock reports",
