@@ -136,6 +136,11 @@ def test_it_works_on_a_port_that_asks_for_certificates(tmp_path: Path) -> None:
         context = authority.context(authority.issue("browser"))
         with urllib.request.urlopen(f"{member.url}/console/api/put", PUT, context=context) as response:
             assert json.load(response) == {"revision": 2}
+        command = json.loads(member.wait_log("the console needs a client certificate"))["command"]
+        assert command.startswith(f"kvorum console --endpoints {member.url} --cacert ")
+        for headers, expected in ((BROWSER, True), ({}, False)):
+            with console_of(member).request("GET", "/", headers=headers) as refusal:  # without TLS
+                assert (refusal.status, command in refusal.read().decode()) == (400, expected)
 
 
 def test_the_v2_user_of_a_certificate_cannot_become_a_guest(tmp_path: Path) -> None:
@@ -152,6 +157,8 @@ def test_the_v2_user_of_a_certificate_cannot_become_a_guest(tmp_path: Path) -> N
 
         put = partial(send, "POST", "/console/api/v2_put", value="", modified=0)
         assert put(key="/before") == 200
+        with urllib.request.urlopen(f"{member.url}/console/api/clusters", b"{}", context=context) as response:
+            assert json.load(response)["certificate_endpoint"] == ""
         for user in ("root", "ada"):
             send("PUT", f"/v2/auth/users/{user}", user=user, password="secret")
         send("PUT", "/v2/auth/enable")  # guests may do everything

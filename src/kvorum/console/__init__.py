@@ -27,7 +27,7 @@ Keys:
     audit.py             who has changed keys, from the audit logs
     history.py           the versions of a key
     revision_times.py    the times of revisions, and the revision at a time
-    values.py            the editor's check of YAML
+    values.py            Kubernetes objects in lists, and the editor's check of YAML
     yaml_text.py         the parser and formatter for that check
     selection.py         selected keys and branches, and their export
     bulk_plan.py         previews of changes to many keys

@@ -14,6 +14,7 @@ from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.keys import previewed
+from kvorum.console.values import whole_object
 from kvorum.diagnosis.inspect import NeedsKvorumError, ask
 from kvorum.errors import ERR_COMPACTED, ERR_TOO_MANY_OPS
 from kvorum.proto.versions_pb2 import LastChangeRequest, LastChangeResponse
@@ -36,7 +37,7 @@ async def list_versions(call: PageCall) -> Answer:
             found = await call.client.range(key, revision=revision)
             revision = revision or found.revision
             if found:
-                versions.append(previewed(found[0]) | {"read_at": revision})
+                versions.append(previewed(found[0]) | whole_object(found[0].value) | {"read_at": revision})
                 revision = found[0].mod_revision - 1
             else:
                 searches = True

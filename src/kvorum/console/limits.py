@@ -46,6 +46,8 @@ SEARCHED_KEY_BYTES: Final = 64 * 1024
 """Bytes of keys in one read that searches for a deletion. It repeats the key for each revision."""
 PREVIEW_BYTES: Final = 120
 """The part of each value that the history shows."""
+OBJECT_BYTES: Final = 64 * 1024
+"""The largest Kubernetes object that a row of the history or of a search has whole. A pod has about 5 KiB."""
 
 # --- changes ------------------------------------------------------------------------------------------------
 GATHER_SECONDS: Final = 0.25

@@ -20,6 +20,7 @@ from kvorum.client import (
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
+from kvorum.console.values import whole_object
 from kvorum.diagnosis.readable import readable_parts
 from kvorum.diagnosis.scan import scan
 
@@ -42,7 +43,7 @@ async def search(call: PageCall) -> AsyncGenerator[Answer, None]:
             while read < len(part) and not is_full:
                 if hit := query.hit(part[read]):
                     hits.append(hit)
-                    count, size = count + 1, size + len(hit["key"])
+                    count, size = count + 1, size + len(hit["key"]) + len(hit.get("object", b""))
                     is_full = count == limits.ROWS or size >= limits.PAGE_BYTES
                 read += 1
             searched += read
@@ -111,7 +112,8 @@ class _Query:
             "key": kv.key,
             "in_key": in_key and _excerpt(kv.key, *in_key, limits.PREVIEW_BYTES),
             "in_value": _excerpt(kv.value, *in_value or (0, 0), limits.CONTEXT_BYTES),
-        }
+            "preview": kv.value[: limits.PREVIEW_BYTES],
+        } | whole_object(kv.value)
 
     def _find(self, data: bytes) -> tuple[int, int] | None:
         """Return the start and the end of the first match, in bytes."""

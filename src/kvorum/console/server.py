@@ -63,7 +63,14 @@ _Handler: TypeAlias = Callable[[HttpRequest], Awaitable[Answer | HttpResponse]]
 class ConsoleServer:
     """Serves the pages and their calls. ``http`` has the protocol for a listening socket."""
 
-    def __init__(self, clusters: Sequence[ShownCluster], access_key: str | None) -> None:
+    def __init__(
+        self,
+        clusters: Sequence[ShownCluster],
+        access_key: str | None,
+        certificate_endpoint: str | None = None,
+    ) -> None:
+        """With a ``certificate_endpoint``, the login offers ``kvorum console``. "" is the page's address."""
+        self._certificate_endpoint: Final = certificate_endpoint
         self._clusters: Final = {cluster.name: cluster for cluster in clusters}
         self.access_key: Final = access_key
         self.http: Final = HttpServer(Logger([_Stderr()]), gate=self._check)
@@ -148,7 +155,10 @@ class ConsoleServer:
         return {"ticket": self._tickets.issue()}
 
     async def _names(self, request: HttpRequest) -> Answer:
-        return {"clusters": list(self._clusters)}
+        endpoint = self._certificate_endpoint
+        return {"clusters": list(self._clusters)} | (
+            {} if endpoint is None else {"certificate_endpoint": endpoint}
+        )
 
     async def _about(self, request: HttpRequest) -> Answer:
         cluster = self._cluster(request)

@@ -8,6 +8,7 @@ rights.
 
 import asyncio
 import os
+import re
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, closing
 from tempfile import TemporaryDirectory
@@ -18,6 +19,7 @@ from kvorum.base.urls import Url, is_loopback, join_host_port
 from kvorum.config.settings import Config
 from kvorum.console import BROWSER_HEADER, HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
 from kvorum.member.ports import Ports
+from kvorum.member.security import Security
 from kvorum.net.http1.client import HttpClient, Response
 from kvorum.net.http1.router import NOT_FOUND
 from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
@@ -36,6 +38,15 @@ _REQUEST_HEADERS: Final = {
 """The headers that the process gets, with their names there."""
 _CONNECTION_HEADERS: Final = ("connection", "content-length", "date", "transfer-encoding")
 """The headers of an answer that the browser does not get."""
+_VISIT: Final = re.compile(rb"GET /(?:console\S*)? HTTP/1\.1\r\nHost: ([\w.:\[\]-]{1,260})\r\n")
+"""The beginning of a browser's request for the console."""
+_ADVICE: Final = """
+This member requires a client certificate. To open its console, run this on your machine, with your own files:
+
+    {command}
+
+A browser that has such a certificate can also open {endpoint}{root}, if this port serves the console.
+"""
 
 
 @final
@@ -46,8 +57,9 @@ class MemberConsole:
     port of ``--listen-client-http-urls`` has no other way to the keys, so it may lack all protection.
     """
 
-    def __init__(self, config: Config, ports: Ports, tls: TlsInfo, log: Logger) -> None:
+    def __init__(self, config: Config, ports: Ports, security: Security, log: Logger) -> None:
         self._ports: Final = ports
+        self._security: Final = security
         self._is_everywhere: Final = config.is_given("console")
         self._urls: Final = [
             url
@@ -55,7 +67,8 @@ class MemberConsole:
             if not url.is_unix
             and (self._is_everywhere or (config.enable_grpc_gateway and is_loopback(url.host)))
         ]
-        self._process: Final = _ConsoleProcess(_arguments(config, tls), ports, log)
+        self._process: Final = _ConsoleProcess(_arguments(config, security.client_info), ports, log)
+        self._has_http_ports: Final = bool(config.listen_client_http_urls)
         self._client: Final = HttpClient(keep_alive=False)
         self._open_requests = 0
         self._idle_timer: asyncio.TimerHandle | None = None
@@ -63,11 +76,13 @@ class MemberConsole:
     @property
     def address(self) -> str:
         """The address for a browser, or "" if no port serves the console."""
-        if not self._urls:
-            return ""
-        url = self._urls[0]
-        host = "localhost" if url.host in ("", "0.0.0.0", "::") else url.host  # noqa: S104 - nothing is bound
-        return f"{url.scheme}://{join_host_port(host, url.port)}{ROOT}"
+        return _origin(self._urls[0]) + ROOT if self._urls else ""
+
+    @property
+    def command(self) -> str:
+        """The command for a console with a client certificate, or "" if no port requires one."""
+        urls = [url for url in self._ports.client_urls if url.secure and not url.is_unix]
+        return _command(_origin(urls[0])) if urls and self._security.client_info.asks_for_certificates else ""
 
     def install(self) -> None:
         """Register the routes."""
@@ -76,6 +91,8 @@ class MemberConsole:
         http.route("*", ROOT.rstrip("/"), lambda request: self._redirect(request) or NOT_FOUND)
         self._ports.access.home_page = self._redirect
         self._ports.connection_limit.add(lambda: self._open_requests)
+        if self._security.clients is not None and self.command:
+            self._security.clients.advice = self._advice
 
     async def stop(self) -> None:
         """End the process. Call this when the client ports are closed."""
@@ -84,6 +101,16 @@ class MemberConsole:
         self._client.close()
         self._process.end()
         await self._process.wait_ended()
+
+    def _advice(self, request: bytes) -> bytes:
+        """Return the page for a browser that uses plain HTTP. Without a certificate, it can get no other."""
+        if not (visit := _VISIT.match(request)) or b"text/html" not in request:
+            return b""
+        origin = f"https://{visit[1].decode()}"
+        command = _command(
+            "ADVERTISED_URL" if self._has_http_ports else origin
+        )  # a stranger learns no address
+        return _ADVICE.format(command=command, endpoint=origin, root=ROOT).encode()
 
     def _is_served(self, request: HttpRequest) -> bool:
         if self._is_everywhere:
@@ -205,6 +232,22 @@ class _ConsoleProcess:
                 )
 
 
+def _origin(url: Url) -> str:
+    host = "localhost" if url.host in ("", "0.0.0.0", "::") else url.host  # noqa: S104 - nothing is bound
+    return f"{url.scheme}://{join_host_port(host, url.port)}"
+
+
+def _command(endpoint: str) -> str:
+    return f"kvorum console --endpoints {endpoint} --cacert ca.crt --cert client.crt --key client.key"
+
+
+def _separate_grpc_url(config: Config) -> str:
+    """Return an advertised URL if a browser's port may lack gRPC or TLS, otherwise ""."""
+    is_same = not config.listen_client_http_urls and all(url.secure for url in config.listen_client_urls)
+    urls = () if is_same else config.advertise_client_urls
+    return next((str(url) for url in urls if url.secure), "")
+
+
 def _arguments(config: Config, tls: TlsInfo) -> list[str]:
     """Return the flags of the process. It never gets the member's certificate, which may name a user."""
     arguments = [f"--name={config.name}"]
@@ -212,6 +255,7 @@ def _arguments(config: Config, tls: TlsInfo) -> list[str]:
         arguments.append("--read-only")
     if config.client_cert_auth:  # the v2 user of a certificate may have fewer permissions than a guest
         arguments.append("--no-v2-guest")
+        arguments.append(f"--certificate-endpoint={_separate_grpc_url(config)}")
     if any(url.secure for url in config.advertise_client_urls):
         arguments.append(f"--cacert={tls.trusted_ca_file}")
     return arguments

@@ -25,6 +25,7 @@ def main() -> None:
     parser.add_argument("member", help="the member's socket, in a temporary folder")
     parser.add_argument("--name")
     parser.add_argument("--cacert", help="for the other members; empty for the authorities of this machine")
+    parser.add_argument("--certificate-endpoint", help="for the command that uses a client certificate")
     parser.add_argument("--read-only", action="store_true")
     parser.add_argument("--no-v2-guest", dest="v2_guest", action="store_false")
     given = parser.parse_args()
@@ -34,7 +35,7 @@ def main() -> None:
     if given.cacert is not None:
         arguments["tls"] = Tls(given.cacert)
     cluster = ShownCluster(given.name, arguments, read_only=given.read_only, v2_guest=given.v2_guest)
-    server = ConsoleServer([cluster], access_key=None)
+    server = ConsoleServer([cluster], access_key=None, certificate_endpoint=given.certificate_endpoint)
     asyncio.run(_serve(server, socket.socket(fileno=given.descriptor)))
 
 

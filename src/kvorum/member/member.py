@@ -199,6 +199,13 @@ class Member:
         self._ports.serve_clients()
         if self.console_address:
             self.log.info("serving the console", address=self.console_address)
+        if self.console_command:
+            self.log.info("the console needs a client certificate", command=self.console_command)
+
+    @property
+    def console_command(self) -> str:
+        """The command for a console with a client certificate, or "" if no port requires one."""
+        return "" if self._console is None else self._console.command
 
     @property
     def console_address(self) -> str:
@@ -366,7 +373,7 @@ class Member:
     def _install_console(self, grpc: GrpcServer, gate: Gate) -> None:
         if self.config.console:
             self._install_inspect(grpc, gate)
-            self._console = MemberConsole(self.config, self._ports, self._security.client_info, self.log)
+            self._console = MemberConsole(self.config, self._ports, self._security, self.log)
             self._console.install()
 
     def _install_inspect(self, grpc: GrpcServer, gate: Gate) -> None:

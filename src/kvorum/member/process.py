@@ -102,6 +102,12 @@ async def _run(
         notify_ready()
         if ready is not None:
             ready(member.config)
+        elif member.console_command and _may_print_text(config):
+            with suppress(OSError):
+                os.write(
+                    2,
+                    f"\nOpen the console with your client certificate: {member.console_command}\n\n".encode(),
+                )
         elif member.console_address and _may_print_text(config):  # it is easy to miss in the log
             with suppress(OSError):
                 os.write(2, f"\nOpen the console in a browser: {member.console_address}\n\n".encode())

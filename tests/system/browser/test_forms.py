@@ -66,16 +66,24 @@ def stored(kind: bytes, body: bytes) -> bytes:
 
 def decoded(page: Page, console: Console, values: list[bytes]) -> list[str]:
     texts = [one.decode("latin-1") for one in values]
-    function = "(value) => (m.kubernetesTitle(value), m.kubernetesYaml(value))"
-    return results(page, console, "values/kubernetes.js", function, texts)
+    function = """(value) => {
+      const object = (m.isSecret(value), m.objectOf(value));
+      return object && (m.changeSummary(object, object), new m.Disclosure().yaml(object));
+    }"""
+    return results(page, console, "values/objects.js", function, texts)
 
 
 def test_a_pod_is_decoded_compared_and_copied_exactly(page: Page, console: Console, client: Client) -> None:
     client.put("pod", STORED_POD.replace(b"Running", b"Pending"))
     client.put("pod", STORED_POD)
     visit(page, console, "pod")
-    assert yaml.safe_load(value(page).text_content() or "") == POD
-    expect(page.locator("key-history .name").first).to_have_text("Pod shop-7d4b9")
+    expect(value(page)).to_contain_text("managedFields: [] # 1 manager, folded")
+    press(page, "Show managedFields", "Copy YAML")
+    shown = value(page).text_content() or ""
+    assert yaml.safe_load(shown) == POD
+    wait_until(lambda: page.evaluate("navigator.clipboard.readText()") == shown, "the copy of the YAML")
+    lines = ["status.phase: Pending → Running", "Pod shop-7d4b9"]
+    expect(page.locator("key-history .name")).to_have_text(lines)
     press(page, "Copy as Base64")
     copy = base64.b64encode(STORED_POD).decode()
     wait_until(lambda: page.evaluate("navigator.clipboard.readText()") == copy, "the exact copy")
@@ -88,6 +96,47 @@ def test_a_pod_is_decoded_compared_and_copied_exactly(page: Page, console: Conso
     expect(page.locator("value-view")).to_contain_text(
         "Kubernetes has encrypted this value (aescbc, <b>key1)"
     )
+
+
+def test_secrets_are_masked_and_hits_are_decoded(page: Page, console: Console, client: Client) -> None:
+    def secret(text: bytes) -> bytes:
+        applied = field(1, b"kubectl.kubernetes.io/last-applied-configuration") + field(2, text)
+        metadata = field(1, field(1, b"db") + field(12, applied))
+        return stored(b"Secret", metadata + field(2, field(1, b"password") + field(2, text)))
+
+    def check_masked() -> None:
+        for part in ("hunter", "aHVudGVy", "68 75 6e"):  # as text, in Base64 and in hexadecimal
+            assert part not in page.locator("body").inner_html()
+
+    as_json = {"kind": "Secret", "apiVersion": "v1", "data": {"shop": "aHVudGVy"}, "metadata": {"name": "j"}}
+    first = client.put("k/json", json.dumps(as_json)).revision
+    client.put("k/damaged", secret(b"hunter-shop")[:-1])
+    client.put("k/pod", STORED_POD)
+    client.put("k/secret", secret(b"hunter1"))
+    client.put("k/secret", secret(b"hunter2shop"))
+    visit(page, console, "k/secret")
+    expect(value(page)).to_contain_text("password: (masked)")
+    expect(page.locator("key-history .name").first).to_contain_text("data.password changed")
+    page.get_by_role("button", name="Version 1").click()
+    expect(page.locator("ins").last).to_have_text("password: (masked, changed)")
+    check_masked()
+    page.get_by_role("button", name="Show secret").last.click()
+    expect(page.locator("del").last).to_have_text("password: aHVudGVyMQ==")
+    press(page, "Show secret")
+    expect(value(page)).to_contain_text("password: aHVudGVyMnNob3A=")
+    for route, place, texts in (
+        ("keys?key=k/damaged", "pre.value", ["Secret (masked)"]),
+        ("keys?key=k/json", "pre.value", ["shop: (masked)"]),
+        (
+            "search?text=shop",
+            "td.hint",
+            ["a masked part", "shop: (masked)", "name: shop-7d4b9", "masked part"],
+        ),
+        (f"watch?prefix=k/&from={first}", "td.one-line", ["Secret db", "Pod", "Secret (masked)"]),
+    ):
+        page.evaluate("(route) => { location.hash = route; }", f"/{route}")
+        expect(page.locator(place)).to_contain_text(texts)
+        check_masked()
 
 
 def test_unknown_kinds_and_fields_have_numbers(page: Page, console: Console) -> None:

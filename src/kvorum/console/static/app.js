@@ -1,6 +1,7 @@
 // The frame of the console. It shows the page of the route, or asks for what the calls need first.
 
 import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
+import { certificateAdvice } from "./lib/command.js";
 import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
 import { discardEdits } from "./keys/key-editor.js";
 import { currentRoute } from "./lib/router.js";
@@ -11,6 +12,8 @@ const main = document.querySelector("main");
 /** The classes of the pages that are loaded, by name. */
 const pages = new Map();
 let clusters = [];
+/** The endpoint for `kvorum console`, if the member of this console requires client certificates. */
+let certificateEndpoint;
 /** The answer to the call `about`, or null while the pages cannot be shown. */
 let about = null;
 /** The user of the open edits. They stay if that user logs in again, or if they needed no login. */
@@ -19,7 +22,7 @@ let lastUser = "";
 async function start() {
   try {
     await takeAccessKey();
-    ({ clusters } = await call("clusters"));
+    ({ clusters, certificate_endpoint: certificateEndpoint } = await call("clusters"));
     about = await call("about");
     if (lastUser && about.user !== lastUser) discardEdits();
     lastUser = about.user;
@@ -100,6 +103,7 @@ function askForLogin(event) {
       problem,
       submit,
       cancel,
+      certificateEndpoint !== undefined && certificateAdvice(certificateEndpoint),
     ),
   );
   user.focus();

@@ -63,6 +63,8 @@ class ServerTls:
         self.revoked: Final = FileSource((info.crl_file,), self._load_revoked, lambda error: None)
         self.check_addresses: Final = check_addresses
         """Whether a client's certificate must be valid for the client's address (on the peer port)."""
+        self.advice: Callable[[bytes], bytes] = lambda _: b""
+        """Returns further text for the refusal of a request in plain HTTP."""
 
     def _load_revoked(self) -> RevocationList:
         return RevocationList.load(self.info.crl_file) if self.info.crl_file else RevocationList(frozenset())
@@ -273,7 +275,7 @@ class PendingHandshake(asyncio.Protocol):
             if self._allow_plain:
                 self._accept_plain()
             else:
-                self.refuse(str(error), error.answer)
+                self.refuse(str(error), error.answer and error.answer + self._queue.tls.advice(self._buffer))
             return
         if len(self._buffer) > limits.TLS_HANDSHAKE_BYTES:
             self.refuse(f"tls: {len(self._buffer)} bytes before the handshake")

@@ -5,7 +5,7 @@ import { button, Component, errorBox, fill, h } from "../lib/dom.js";
 import { revisionTime } from "../lib/revision-time.js";
 import { throttled } from "../lib/schedule.js";
 import { texts } from "../texts/keys.js";
-import { previewOf } from "../values/preview.js";
+import { versionLine } from "../values/preview.js";
 import { VersionComparison } from "./version-comparison.js";
 
 /** With this many rows, the next change of the key begins the list again. */
@@ -131,7 +131,7 @@ export class KeyHistory extends Component {
     this.#chosen?.show(this.#current, versions);
     fill(
       this.#list,
-      versions.map((version) => this.#item(version)),
+      versions.map((version, at) => this.#item(version, versions[at + 1])),
     );
     if (focused) this.#list.querySelector(`[name="${focused}"]`)?.focus();
     this.#drawFooter();
@@ -152,17 +152,24 @@ export class KeyHistory extends Component {
     fill(this.#footer, next && this.#older, hint && h("p", { class: "hint" }, hint));
   }
 
-  #item(version) {
+  /** Return the text of a row. It is kept, because an object takes long to decode. */
+  #line(version, former) {
+    if (!former) return versionLine(version, null);
+    return (version.line ??= versionLine(version, former));
+  }
+
+  #item(version, former) {
     const time = revisionTime(version.mod_revision);
     const revision = h("span", { class: "hint" }, texts.revisionNumber(version.mod_revision), time);
     if (version.deleted)
       return h("li", {}, h("div", { class: "version deletion" }, h("span", {}, texts.deletion), revision));
     const isChosen = this.#isChosen(version);
     const isCurrent = version.mod_revision >= this.#current?.mod_revision;
+    const line = this.#line(version, former);
     const cells = [
       h("span", {}, texts.versionNumber(version.version)),
       revision,
-      h("span", { class: "name" }, previewOf(version.preview, version.size)),
+      h("span", { class: version.object ? "name changes" : "name" }, line),
       h("span", { class: "count" }, isCurrent ? texts.current : texts.bytes(version.size)),
     ];
     const attributes = { class: "version", name: version.mod_revision, "aria-expanded": String(isChosen) };

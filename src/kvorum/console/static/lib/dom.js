@@ -136,7 +136,7 @@ export function openDialog(title, content, buttons, attributes = {}) {
 }
 
 /** Return a button that copies a text, or null on a page that may not use the clipboard. */
-export function copyButton(label, text) {
+export function copyButton(label, text, name = "copy") {
   const copy = async ({ target }) => {
     target.textContent = await navigator.clipboard.writeText(text).then(
       () => texts.copied,
@@ -144,7 +144,7 @@ export function copyButton(label, text) {
     );
     setTimeout(() => (target.textContent = label), 1500);
   };
-  return navigator.clipboard ? button(label, copy, { class: "quiet", name: "copy" }) : null;
+  return navigator.clipboard ? button(label, copy, { class: "quiet", name }) : null;
 }
 
 /** Let the browser save a Blob, an array of bytes or a text. */

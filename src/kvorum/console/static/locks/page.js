@@ -8,6 +8,8 @@ import { LiveStatus } from "../lib/live.js";
 import { queryForm } from "../lib/query.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/locks.js";
+import { isSecret } from "../values/objects.js";
+import { previewOf } from "../values/preview.js";
 
 export default class LocksPage extends Component {
   #status = new LiveStatus();
@@ -93,6 +95,6 @@ function row({ key, value, since, lease }, at, kind) {
     h("td", {}, lease ? leaseLink(lease) : h("span", { class: "badge warning" }, texts.noLease)),
     h("td", {}, lease ? countdown(lease) : texts.never),
     h("td", {}, link(routeToKey(key), { class: "id", title: texts.showKey }, texts.revisionNumber(since))),
-    h("td", { class: "code" }, showHead(value)),
+    h("td", { class: "code" }, isSecret(value.head) ? previewOf(value.head, value.size) : showHead(value)),
   );
 }

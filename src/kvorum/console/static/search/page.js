@@ -17,6 +17,12 @@ import {
 import { queryForm, Results } from "../lib/query.js";
 import { link } from "../lib/router.js";
 import { texts } from "../texts/search.js";
+import { encryption, kubernetesTitle } from "../values/kubernetes.js";
+import { Disclosure, isSecret, objectOf, titleOf } from "../values/objects.js";
+import { previewOf } from "../values/preview.js";
+
+/** Characters of a decoded line that are shown on each side of a match. */
+const CONTEXT_CHARACTERS = 48;
 
 export default class SearchPage extends Component {
   #text = codeInput({ type: "search", required: true });
@@ -104,16 +110,52 @@ class SearchHits extends Results {
     };
   }
 
-  #row({ key, in_key, in_value }) {
+  #row(hit) {
+    const { key, in_key } = hit;
     const name = link({ page: "keys", key }, {}, in_key ? marked(in_key, showKeyPart) : showShortKey(key));
-    const value =
-      this.#question.within !== "keys" && h("td", { class: "hint" }, marked(in_value, showValuePart));
+    const value = this.#question.within !== "keys" && h("td", { class: "hint" }, valueNodes(hit));
     return h("tr", { class: "code" }, h("td", {}, name), value);
   }
 }
 
 customElements.define("search-page", SearchPage);
 customElements.define("search-hits", SearchHits);
+
+/** Return the nodes for the value of a hit. A Kubernetes object shows its decoded line with the match. */
+function valueNodes({ in_value, preview, object: whole }) {
+  const match = in_value.parts[1];
+  const object = whole && objectOf(whole);
+  if (encryption(preview)) return previewOf(preview, Infinity);
+  if (!object && !isSecret(preview) && !kubernetesTitle(preview)) return marked(in_value, showValuePart);
+  const title = object ? revealHidden(titleOf(object)) : previewOf(preview, Infinity);
+  if (!match) return title;
+  const line = object && decodedLine(object, toText(match));
+  if (line) return [title, " · ", ...line];
+  if (isSecret(preview)) return [title, " · ", h("em", {}, texts.inMaskedPart)];
+  // The bytes around a text are the tags and lengths of protobuf.
+  const [before, , after] = in_value.parts;
+  const parts = [/[ -~]*$/.exec(before)[0], match, /^[ -~]*/.exec(after)[0]];
+  return [title, " · ", ...marked({ parts, cut: [true, true] }, showValuePart)];
+}
+
+/** Return the nodes for the first line of YAML that has a text, or null. `managedFields` comes last. */
+function decodedLine(object, match) {
+  const disclosure = new Disclosure();
+  for (disclosure.showsManaged of match ? [false, true] : []) {
+    const lines = disclosure.yaml(object).split("\n");
+    const line = lines.find((one) => one.includes(match))?.replace(/^\s*(- )*/, "");
+    const at = line?.indexOf(match) ?? -1;
+    if (at < 0) continue;
+    const [first, last] = [Math.max(at - CONTEXT_CHARACTERS, 0), at + match.length + CONTEXT_CHARACTERS];
+    const [before, after] = [line.slice(first, at), line.slice(at + match.length, last)];
+    return [
+      revealHidden(first > 0 ? `…${before}` : before),
+      h("mark", {}, revealHidden(match)),
+      revealHidden(last < line.length ? `${after}…` : after),
+    ];
+  }
+  return null;
+}
 
 /** Return the nodes of an excerpt. Characters that its ends have split are left out. */
 function marked({ parts: [before, match, after], cut }, show) {

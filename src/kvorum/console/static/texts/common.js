@@ -60,6 +60,10 @@ export const texts = {
   noAccess: "This browser has no access",
   logIn: "Log in",
   logOut: (user) => `Log out ${user}`,
+  whyCommand:
+    "This console cannot act as the user of your client certificate. For that, run this on your machine, with your own files:",
+  consoleCommand: (endpoint) =>
+    `kvorum console --endpoints ${endpoint} --cacert ca.crt --cert client.crt --key client.key`,
   whyLogIn: "The cluster checks permissions. Use one of its users, as with etcdctl.",
   user: "User",
   password: "Password",

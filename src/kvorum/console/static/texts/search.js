@@ -17,6 +17,7 @@ export const texts = {
   summary: (hits, searched, left, revision) =>
     `${counted(hits, "hit")} in ${left ? `${number(searched)} of ` : ""}${counted(searched + left, "key")}, ` +
     `as of revision ${revision}`,
+  inMaskedPart: "the match is in a masked part",
   noHits: "No hits",
   whyNoHits: "The search compares the stored bytes. It does not decode values, and skips older versions.",
   restricted: "The search covers only the keys that this user may read.",

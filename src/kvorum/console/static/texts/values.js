@@ -9,6 +9,18 @@ export const texts = {
   forms: { kubernetes: "Kubernetes", json: "JSON", yaml: "YAML", text: "Text", hex: "Hex" },
   emptyValue: "The value is empty.",
   copyBase64: "Copy as Base64",
+  copyYaml: "Copy YAML",
+  secretButton: ["Show secret", "Hide secret"],
+  managedButton: ["Show managedFields", "Fold managedFields"],
+  masked: "(masked)",
+  maskedAndChanged: "(masked, changed)",
+  maskedSecret: "Secret (masked)",
+  folded: (count) => `${counted(count, "manager")}, folded`,
+  fieldAdded: (path) => `${path} added`,
+  fieldRemoved: (path) => `${path} removed`,
+  fieldChanged: (path) => `${path} changed`,
+  changedFields: (named, more) =>
+    named.join(", ") + (more ? `, and ${counted(more, "more field")}` : "") || "No field changed",
   encrypted: "Encrypted by Kubernetes",
   whyEncrypted: ({ provider, name }) =>
     `Kubernetes has encrypted this value (${provider}, ${name}). Read it with kubectl.`,

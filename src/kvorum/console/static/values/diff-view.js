@@ -2,9 +2,10 @@
 
 import { revealHidden, toHex, toText } from "../lib/bytes.js";
 import { commonEnds, diffLines } from "./diff.js";
-import { h } from "../lib/dom.js";
+import { fill, h, redraw } from "../lib/dom.js";
 import { indentJson, isJson } from "./json.js";
-import { encryption, kubernetesYaml } from "./kubernetes.js";
+import { encryption } from "./kubernetes.js";
+import { Disclosure, objectOf } from "./objects.js";
 import { texts } from "../texts/values.js";
 
 /** Unchanged lines before and after each change. */
@@ -19,7 +20,21 @@ const [LINE_CHARACTERS, LEADING_CHARACTERS] = [500, 40];
 /** Return the changed lines between two values, with some lines around them. Null is a missing key. */
 export function diffView(before, after) {
   if (before === after) return h("p", { class: "hint" }, texts.sameValue);
-  const { lines, remark } = comparable(before, after);
+  const [values, disclosure] = [[before, after], new Disclosure()];
+  const objects = values.map((value) => (value === null ? null : (objectOf(value) ?? undefined)));
+  const lines = () => linesView(comparable(values, objects, disclosure));
+  const buttons = () => disclosure.buttons(values, objects.includes(undefined) ? [] : objects, draw);
+  const [view, bar] = [h("div", { class: "object-diff" }), h("div", { class: "bar" })];
+  const draw = () => {
+    redraw(bar, buttons());
+    return fill(view, lines(), bar);
+  };
+  const [first, second] = objects.map((object) => object && disclosure.yaml(object, objects[0]));
+  disclosure.showsManaged = Boolean(first) && first === second; // nothing else has changed
+  return buttons().length ? draw() : lines();
+}
+
+function linesView({ lines, remark }) {
   const parts = partsOf(diffLines(...lines));
   const rows = remark ? [note(remark)] : [];
   for (const [at, { equal, removed, added }] of parts.entries()) {
@@ -35,11 +50,12 @@ export function diffView(before, after) {
 }
 
 /** Return the `lines` of two values in the most readable form in which they differ, and a `remark` on it. */
-function comparable(...values) {
+function comparable(values, objects, disclosure) {
   const split = (forms) => forms.map((form, at) => (values[at] === null ? [] : form.split("\n")));
-  const objects = values.map((value) => (value === null ? "" : kubernetesYaml(value)?.slice(0, -1)));
-  if (!objects.includes(undefined) && objects[0] !== objects[1])
-    return { lines: split(objects), remark: texts.comparedAsObjects };
+  const yaml = objects.map((object) => (object ? disclosure.yaml(object, objects[0]).slice(0, -1) : ""));
+  if (!objects.includes(undefined) && yaml[0] !== yaml[1])
+    return { lines: split(yaml), remark: texts.comparedAsObjects };
+  if (disclosure.masks(...values)) return { lines: [[], []], remark: texts.maskedSecret };
   const plain = values.map((value) => toText(value ?? ""));
   if (plain.includes(null)) {
     const remark = values.some((value) => encryption(value ?? "")) && texts.encrypted;

@@ -4,7 +4,7 @@ import { toText } from "../lib/bytes.js";
 import { isJson } from "./json.js";
 import { FIELDS } from "./kubernetes-fields.js";
 import { unlessInvalid, WireError, wireFields } from "./protobuf.js";
-import { toYaml, Verbatim } from "./yaml.js";
+import { Verbatim } from "./yaml.js";
 
 const MAGIC = "k8s\0";
 /** Levels of unknown messages. Deeper ones are shown as bytes. The table has no message that contains itself. */
@@ -43,8 +43,8 @@ const SIMPLE = {
   ExtraValue: (content) => Array.from(wireFields(asBytes(content)), ([, item]) => SIMPLE[""](item)),
 };
 
-/** Return an object as YAML, or null if the value is not a complete object. */
-export function kubernetesYaml(value) {
+/** Return an object as a Map, or null if the value is not a complete object. */
+export function kubernetesObject(value) {
   if (!value.startsWith(MAGIC) || value.split("\n", MAX_LINES).length === MAX_LINES) return null;
   return unlessInvalid(() => {
     const [, type, body] = parts(value.slice(MAGIC.length), 4);
@@ -54,9 +54,7 @@ export function kubernetesYaml(value) {
     const anyKind = new Map([[1, MESSAGES.get("core/v1.Pod").get(1)]]); // each begins with its metadata
     const budget = { fields: MAX_FIELDS };
     const object = message(body, MESSAGES.get(`${group}.${kind}`) ?? anyKind, budget);
-    return budget.fields < 0
-      ? null
-      : toYaml(new Map([["apiVersion", apiVersion], ["kind", kind], ...object]));
+    return budget.fields < 0 ? null : new Map([["apiVersion", apiVersion], ["kind", kind], ...object]);
   });
 }
 

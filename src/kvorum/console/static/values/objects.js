@@ -11,8 +11,8 @@ import { oneLine, toYaml, Verbatim } from "./yaml.js";
 const HEAD_BYTES = 120;
 /** JSON with more levels or values is not shown as an object. */
 const [MAX_DEPTH, MAX_VALUES] = [40, 100_000];
-/** Changed fields that a summary names, and the characters of a value that it quotes. */
-const [NAMED_CHANGES, QUOTED_CHARACTERS] = [3, 40];
+/** Changed fields that a summary names, and the most characters of a path and of a quoted value. */
+const [NAMED_CHANGES, PATH_CHARACTERS, QUOTED_CHARACTERS] = [3, 100, 60];
 /** The members of a Secret that are shown. Of its metadata, the annotations may repeat its data. */
 const PUBLIC = ["apiVersion", "kind", "metadata", "type", "immutable"];
 
@@ -36,7 +36,8 @@ function jsonObject(value) {
     if (one === null || typeof one !== "object" || one instanceof Verbatim) return one;
     return new Map(Object.entries(one).map(([name, member]) => [name, convert(member, depth + 1)]));
   };
-  const exact = (_, one, context) => (typeof one === "number" ? new Verbatim(context?.source ?? `${one}`) : one);
+  const exact = (_, one, context) =>
+    typeof one === "number" ? new Verbatim(context?.source ?? `${one}`) : one;
   try {
     const object = convert(JSON.parse(text, exact), 0);
     const metadata = object.get?.("metadata");
@@ -64,7 +65,8 @@ export class Disclosure {
 
   /** Return an object as YAML. A masked value is marked if it differs from the one in `former`. */
   yaml(object, former = null) {
-    const shown = new Map(!this.showsSecret && object.get("kind") === "Secret" ? masked(object, former) : object);
+    const isMasked = !this.showsSecret && object.get("kind") === "Secret";
+    const shown = new Map(isMasked ? masked(object, former) : object);
     const managed = managedFields(object);
     if (managed && !this.showsManaged) {
       const note = new Verbatim(`[] # ${texts.folded(managed.length)}`);
@@ -82,8 +84,10 @@ export class Disclosure {
       };
       return button(labels[Number(this[name])], onclick, { class: "quiet", name });
     };
+    const hasSecret =
+      values.some((value) => isSecret(value ?? "")) || objects.some((one) => one?.get("kind") === "Secret");
     return [
-      values.some((value) => isSecret(value ?? "")) && flip("showsSecret", texts.secretButton),
+      hasSecret && flip("showsSecret", texts.secretButton),
       objects.some(managedFields) && flip("showsManaged", texts.managedButton),
     ].filter(Boolean);
   }
@@ -107,7 +111,8 @@ function masked(secret, former) {
   for (const [name, value] of secret)
     if (!PUBLIC.includes(name)) shown.set(name, maskEach(value, former?.get(name)));
   const [notes, oldNotes] = [secret, former].map((one) => one?.get("metadata")?.get("annotations"));
-  if (notes) shown.set("metadata", new Map(secret.get("metadata")).set("annotations", maskEach(notes, oldNotes)));
+  if (notes)
+    shown.set("metadata", new Map(secret.get("metadata")).set("annotations", maskEach(notes, oldNotes)));
   return shown;
 }
 
@@ -124,7 +129,8 @@ export function changeSummary(before, after) {
   const isMetadata = ([path]) => path.startsWith("metadata");
   const rank = (one) => (isMetadata(one) ? 1 : isStatus(one) ? 2 : 0);
   const found = all.every(isNoise) ? all : all.filter((one) => !isNoise(one));
-  const describe = ([path, old, now]) => {
+  const describe = ([whole, old, now]) => {
+    const path = whole.length > PATH_CHARACTERS ? `${whole.slice(0, PATH_CHARACTERS)}…` : whole;
     if (now === undefined) return texts.fieldRemoved(path);
     const [from, to] = [old, now].map((one) => (quotes ? quoted(one) : null));
     if (old === undefined) return to ? `${path}: ${to}` : texts.fieldAdded(path);

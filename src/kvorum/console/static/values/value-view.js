@@ -4,19 +4,21 @@ import { hexDump, revealHidden, toArray, toText } from "../lib/bytes.js";
 import { button, copyButton, fill, h, redraw, saveFile, toggle } from "../lib/dom.js";
 import { coloured, plain } from "./colours.js";
 import { indentJson, isJson } from "./json.js";
-import { encryption, kubernetesYaml } from "./kubernetes.js";
+import { encryption } from "./kubernetes.js";
+import { Disclosure, objectOf } from "./objects.js";
 import { looksLikeYaml } from "./yaml.js";
 import { texts } from "../texts/values.js";
 
 /** Characters of a value that are shown at first. A browser takes seconds to lay out a megabyte. */
 const SHOWN_CHARACTERS = 100_000;
 
-/** A value in each form that it has. Copy and Download always give the stored bytes. */
+/** A value in each form that it has. Copy and Download give the stored bytes, and Copy YAML the shown text. */
 export class ValueView extends HTMLElement {
   #fileName;
   #value = null;
   #chosen = null;
   #isWhole = false;
+  #disclosure = new Disclosure();
   #bar = h("div", { class: "bar" });
   #content = h("pre", { class: "value", tabindex: 0, role: "group", "aria-label": texts.value });
 
@@ -34,7 +36,8 @@ export class ValueView extends HTMLElement {
   #draw() {
     const value = this.#value;
     const text = toText(value);
-    const writers = formsOf(value, text);
+    const object = objectOf(value);
+    const writers = formsOf(value, text, object, this.#disclosure);
     const forms = Object.keys(writers);
     const form = forms.includes(this.#chosen) ? this.#chosen : forms[0];
     const whole = writers[form]();
@@ -50,8 +53,9 @@ export class ValueView extends HTMLElement {
     redraw(
       this.#bar,
       toggle(texts.form, texts.forms, forms, form, choose),
+      this.#disclosure.buttons([value], form === "kubernetes" ? [object] : [], () => this.#draw()),
       h("span", { class: "gap" }),
-      this.#exports(text),
+      this.#exports(text, object && form === "kubernetes" && whole),
     );
     this.#content.dataset.form = form;
     const shown = revealHidden(isCut ? whole.slice(0, SHOWN_CHARACTERS) : whole);
@@ -63,21 +67,23 @@ export class ValueView extends HTMLElement {
   }
 
   /** Return Copy and Download in one element, so that a narrow screen does not separate them. */
-  #exports(text) {
+  #exports(text, yaml) {
     const copy =
       text === null ? copyButton(texts.copyBase64, btoa(this.#value)) : copyButton(texts.copy, text);
     const save = () => saveFile(toArray(this.#value), this.#fileName);
-    return h("div", {}, copy, button(texts.download, save, { class: "quiet", name: "download" }));
+    const download = button(texts.download, save, { class: "quiet", name: "download" });
+    return h("div", {}, yaml && copyButton(texts.copyYaml, yaml, "copy-yaml"), copy, download);
   }
 }
 
 customElements.define("value-view", ValueView);
 
 /** Return a function for the text of each form that a value has. The most readable form is the first. */
-function formsOf(value, text) {
-  const object = kubernetesYaml(value);
+function formsOf(value, text, object, disclosure) {
+  const kubernetes = () => (object ? disclosure.yaml(object) : texts.maskedSecret);
+  if (disclosure.masks(value)) return { kubernetes };
   return {
-    ...(object && { kubernetes: () => object }),
+    ...(object && { kubernetes }),
     ...(text && isJson(text) && { json: () => indentJson(text) }),
     ...(text && looksLikeYaml(text) && { yaml: () => text }),
     ...(text !== null && { text: () => text }),

@@ -47,7 +47,8 @@ function scalar(value, indent) {
   return `${value.endsWith("\n") ? "|" : "|-"}\n${indent}${lines}`;
 }
 
-function oneLine(value) {
+/** Return a value that has no members. */
+export function oneLine(value) {
   if (value instanceof Map) return "{}";
   if (Array.isArray(value)) return "[]";
   if (typeof value !== "string") return String(value);
