@@ -76,7 +76,7 @@ class _NameSearch:
     async def _examine_keys(self, leases: Container[bytes]) -> AsyncIterator[_Part]:
         """Compare the end of each key with the IDs. etcd may leave out the lease if a read has no values."""
         names: set[bytes] = set()
-        examined, due = 0, time.monotonic() + limits.PAGE_SECONDS
+        examined, due = 0, time.monotonic() + limits.POLL_SECONDS / 2
         async for keys in scan(self._client, EVERYTHING, keys_only=True):
             for kv in keys:
                 name, slash, end = kv.key.rpartition(b"/")
@@ -86,7 +86,7 @@ class _NameSearch:
             examined += len(keys)
             if not keys.more or time.monotonic() > due:
                 yield _Part(names, examined, keys.total, "key")
-                due = time.monotonic() + limits.PAGE_SECONDS
+                due = time.monotonic() + limits.POLL_SECONDS / 2
 
     async def _examine_leases(self, ids: Sequence[int]) -> AsyncIterator[_Part]:
         for at in range(0, len(ids) or 1, limits.EXAMINED_LEASES):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, TypedDict, final
 
 from kvorum.base.steps import finish
 from kvorum.storage.mvcc.keyvalue import without_value
+from kvorum.storage.mvcc.revision import after_main, main_of
 from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, Scan, StoreReplacedError, fetch_batch, main_of_read
 
 if TYPE_CHECKING:
@@ -163,6 +164,18 @@ class ReadView:
             return store.get(key)
         found = store.index.get_at(key, self.revision)
         return None if found is None else store.record(found)
+
+    def unchanged_since(self, key: bytes, revision: int) -> int:
+        """Return the key's last change up to a revision, or else the revision at which the history begins.
+
+        A revision outside the history is returned as it is.
+        """
+        store = self._check()
+        oldest = max(store.compact_revision, 1)
+        if not oldest < revision <= self.revision:
+            return revision
+        found = store.index.newest_before(key, after_main(revision))
+        return oldest if found is None else max(main_of(found), oldest)
 
     @property
     def at_head(self) -> bool:
