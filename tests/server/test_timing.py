@@ -5,7 +5,7 @@ import os
 import pytest
 
 from kvorum.server.observe import steps
-from kvorum.server.observe.revision_times import COMPACTED_ROWS, RevisionTimes, Row, TimesFile
+from kvorum.server.observe.revision_times import COMPACTED_ROWS, RevisionTimes, TimeRow, TimesFile
 from kvorum.server.observe.timeline import Timeline
 
 
@@ -13,7 +13,7 @@ def table(rows, most_rows=100_000):
     """Revision n is made in the second before n * 1000 ms."""
     times = RevisionTimes(most_rows)
     for revision in range(2, rows + 2):
-        times.add(Row(1000 * (revision - 1), 1000 * revision, revision, revision))
+        times.add(TimeRow(1000 * (revision - 1), 1000 * revision, revision, revision))
     return times
 
 

@@ -17,7 +17,7 @@ from typing import Final, final
 from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
-from kvorum.server.observe.revision_times import RevisionTimes, Row, TimesFile
+from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
 from kvorum.telemetry.logging import Logger
 
 _PERIOD_SECONDS: Final = 1.0
@@ -117,7 +117,7 @@ class RevisionClock:
         """Add a row if there are new revisions."""
         revision = self._node.revision
         if revision > self._revision:
-            self._times.add(Row(*self.span_of(revision), revision, self._content_of(revision)))
+            self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
             self._revision = revision
             if self._times.thin_out(self._node.store.compact_revision):
                 self._saved = 0

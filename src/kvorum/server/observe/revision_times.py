@@ -28,7 +28,7 @@ _CHECKSUM: Final = struct.Struct("<I")
 _STORED_BYTES: Final = _ROW.size + _CHECKSUM.size
 
 
-class Row(NamedTuple):
+class TimeRow(NamedTuple):
     """``earliest_ms`` is 0 if it is unknown. ``content`` is a checksum of the revision's first change."""
 
     earliest_ms: int
@@ -43,14 +43,14 @@ class RevisionTimes:
 
     def __init__(self, most_rows: int = limits.REVISION_TIME_ROWS) -> None:
         self._most_rows: Final = most_rows
-        self._columns: Final = tuple(array("q") for _ in Row._fields)
+        self._columns: Final = tuple(array("q") for _ in TimeRow._fields)
         self._earliest, self._latest, self._revisions, _ = self._columns
 
     def __len__(self) -> int:
         return len(self._revisions)
 
-    def __getitem__(self, at: int) -> Row:
-        return Row(*(column[at] for column in self._columns))
+    def __getitem__(self, at: int) -> TimeRow:
+        return TimeRow(*(column[at] for column in self._columns))
 
     def add(self, row: tuple[int, ...]) -> None:
         """Append a row with a newer revision."""
