@@ -15,7 +15,7 @@ from kvorum.errors import RESOURCE_EXHAUSTED
 
 @final
 @dataclass(slots=True)
-class Row:
+class LevelRow:
     """A key, or a branch with the number of its ``keys`` at a ``revision``. A key has 0 for both."""
 
     key: bytes
@@ -27,7 +27,7 @@ class Row:
 class LevelPage(NamedTuple):
     """Some rows, with at least all changes up to ``revision``. Further rows begin at the key ``next``."""
 
-    rows: list[Row]
+    rows: list[LevelRow]
     next: bytes | None
     revision: int
 
@@ -47,9 +47,9 @@ class Level(NamedTuple):
     separator: bytes
     as_of: int = 0
 
-    async def rows(self, parts: Sequence[KeyRange]) -> AsyncGenerator[list[Row], None]:
+    async def rows(self, parts: Sequence[KeyRange]) -> AsyncGenerator[list[LevelRow], None]:
         """Yield all rows in some parts of the branch, in order. The counts cover only these parts."""
-        last: list[Row] = []  # its branch may continue in the next part
+        last: list[LevelRow] = []  # its branch may continue in the next part
         for part in parts:
             start: bytes | None = part.start
             while start is not None:
@@ -65,7 +65,7 @@ class Level(NamedTuple):
         """Return the first rows in a part of the branch, from the key ``start`` on."""
         start = max(keys.start, start)
         deadline = time.monotonic() + limits.PAGE_SECONDS
-        rows: list[Row] = []
+        rows: list[LevelRow] = []
         size = revision = 0
         while True:
             end, limit = self._next_read(rows, start) if rows else (keys.end, most)
@@ -90,19 +90,19 @@ class Level(NamedTuple):
                 return LevelPage(rows, after, revision)
             start = after
 
-    async def has_one_child(self, row: Row) -> bool:
+    async def has_one_child(self, row: LevelRow) -> bool:
         """Return whether all keys of a branch are in one further branch."""
         first = await self._read(prefix(row.key), 1)
         child = branch_of(first[0].key, len(row.key), self.separator) if first else None
         return child is not None and (await self._read(prefix(child), 1)).total == first.total
 
-    async def _count(self, row: Row, keys: KeyRange) -> None:
+    async def _count(self, row: LevelRow, keys: KeyRange) -> None:
         whole = prefix(row.key)
         counted = await self._read(KeyRange(max(whole.start, keys.start), _earlier(whole.end, keys.end)), 1)
         if counted.total:  # otherwise a page of the console removes the row when it gets the deletions
             row.keys, row.revision = counted.total, counted.revision
 
-    def _next_read(self, rows: list[Row], start: bytes) -> tuple[bytes, int]:
+    def _next_read(self, rows: list[LevelRow], start: bytes) -> tuple[bytes, int]:
         """Return the end and the limit of the read that follows some rows.
 
         etcd counts the whole range for each read, and each large branch needs a read. So the range after such
@@ -123,16 +123,16 @@ class Level(NamedTuple):
                 raise
         return await self._read(keys, limits.LONG_KEYS_PER_READ)
 
-    def _grouped(self, page: KeyValues) -> list[Row]:
-        rows: list[Row] = []
+    def _grouped(self, page: KeyValues) -> list[LevelRow]:
+        rows: list[LevelRow] = []
         for kv in page:
             branch = branch_of(kv.key, len(self.branch), self.separator)
             if branch is None:
-                rows.append(Row(kv.key))
+                rows.append(LevelRow(kv.key))
             elif rows and rows[-1].key == branch:
                 rows[-1].keys += 1
             else:
-                rows.append(Row(branch, 1, page.revision))
+                rows.append(LevelRow(branch, 1, page.revision))
         return rows
 
 
@@ -141,6 +141,6 @@ def _earlier(end: bytes, other: bytes) -> bytes:
     return min({end, other} - {NO_END}, default=NO_END)
 
 
-def _after(row: Row) -> bytes | None:
+def _after(row: LevelRow) -> bytes | None:
     """Return the first key after a row, or None if no key can follow."""
     return prefix_end(row.key) if row.keys else row.key + b"\0"

@@ -13,7 +13,7 @@ from kvorum.base.golang import human_bytes, json_text, quote
 from kvorum.client import AsyncClient, KeyRange, prefix
 from kvorum.config.flags import INT, STRING, Flag
 from kvorum.diagnosis import limits
-from kvorum.diagnosis.listing import Level, Row
+from kvorum.diagnosis.listing import Level, LevelRow
 from kvorum.diagnosis.readable import intersection, readable_parts
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
@@ -52,13 +52,13 @@ def run_ls(session: Session, words: Words, params: Params) -> None:
     parts, is_partial = _parts(session, client, branch)
     parts = intersection(prefix(branch + re.split(rb"[*?[]", pattern)[0]), parts)
 
-    def is_wanted(row: Row) -> bool:
+    def is_wanted(row: LevelRow) -> bool:
         name = row.key[len(branch) :]
         return bool(matches(_text(name)) or (row.keys and matches(_text(name.removesuffix(separator)))))
 
     listing = Level(client, branch, separator).rows(parts)
 
-    async def following() -> list[Row] | None:
+    async def following() -> list[LevelRow] | None:
         return await anext(listing, None)
 
     opening = b'{"is_partial":%b,"rows":[' % json_text(is_partial).encode()
