@@ -33,6 +33,10 @@ class ServedConsole:
         self.authority: Final = parts.netloc
         self.headers: Final = {"Authorization": f"Bearer {parts.fragment.removeprefix('access=')}"}
 
+    def address_of(self, route: str) -> str:
+        """Return the address that opens a page, with the access key if there is one."""
+        return f"{self.address}{'' if '#' in self.address else '#'}/{route}"
+
     @contextmanager
     def request(
         self, method: str, path: str, body: bytes | None = None, headers: Mapping[str, str] | None = None

@@ -108,6 +108,7 @@ HTTP: Final = {
         "* /raft/stream/": OPEN,
         "GET /downgrade/enabled": OPEN,
         "GET /members": OPEN,
+        "GET /members/care": OPEN,
         "GET /members/hashkv": OPEN,
         "GET /members/kvorum/v2": OPEN,
         "GET /members/kvorum/v2/tree": OPEN,

@@ -13,6 +13,10 @@ class Place(NamedTuple):
 
 
 PLACES: Final = {
+    "overview": Place("overview", "overview-page progress"),
+    "clients": Place("clients", "main tbody td"),
+    "slow": Place("slow", "main :is(tbody td, .empty)"),
+    "audit": Place("audit", "main :is(tbody td, .empty)"),
     "keys": Place("keys?key=config/web/limits", "key-tree .row"),
     "search": Place("search?text=web", "main mark"),
     "deleted": Place("deleted", "main tbody a"),

@@ -2,15 +2,17 @@
 
 import itertools
 import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Final, Literal
 
 from playwright.sync_api import Page, sync_playwright
 
 from kvorum.client import Client
 from kvorum.embed import Cluster
-from tests.system.browser import sample
+from tests.system.browser import incidents, sample
 from tests.system.browser.pages import PLACES, Place, go_to
-from tests.system.browser.steps import press
+from tests.system.browser.steps import log_in, press
 from tests.system.docs.pages import ROOT
 
 THEMES: Final[tuple[Literal["light", "dark"], ...]] = ("light", "dark")
@@ -52,6 +54,18 @@ def take_for_documents(page: Page, address: str, cluster: Cluster) -> None:
     page.screenshot(path=ROOT / "docs" / "images" / "raft.png")
 
 
+def take_overview(page: Page, shop: incidents.Shop) -> None:
+    page.set_viewport_size({"width": 1280, "height": 900})
+    page.emulate_media(color_scheme="light")
+    shop.fill_quota(until_share=0.8)
+    with shop.flood():
+        page.goto(shop.members[0].url)
+        log_in(page, "root", "secret")
+        page.get_by_text("user batch").first.wait_for()
+        page.wait_for_timeout(10_000)
+        page.screenshot(path=ROOT / "docs" / "images" / "overview.png")
+
+
 def main() -> None:
     with Cluster(5) as cluster, sync_playwright() as playwright:
         follower = next(member for member in cluster.members if member is not cluster.leader())
@@ -60,6 +74,8 @@ def main() -> None:
         page = playwright.chromium.launch(executable_path=shutil.which("chromium")).new_page()
         take_all(page, f"{follower.endpoint}/console/")
         take_for_documents(page, f"{follower.endpoint}/console/", cluster)
+        with TemporaryDirectory() as folder, incidents.shop(Path(folder)) as shop:
+            take_overview(page, shop)
 
 
 if __name__ == "__main__":

@@ -9,8 +9,8 @@ from tests.support.console import ServedConsole
 
 
 def visit(page: Page, console: ServedConsole, key: str | bytes = "") -> None:
-    """Open the printed address, and then a key. Returns when the page is live."""
-    page.goto(console.address)
+    """Open the page of keys, and then a key. Returns when the page is live."""
+    page.goto(console.address_of("keys"))
     expect(page.get_by_role("status")).to_have_text("Live")
     if key:
         page.goto(f"http://{console.authority}/console/#/keys?key={quote(key)}")

@@ -31,6 +31,8 @@ def test_each_feature_is_used(size: int, has_users: bool, page: Page, tmp_path: 
         if has_users:
             log_in(page, "root", "secret")
         expect(page.get_by_role("navigation").get_by_role("link")).to_have_count(len(PLACES))
+        expect(page.locator("space-picture")).to_contain_text("jobs/")
+        open_page(page, "Keys")
         with Client(member.endpoint, user="root", password="secret") as client:
             Tour(page, cluster, member, client, has_users).run()
 
@@ -39,6 +41,9 @@ def test_the_pages_explain_an_empty_store_on_a_phone(page: Page, kvorum: Member)
     use_dark_phone(page)
     visit(page, console_of(kvorum))
     for name, text in (
+        ("Overview", "The store has no keys"),
+        ("Slow requests", "as in kvorumctl slow"),
+        ("Audit log", "if they have --audit-log"),
         ("Keys", "kvorumctl put"),
         ("Search", "Type a text"),
         ("Deleted keys", "No deleted keys"),

@@ -111,7 +111,7 @@ def test_the_report_stays_when_the_login_ends(page: Page, kvorum: Member) -> Non
         put_keys(client, "a/", 150)
     enable_root(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
-        page.goto(console.address)
+        page.goto(console.address_of("keys"))
         log_in(page, "root", "secret")
         preview_rename(page)
         page.evaluate("sessionStorage.clear()")

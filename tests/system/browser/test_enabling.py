@@ -20,7 +20,7 @@ def test_the_page_names_a_certificate_that_would_be_locked_out(page: Page, tmp_p
         Member(process.kvorum(), tmp_path / "m.etcd", flags=flags, client_scheme="https") as member,
         Console("--endpoints", member.url, *authority.ctl_flags(pair)) as console,
     ):
-        page.goto(console.address)
+        page.goto(console.address_of("keys"))
         open_page(page, "Users")
         advice = page.locator(".advice")
         expect(advice).to_contain_text(f"{name}: no user has this name")

@@ -26,7 +26,7 @@ def _without_history(client: Client) -> None:
 
 
 def go(page: Page, console: Console, route: str) -> None:
-    page.goto(console.address)
+    page.goto(console.address_of("keys"))
     expect(page.locator("keys-page")).to_be_visible()
     page.goto(f"http://{console.authority}/console/#/{route}")
     expect(page.locator("form.query")).to_be_visible()
@@ -168,7 +168,7 @@ def test_a_user_is_led_to_the_permitted_keys(page: Page, kvorum: Member) -> None
         client.delete("app/old")
     enable_reader(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
-        page.goto(console.address)
+        page.goto(console.address_of("keys"))
         log_in(page, "ann", "secret")
         open_page(page, "Search")
         page.get_by_label("Text").fill("found")

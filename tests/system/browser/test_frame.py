@@ -13,7 +13,7 @@ from tests.support import process
 from tests.support.cluster import forming
 from tests.support.console import Console, console_of
 from tests.support.process import Member
-from tests.system.browser.steps import check_layout, editor, log_in, press, row, rows, value, visit
+from tests.system.browser.steps import check_layout, editor, log_in, open_page, press, row, rows, value, visit
 
 
 def test_a_browser_needs_the_printed_address(page: Page, console: Console, client: Client) -> None:
@@ -21,6 +21,8 @@ def test_a_browser_needs_the_printed_address(page: Page, console: Console, clien
     page.goto(f"http://{console.authority}")
     expect(page.get_by_text("Open the address that kvorum console has printed")).to_be_visible()
     page.goto(console.address)
+    expect(page.get_by_role("heading", name="All is well")).to_be_visible()
+    open_page(page, "Keys")
     expect(rows(page)).to_have_text(["colour"])
 
 
@@ -33,7 +35,7 @@ def test_a_user_logs_in_and_finds_the_permitted_keys(page: Page, kvorum: Member)
         client.users.grant("ada", "reader")
     enable_root(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
-        page.goto(console.address)
+        page.goto(console.address_of("keys"))
         log_in(page, "ada", "wrong")
         expect(page.get_by_role("alert")).to_contain_text("authentication failed")
         log_in(page, "ada", "lovelace")
@@ -131,7 +133,7 @@ def test_the_next_user_does_not_see_an_edit_of_the_former_one(page: Page, kvorum
         client.users.add("ada", "lovelace")
     enable_root(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
-        page.goto(console.address)
+        page.goto(console.address_of("keys"))
         log_in(page, "root", "secret")
         row(page, "secret").click()
         press(page, "Edit", "Review and save")
@@ -146,7 +148,8 @@ def test_the_next_user_does_not_see_an_edit_of_the_former_one(page: Page, kvorum
 def test_the_address_of_a_member_leads_to_its_console(page: Page, kvorum: Member) -> None:
     page.goto(kvorum.url)
     expect(page).to_have_url(console_of(kvorum).address)
-    expect(page.get_by_role("status")).to_have_text("Live")
+    open_page(page, "Keys")
+    expect(page.locator("keys-page").get_by_role("status")).to_have_text("Live")
     with Client(kvorum.restart().endpoint) as client:
         client.put("colour", "green")
     expect(rows(page)).to_have_text(["colour"])
@@ -180,7 +183,7 @@ def test_a_link_with_an_access_key_does_not_hide_its_cluster(
     path = tmp_path / "clusters.toml"
     path.write_text("".join(f'[{name}]\nendpoints = "{member.endpoint}"\n' for name in ("test", "shop")))
     with Console(f"--clusters={path}") as console:
-        page.goto(console.address.replace("#", "?cluster=shop#"))
+        page.goto(console.address_of("keys").replace("#", "?cluster=shop#"))
         expect(page).to_have_title("Keys · shop · Kvorum")
         assert page.url.endswith("?cluster=shop")
         page.get_by_label("Cluster").select_option("test")

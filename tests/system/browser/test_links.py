@@ -13,7 +13,7 @@ from tests.system.browser.steps import rows, visit
 
 PARTS: Final = (
     "prefix separator key revision time text within case until from path lease start name source seed bug"
-    " span statistic constructor"
+    " only span statistic constructor"
 )
 ROUTES: Final = (
     *(f"{name}?{{all}}" for name in (*PLACES, "new")),

@@ -176,7 +176,7 @@ def test_root_manages_a_user_and_a_role(page: Page, start_member: StartMember) -
     member = start_member(process.kvorum(), flags=CHEAP_PASSWORDS)
     enable_reader(member.endpoint)
     console, user, dialog = console_of(member), f"é{SCRIPT}", page.locator("dialog")
-    page.goto(console.address)
+    page.goto(console.address_of("keys"))
     log_in(page, "root", "secret")
     open_page(page, "Users")
     expect(page.get_by_text("Authentication is on")).to_be_visible()
@@ -230,7 +230,7 @@ def test_a_user_sees_only_what_it_may_read(page: Page, start_member: StartMember
     with Client(member.endpoint) as client:
         grant(client, 1, "app/lock/1", "private/1")
     enable_reader(member.endpoint)
-    page.goto(console_of(member).address)
+    page.goto(console_of(member).address_of("keys"))
     log_in(page, "ann", "secret")
     open_page(page, "Users")
     expect(page.get_by_role("rowheader")).to_have_text(["ann", "prefix app/"])

@@ -102,7 +102,7 @@ def test_a_single_member_with_a_hostile_name_and_a_login(page: Page, tmp_path: P
             Client(member.endpoint, user="root", password="secret") as client,
         ):
             page.set_viewport_size({"width": 360, "height": 740})
-            page.goto(console.address)
+            page.goto(console.address_of("keys"))
             log_in(page, "root", "secret")
             open_page(page, "Raft")
             expect(page.locator(".stage h3")).to_contain_text("<script>x()</script>")

@@ -139,7 +139,7 @@ def test_the_end_of_a_login_does_not_hide_an_open_outcome(page: Page, kvorum: Me
     with Client(kvorum.endpoint) as client:
         client.put("colour", "green")
     enable_root(kvorum.endpoint)
-    page.goto(kvorum.url)
+    page.goto(f"{kvorum.url}/console/#/keys")
     log_in(page, "root", "secret")
     row(page, "colour").click()
     page.route("**/api/delete", lambda route: route.abort())

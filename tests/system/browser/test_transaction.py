@@ -105,7 +105,7 @@ def test_a_user_has_only_the_own_permissions(page: Page, kvorum: Member) -> None
         client.users.grant("ada", "app")
     enable_root(kvorum.endpoint)
     with Console("--endpoints", kvorum.endpoint) as console:
-        page.goto(console.address)
+        page.goto(console.address_of("keys"))
         log_in(page, "ada", "password")
         build_put(page, "secret")
         press(page, "Review and run", "Run")

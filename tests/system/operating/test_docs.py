@@ -15,7 +15,18 @@ from tests.system.docs.shell import outputs
 
 pytestmark = pytest.mark.slow
 
-PAGES: Final = ("bootstrap", "replace", "move", "rebuild", "migrate", "proxy", "copy", "tls", "backups")
+PAGES: Final = (
+    "bootstrap",
+    "replace",
+    "move",
+    "rebuild",
+    "migrate",
+    "proxy",
+    "copy",
+    "tls",
+    "backups",
+    "troubleshooting",
+)
 _PORTS: Final = re.compile(r"\b[2345]?23(?:79|80)\b")
 """The ports in the pages: 2379 and 2380, and those of the second, third and fourth member."""
 

@@ -7,6 +7,7 @@ import { texts } from "./texts/common.js";
 
 const THEME = "kvorum-theme";
 const GROUPS = {
+  diagnosis: ["overview", "clients", "slow", "audit"],
   data: ["keys", "search", "deleted", "watch", "transaction", "v2"],
   coordination: ["leases", "locks"],
   cluster: ["members", "raft", "charts", "users"],

@@ -22,12 +22,12 @@ export const refusals = new EventTarget();
 
 /**
  * Move an access key from the address to the storage of all tabs. Any web page can open an address, so a key
- * that the console refuses does not replace the stored one.
+ * that the console refuses does not replace the stored one. A route may follow the key.
  */
 export async function takeAccessKey() {
-  const [, key] = /^#access=([\w-]+)$/.exec(location.hash) ?? [];
+  const [, key, route] = /^#access=([\w-]+)(\/.*)?$/.exec(location.hash) ?? [];
   if (!key) return;
-  history.replaceState(null, "", location.pathname + location.search);
+  history.replaceState(null, "", location.pathname + location.search + (route ? `#${route}` : ""));
   if (key === localStorage.getItem(ACCESS_KEY)) return;
   const check = fetch("api/about", { method: "POST", headers: { Authorization: `Bearer ${key}` } });
   if (!(await check.catch(() => null))?.ok) return;

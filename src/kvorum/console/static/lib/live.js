@@ -1,7 +1,7 @@
 // Keeps a page up to date through a stream, and shows whether that works.
 
 import { texts } from "../texts/common.js";
-import { failure, stream } from "./api.js";
+import { call, failure, stream } from "./api.js";
 import { sleep, whileVisible } from "./schedule.js";
 
 /** The pause after a stream has ended. */
@@ -40,6 +40,25 @@ export function follow(name, fields, receive, status, signal, onerror = () => {}
         onerror(error);
       }
       await sleep(RETRY_MS, visible);
+    }
+  }, signal);
+}
+
+/** Do the same with a call that is repeated after each pause. */
+export function repeat(name, fields, pauseMs, receive, status, signal, onerror) {
+  whileVisible(async (visible) => {
+    status.show("connecting");
+    while (!visible.aborted) {
+      try {
+        receive(await call(name, fields, visible));
+        status.show("live");
+      } catch (error) {
+        if (!failure(error)) return;
+        status.show("stopped", error.message);
+        onerror(error);
+        if (error.kind === "denied") return; // each attempt would be a line in the audit log
+      }
+      await sleep(pauseMs, visible);
     }
   }, signal);
 }

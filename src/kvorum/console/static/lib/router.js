@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 
 /** Longer keys stay out of the address, which browsers limit. The entry of the history still has them. */
 const MAX_ADDRESS = 8192;
-const DEFAULTS = { page: "keys", prefix: "", separator: "/", key: "" };
+const DEFAULTS = { page: "overview", prefix: "", separator: "/", key: "" };
 
 /** Return the route: `page`, the bytes `prefix`, `separator` and `key`, and further bytes that a page has set. */
 export function currentRoute() {

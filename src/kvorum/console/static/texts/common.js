@@ -32,8 +32,12 @@ export const texts = {
   // The frame
   product: "Kvorum",
   title: (page, endpoint) => `${page} · ${endpoint} · Kvorum`,
-  groups: { data: "Data", coordination: "Coordination", cluster: "Cluster" },
+  groups: { diagnosis: "Diagnosis", data: "Data", coordination: "Coordination", cluster: "Cluster" },
   pages: {
+    overview: "Overview",
+    clients: "Clients",
+    slow: "Slow requests",
+    audit: "Audit log",
     keys: "Keys",
     search: "Search",
     deleted: "Deleted keys",

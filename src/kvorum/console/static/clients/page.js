@@ -1,0 +1,24 @@
+// Who causes the load (top.py).
+
+import { Component, fill, h, pageHeading } from "../lib/dom.js";
+import { LiveStatus, repeat } from "../lib/live.js";
+import { hint, loadTable, problemsOf, REFRESH_MS, refusal } from "../overview/parts.js";
+import { texts } from "../texts/diagnosis.js";
+
+export default class ClientsPage extends Component {
+  start() {
+    const [status, content] = [new LiveStatus(), h("div", { class: "stack" }, hint(texts.loading))];
+    this.className = "page";
+    fill(this, pageHeading(texts.pages.clients, texts.aboutClients, status), content);
+    const draw = ({ rows, row_count: count, problems }) =>
+      fill(
+        content,
+        loadTable(rows),
+        count > rows.length && hint(texts.andMore(count - rows.length)),
+        problemsOf(problems),
+      );
+    repeat("top", {}, REFRESH_MS, draw, status, this.signal, (error) => fill(content, refusal(error)));
+  }
+}
+
+customElements.define("clients-page", ClientsPage);

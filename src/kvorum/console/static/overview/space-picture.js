@@ -1,0 +1,113 @@
+// Bars of the space that each prefix takes, and the keys that take most (space.py).
+
+import { failure, stream } from "../lib/api.js";
+import { showShortKey } from "../lib/bytes.js";
+import { button, Component, errorBox, fill, h } from "../lib/dom.js";
+import { link } from "../lib/router.js";
+import { texts } from "../texts/diagnosis.js";
+import { hint } from "./parts.js";
+
+/** A larger store is measured only on request. With etcd, that reads all its values. */
+const UNASKED_BYTES = 256 * 1024 * 1024;
+const SHOWN_PREFIXES = 12;
+const SHOWN_KEYS = 3;
+
+export class SpacePicture extends Component {
+  #button = button(texts.measure, () => this.#measure(true), { class: "quiet" });
+  #content = h("div", { class: "stack" }, hint(texts.loading));
+  #hasBegun = false;
+
+  start() {
+    this.className = "card stack";
+    fill(
+      this,
+      h("div", { class: "bar" }, h("h3", { class: "gap" }, texts.space), this.#button),
+      this.#content,
+    );
+  }
+
+  /** Measure a store of this size once, unless it is large. */
+  begin(usedBytes) {
+    if (this.#hasBegun) return;
+    this.#hasBegun = true;
+    if (usedBytes <= UNASKED_BYTES) this.#measure(false);
+    else fill(this.#content, hint(texts.largeStore));
+  }
+
+  async #measure(fresh) {
+    this.#hasBegun = this.#button.disabled = true;
+    try {
+      for await (const { progress, ...space } of stream("space", { fresh }, this.signal)) {
+        const bar = progress && { value: progress.done, max: progress.total, "aria-label": texts.progress };
+        fill(this.#content, bar ? h("progress", bar) : picture(space));
+      }
+    } catch (error) {
+      if (failure(error)) fill(this.#content, errorBox(error));
+    }
+    this.#button.disabled = false;
+  }
+}
+
+customElements.define("space-picture", SpacePicture);
+
+const sizeOf = (usage) => usage.current_bytes + (usage.history_bytes ?? 0);
+
+function picture(space) {
+  const whole = sizeOf(space.total);
+  if (!whole) return hint(texts.noKeys);
+  const least = space.prefixes.map(sizeOf).sort((one, other) => other - one)[SHOWN_PREFIXES - 1] ?? 0;
+  const prefixes = space.prefixes.filter((usage) => sizeOf(usage) >= least).slice(0, SHOWN_PREFIXES);
+  const notes = [
+    !space.has_history && texts.withoutHistory,
+    space.is_partial && texts.partial,
+    space.age_seconds > 0 && texts.measuredAgo(space.age_seconds),
+  ];
+  const legend = ["current", "history"].map((part) => h("span", { class: `legend ${part}` }, texts[part]));
+  return [
+    h(
+      "div",
+      { class: "usages" },
+      [{ ...space.total, depth: -1 }, ...prefixes].flatMap((one) => row(one, whole)),
+    ),
+    h("div", { class: "bar hint" }, legend, notes.filter(Boolean).join(" ")),
+    h(
+      "div",
+      { class: "rankings" },
+      ranking(texts.largestKeys, space.largest_keys, texts.spaceOf),
+      ranking(texts.mostVersions, space.most_versions, ({ versions }) => texts.number(versions)),
+    ),
+  ];
+}
+
+function row(usage, whole) {
+  const part = (name, size) => {
+    const element = h("i", { class: name });
+    element.style.width = `${(100 * (size ?? 0)) / whole}%`;
+    return element;
+  };
+  const label = usage.depth < 0 ? texts.allKeys : showShortKey(usage.key, 60);
+  const name = link(
+    { page: "keys", prefix: usage.depth < 0 ? "" : usage.key, key: "" },
+    { class: "code" },
+    label,
+  );
+  name.style.paddingLeft = `${12 * (usage.depth + 1)}px`;
+  const words = texts.spaceParts(usage);
+  const parts = [part("current", usage.current_bytes), part("history", usage.history_bytes)];
+  return [
+    name,
+    h("span", { class: "share", role: "img", title: words, "aria-label": words }, parts),
+    h("span", { class: "number" }, texts.spaceOf(usage)),
+  ];
+}
+
+function ranking(title, usages, figure) {
+  const line = (usage) =>
+    h(
+      "div",
+      { class: "bar" },
+      link({ page: "keys", prefix: "", key: usage.key }, { class: "gap code" }, showShortKey(usage.key, 60)),
+      h("span", { class: "number" }, figure(usage)),
+    );
+  return h("div", { class: "stack" }, h("h3", {}, title), usages.slice(0, SHOWN_KEYS).map(line));
+}

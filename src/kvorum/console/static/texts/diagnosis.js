@@ -1,0 +1,94 @@
+// The texts of the overview, and of the pages of clients, slow requests and the audit log.
+
+import { bytes, counted, number, texts as common } from "./common.js";
+
+export const texts = {
+  ...common,
+  needsRoot: "Only a user with the role root can see this.",
+  notAnswered: (member, problem) => `${member}: ${problem}`,
+  time: "Time",
+  moment: (time) => new Date(time).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }),
+  client: "Client",
+  address: "Address",
+  method: "Method",
+  member: "Member",
+  result: "Result",
+  namedUser: (name) => `user ${name}`,
+  namedCertificate: (name) => `certificate ${name}`,
+  anonymous: "anonymous",
+
+  // The overview
+  verdict: (actions, warnings) =>
+    actions
+      ? `${counted(actions, "finding")} ${actions === 1 ? "needs" : "need"} action`
+      : warnings
+        ? counted(warnings, "warning")
+        : "All is well",
+  sameAsDoctor: "The checks of kvorumctl doctor, every few seconds.",
+  levels: { action: "Action", warning: "Warning" },
+  unchecked: ({ checks, members, reason }) =>
+    `Not checked on ${members.join(", ")}: ${checks.join(", ")} (${reason}).`,
+  canLose: (count) =>
+    count === null
+      ? ""
+      : count
+        ? `The cluster bears the failure of ${counted(count, "more voter")}.`
+        : "The cluster needs each voter that is left.",
+  roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
+  memberStates: { down: "Does not answer", unknown: "Not asked" },
+  quota: "Quota",
+  quotaUse: ({ used_bytes: used, bytes: all }) =>
+    `${bytes(used)} of ${bytes(all)} (${Math.round((100 * used) / all)}%)`,
+  noQuota: "No limit is known.",
+  space: "Space by prefix",
+  measure: "Measure",
+  largeStore: "The store is large, so the console measures it only when you ask.",
+  noKeys: "The store has no keys. Write one with kvorumctl put.",
+  current: "Current values",
+  history: "History",
+  spaceOf: (usage) => bytes(usage.current_bytes + (usage.history_bytes ?? 0)),
+  spaceParts: (usage) =>
+    `${counted(usage.keys, "key")}, ${bytes(usage.current_bytes)}` +
+    (usage.history_bytes ? `, and ${bytes(usage.history_bytes)} of history` : ""),
+  largestKeys: "Largest keys, with their history",
+  mostVersions: "Most versions",
+  withoutHistory: "etcd does not report the history.",
+  partial: "Only the keys that you may read are counted.",
+  measuredAgo: (seconds) => `Measured ${common.duration(seconds)} ago.`,
+  busiest: "Busiest clients",
+  allClients: "All clients",
+
+  // Clients
+  aboutClients: "The last ten seconds of all members, as in kvorumctl top. ~ marks an estimate.",
+  rates: {
+    requests: "Requests/s",
+    refused: "Refused/s",
+    received: "In/s",
+    sent: "Out/s",
+    watches: "Watches",
+  },
+  rate: (value, isEstimate) =>
+    (isEstimate ? "~" : "") + number(value < 10 ? +value.toFixed(1) : Math.round(value)),
+  others: "all others",
+  noClients: "No client has called in the last ten seconds.",
+
+  // Slow requests
+  aboutSlow: "Recent slow requests of all members, as in kvorumctl slow. The longest step is the cause.",
+  total: "Total",
+  steps: { queue: "Queue", consensus: "Consensus", disk: "Disk", apply: "Apply", sending: "Sending" },
+  milliseconds: (seconds) => `${number(Math.round(1000 * seconds))} ms`,
+  noSlow: "No slow requests",
+
+  // The audit log
+  aboutAudit: "Changes, logins, refusals and administrative calls, as in kvorumctl audit.",
+  onlyDeletions: "Only deletions",
+  search: "Search",
+  call: "Call",
+  keys: "Keys",
+  itself: "the cluster",
+  deleted: (count) => ` (${number(count)} deleted)`,
+  keysFrom: (start, end) => `from ${start}${end && ` before ${end}`}`,
+  withPrefix: (prefix) => `prefix ${prefix}`,
+  noLines: "No lines match",
+  howToAudit: "Members write an audit log if they have --audit-log.",
+};
