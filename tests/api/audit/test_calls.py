@@ -113,6 +113,14 @@ def check_keys_and_leases(member, trail):
         trail.says("KV/DeleteRange", keys=[{"op": "delete", "key": "/a/", "end": "/a0", "deleted": 1}])
         client.put(b"brief", b"", lease=client.grant(1).ID)
         trail.says("Lease/Expire", keys=[{"op": "delete", "key": "brief"}], address=None)
+        for value in (b"v", b"v" * 300):  # of two keys in a request, the second one counts
+            twice = pb.PutRequest(key=b"decoy", value=value).SerializeToString() + b"\x0a\x01k"
+            client.channel.unary_unary("/etcdserverpb.KV/Put")(twice)
+            trail.says("KV/Put", keys=[put("k")])
+            client.put(b'"\\', value)
+            trail.says("KV/Put", keys=[put('"\\')])
+            revision = client.put(b"short", value).header.revision
+            trail.says("KV/Put", keys=[put("short")], result="OK", revision=revision)
 
 
 def check_v2(member, trail):
@@ -204,7 +212,7 @@ def test_certificates_and_a_client_that_leaves(tmp_path):
         hasty = cluster.fresh_client(second, 0.5)
         first.pause()
         with hasty, pytest.raises(grpc.RpcError):
-            hasty.put(b"b", b"")
+            hasty.put(b"b", b"v")
         trail.says("KV/Put", keys=[put("b")], result="Canceled")
         first.resume()
         trail.says("KV/Put", keys=[put("b")], result="OK", late=True, certificate="app\x1b[2J")

@@ -40,6 +40,10 @@ _TXN: Final = "KV/Txn"
 _PARSED_ANSWER_BYTES: Final = 256 * 1024
 _HEAD_BYTES: Final = 64
 """A response's header and the number after it are shorter."""
+_KEY_TAG: Final = 0x0A
+_VALUE_TAG: Final = 0x12
+_QUOTE: Final = 0x22
+_BACKSLASH: Final = 0x5C
 _REVISION_TAG: Final = 0x18
 _SECOND_FIELD_TAG: Final = 0x10
 
@@ -67,7 +71,7 @@ class AuditedCalls:
             handler(call, body)
 
         def put(call: UnaryCall, body: bytes) -> None:
-            call.observer = _Change(self, name, self.head(call, name), self._put_subject(body), b"")
+            call.observer = self._put_observer(call, body)
             handler(call, body)
 
         def other(call: UnaryCall, body: bytes) -> None:
@@ -104,10 +108,13 @@ class AuditedCalls:
 
     def head(self, call: UnaryCall | StreamCall, name: str) -> str:
         """Return the fields for the caller and the method."""
+        return f'{self._caller_fields(call)},"call":"{name}"'
+
+    def _caller_fields(self, call: UnaryCall | StreamCall) -> str:
         caller = self._callers.of_call(call)
         if not caller.audit_fields:
             caller.audit_fields = lines.caller_fields(caller)
-        return f'{caller.audit_fields},"call":"{name}"'
+        return caller.audit_fields
 
     def revision_in(self, answer: bytes) -> int:
         """Return the revision in the header of a response, or 0."""
@@ -143,13 +150,15 @@ class AuditedCalls:
             return _Refusals(self, name)
         return None
 
-    def _put_subject(self, body: bytes) -> str:
+    def _put_observer(self, call: UnaryCall, body: bytes) -> CallObserver:
+        key = _short_key_of_put(body)
+        if key:
+            return _Put(self, self._caller_fields(call), key)
         put = plain.read_put(body, 0, len(body))
         if put is None:
-            return _subject_of(subjects.RECORDED[_PUT], body)
-        if put.lease or lines.PLAIN.fullmatch(put.key) is None:
-            return lines.lease_field(put.lease) + lines.one_key(lines.PUT, put.key)
-        return f',"keys":[{{"op":"put","key":"{put.key.decode()}"}}]'
+            return self._observer(call, _PUT, body)
+        subject = lines.lease_field(put.lease) + lines.one_key(lines.PUT, put.key)
+        return _Change(self, _PUT, self.head(call, _PUT), subject, b"")
 
     def _observer(self, call: UnaryCall, name: str, body: bytes) -> CallObserver:
         if name == _TXN:
@@ -201,9 +210,6 @@ class _Change(CallObserver):
         if code != OK:
             if not self._is_abandoned:
                 self._write(code, text, answer, _failure(code, text))
-        elif self._name == _PUT and not self._is_abandoned:
-            revision = audited.revision_in(answer[0])
-            audited.file.add(f'{self._head}{self._subject},"result":"OK","revision":{revision}')
         else:
             result = lines.SUCCESS + lines.revision_field(audited.revision_in(answer[0]) if answer else 0)
             self._write(code, text, answer, result + lines.LATE if self._is_abandoned else result)
@@ -223,6 +229,62 @@ class _Change(CallObserver):
             subject = lines.lease_field(pb.LeaseGrantResponse.FromString(answer[0]).ID) + self._subject
         if subject is not None:
             self._audited.file.add(self._head + subject + result)
+
+
+@final
+class _Put(CallObserver):
+    """Observes the most frequent put. If it succeeds in time, its line is made in one step."""
+
+    __slots__ = ("_audited", "_caller_fields", "_general", "_key")
+
+    def __init__(self, audited: AuditedCalls, caller_fields: str, key: str) -> None:
+        self._audited: Final = audited
+        self._caller_fields: Final = caller_fields
+        self._key: Final = key
+        self._general: _Change | None = None
+
+    def ended(self, call: Any, code: int, text: str, answer: list[bytes]) -> None:
+        if code != OK or self._general is not None:
+            self._as_general().ended(call, code, text, answer)
+            return
+        revision = self._audited.revision_in(answer[0])
+        self._audited.file.add(
+            f'{self._caller_fields},"call":"KV/Put","keys":[{{"op":"put","key":"{self._key}"}}]'
+            f',"result":"OK","revision":{revision}'
+        )
+
+    def abandoned(self) -> None:
+        self._as_general().abandoned()
+
+    def _as_general(self) -> _Change:
+        if self._general is None:
+            head, keys = (
+                f'{self._caller_fields},"call":"{_PUT}"',
+                lines.one_key(lines.PUT, self._key.encode()),
+            )
+            self._general = _Change(self._audited, _PUT, head, keys, b"")
+        return self._general
+
+
+def _short_key_of_put(body: bytes) -> str:
+    """Return the key of a put that has only a short key of ``lines.PLAIN`` and a value, or else "".
+
+    The value must reach to the end, because a second key would replace the first.
+    """
+    size = len(body)
+    if size < 2 or body[0] != _KEY_TAG or body[1] > 0x7F:
+        return ""
+    end = 2 + body[1]
+    if end + 3 > size or body[end] != _VALUE_TAG:
+        return ""
+    low, high = body[end + 1], body[end + 2]
+    if size != (end + 2 + low if low < 0x80 else end + 3 + low - 0x80 + high * 0x80 if high < 0x80 else 0):
+        return ""
+    for at in range(2, end):
+        byte = body[at]
+        if not 0x20 <= byte <= 0x7E or byte in (_QUOTE, _BACKSLASH):
+            return ""
+    return body[2:end].decode()
 
 
 def _failure(code: int, text: str) -> str:
