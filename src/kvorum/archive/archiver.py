@@ -38,6 +38,7 @@ from kvorum.errors import EtcdError
 from kvorum.raft.rawnode import RawNode
 from kvorum.runtime.backoff import backoff
 from kvorum.server.node import Node
+from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
@@ -58,10 +59,8 @@ _LONGEST_PAUSE_SECONDS: Final = 600.0
 """Snapshots and removals are repeated with a growing pause, because each attempt is costly."""
 _IDLE_SECONDS: Final = 300.0
 """How often an idle member checks that the archive is still there, and what has expired."""
-_READ_SECONDS: Final = 0.5
-"""How often a member confirms that it has all committed entries. Later ones were committed after that."""
-_LATE_MS: Final = 2000
-"""If that confirmation is older, the member may apply entries long after their commit."""
+_LATE_MS: Final = 2500
+"""A member confirms each second that it has all committed entries. Without that, it may apply old ones."""
 
 
 @dataclass(frozen=True)
@@ -108,6 +107,7 @@ class Archiver:
         node: Node,
         raft: RawNode,
         source: SnapshotSource,
+        revision_clock: RevisionClock,
         log: Logger,
         *,
         log_written_ms: int,
@@ -130,8 +130,7 @@ class Archiver:
         with suppress(OSError, UnicodeError):
             self._noted = options.history_file.read_text()
         self._created_ms: Final = _now_ms()
-        self._current_ms = 0
-        """The member has applied all that was committed at this time."""
+        self._revision_clock: Final = revision_clock
         self._is_uploader = False
         self._quiet_since = inf
         """Since when listings have worked, and have shown no upload of another member."""
@@ -153,15 +152,20 @@ class Archiver:
         entries = self._raft.committed_after(self._backlog.last, applied_index)
         if entries:
             time_ms = (applied_index <= self._old_log[0] and self._old_log[1]) or _now_ms()
-            earliest_ms = self._current_ms if time_ms - self._current_ms > _LATE_MS else time_ms
+            current_ms = self._current_ms()
+            earliest_ms = current_ms if time_ms - current_ms > _LATE_MS else time_ms
             self._backlog.add(AppliedBatch(entries, earliest_ms, time_ms, self._node.revision), self._clock())
+
+    def _current_ms(self) -> int:
+        """Return a time whose committed entries the member has all applied; 0 before ``start``."""
+        return max(self._revision_clock.confirmed_ms, self._created_ms) if self._tasks else 0
 
     @property
     def lag_seconds(self) -> float:
         """The age of the oldest change that this member does not know to be restorable."""
         times = (self._backlog.waiting_since, self._unprotected_since)
         ages = [self._clock() - since for since in times if since is not None]
-        behind_ms = _now_ms() - (self._current_ms or self._created_ms)
+        behind_ms = _now_ms() - (self._current_ms() or self._created_ms)
         return max([*ages, behind_ms / 1000 if behind_ms > _LATE_MS else 0.0])
 
     def bind(self, metrics: Metrics) -> None:
@@ -172,8 +176,6 @@ class Archiver:
 
     def start(self) -> None:
         """Begin to upload. The member must have joined its cluster."""
-        self._current_ms = self._created_ms
-        self._tasks["reads"] = asyncio.create_task(self._confirm_reads())
         self._tasks["changes"] = asyncio.create_task(self._run())
 
     async def stop(self) -> None:
@@ -189,14 +191,6 @@ class Archiver:
                         break
 
     # --- when to work ------------------------------------------------------------------------------------
-
-    async def _confirm_reads(self) -> None:
-        while True:
-            began_ms = _now_ms()
-            with suppress(EtcdError):
-                await self._node.catch_up()
-                self._current_ms = began_ms
-            await asyncio.sleep(_READ_SECONDS)
 
     def _rank(self) -> int:
         """Return 0 for the leader, and 1, 2 and so on for the others."""

@@ -11,6 +11,7 @@ from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.raft.rawnode import RawNode
 from kvorum.server.node import Node
+from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.telemetry.logging import Logger
 
@@ -40,7 +41,9 @@ class Archiving:
                 max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
             )
 
-    def archiver(self, node: Node, raft: RawNode, source: SnapshotSource, log: Logger) -> Archiver:
+    def archiver(
+        self, node: Node, raft: RawNode, source: SnapshotSource, clock: RevisionClock, log: Logger
+    ) -> Archiver:
         """Return the archiver of a node that has not started yet."""
         config = self._config
         options = ArchiveOptions(
@@ -49,4 +52,6 @@ class Archiving:
             config.archive_retention.seconds,
             config.member_path / _HISTORY_FILE,
         )
-        return Archiver(self._store, options, node, raft, source, log, log_written_ms=self._log_written_ms)
+        return Archiver(
+            self._store, options, node, raft, source, clock, log, log_written_ms=self._log_written_ms
+        )

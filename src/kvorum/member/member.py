@@ -180,8 +180,8 @@ class Member:
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
         if archiving is not None:
-            source = self._transport.callbacks.source
-            self._archiver = archiving.archiver(self.node, self._parts.raft, source, self.log)
+            source, clock = self._transport.callbacks.source, self._revision_clock
+            self._archiver = archiving.archiver(self.node, self._parts.raft, source, clock, self.log)
         self.node.start()
         self._start_auto_compaction()
         self._serve()

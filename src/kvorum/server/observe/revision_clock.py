@@ -47,6 +47,8 @@ class RevisionClock:
         """The revision of the last row."""
         self._current_ms = 0
         """Newer revisions than that are made after this time."""
+        self.confirmed_ms = 0
+        """When the last confirmed read began. The member has applied all that was committed by then."""
         self._saved = 0
         """The rows that the file has. With 0, it is written anew."""
         self._writing: asyncio.Future[None] | None = None
@@ -111,7 +113,7 @@ class RevisionClock:
         if self._is_running:
             self._note()
             if error is None:
-                self._current_ms = asked_ms
+                self._current_ms = self.confirmed_ms = asked_ms
 
     def _note(self) -> None:
         """Add a row if there are new revisions."""

@@ -80,7 +80,8 @@ function finding({ level, summary, evidence, advice, commands }) {
     "section",
     { class: isUrgent ? "notice bad" : "notice" },
     h("h3", {}, `${texts.levels[level]}: ${summary}`),
-    h("p", {}, `${evidence} ${advice}`),
+    h("p", {}, evidence),
+    h("p", {}, advice),
     commands.map(command),
   );
 }
