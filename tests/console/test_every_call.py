@@ -107,6 +107,7 @@ def fields(guarded: Member) -> dict[str, dict[str, Any]]:
         "list revision_span get changes history check_yaml search deleted put delete compact": keys,
         "space sizes": keys | {"ranges": [{"first": KEY, "last": KEY}]},
         "events": {"prefix": "", "after": 1, "replay": True},
+        "top locked_out": {},
         "revision_at": {"time": 2**50},
         "revision_times": {"revisions": [{"revision": 2}]},
         "slow": {},

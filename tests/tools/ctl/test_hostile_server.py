@@ -101,6 +101,7 @@ history a
 history a --prefix
 diff --rev 3
 revert a --to-revision 3 --yes
+top
 move-leader 5
 defrag
 endpoint health

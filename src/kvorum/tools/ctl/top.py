@@ -47,7 +47,7 @@ def run_top(session: Session, words: Words, params: Params) -> None:
 
     reports = look()
     if not reports.answers:
-        raise CtlError(EXIT_ERROR, "; ".join(_problems(reports)))
+        raise CtlError(EXIT_ERROR, "; ".join(_problems(reports)) or "the cluster lists no member")
     if form == "json":
         rows = grouped(reports, by, params["sort"])[: params["limit"] or None]
         session.printer.line(_json(reports, rows))
