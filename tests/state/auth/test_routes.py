@@ -168,6 +168,7 @@ GRPC: Final = {
     "/grpc.health.v1.Health/Watch": OPEN,
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo": OPEN,
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": OPEN,
+    "/kvorumpb.Audit/Search": V3_ROOT,
     "/kvorumpb.Checkup/Vitals": V3_USER,
     "/kvorumpb.Inspect/RevisionAt": V3_USER,
     "/kvorumpb.Inspect/Samples": V3_USER,

@@ -102,6 +102,11 @@ history a --prefix
 diff --rev 3
 revert a --to-revision 3 --yes
 top
+doctor
+ls
+du
+slow
+audit
 move-leader 5
 defrag
 endpoint health
