@@ -94,7 +94,7 @@ async def _find(
                 problems.append(f"another member answers at {url}")
             else:
                 return LocatedMember(member, address.endpoint, answer)
-    without_url = _NO_URL if member.name else "it has not started yet"
+    without_url = _NO_URL if member.client_urls else "it has not started yet"
     return LocatedMember(member, problem="; ".join(problems) or without_url)
 
 

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION
+from kvorum.api.audit.calls import write_rate_limited
 from kvorum.api.audit.file import AuditFile
 from kvorum.api.audit.service import AuditService, observe_all
 from kvorum.api.caller import Callers
@@ -365,6 +366,8 @@ class Member:
         node, by_cert = self.node, bool(self.config.value("client-cert-auth"))
         load = LoadService(grpc, self._ports.http, self._callers, node.watch_hub, by_certificate=by_cert)
         self._load = load
+        if self._audit is not None:
+            load.observer.on_refused = partial(write_rate_limited, self._audit)
         methods = CheckedMethods(grpc, node.position, node.cluster, gate)
         load.register(methods, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
         if self.config.rate_limits:

@@ -55,6 +55,7 @@ def someone_deletes_a_prefix(page, shop):
     )
     assert 'delete prefix "jobs/reports/" (12 deleted)' in line
     open_page(page, "Audit log")
+    expect(page.get_by_text("Auth/Authenticate").first).to_be_visible()
     page.get_by_label("Prefix").fill("jobs/reports/")
     page.get_by_label("Only deletions").check()
     press(page, "Search")

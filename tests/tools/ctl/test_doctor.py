@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from contextlib import closing
 
 import pytest
 
@@ -10,7 +11,7 @@ from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS
 from tests.support import process
 from tests.support.certificates import DAY, Authority
-from tests.support.cluster import forming
+from tests.support.cluster import Cluster, forming
 from tests.support.console import console_of
 from tests.support.process import Member
 from tests.support.waiting import wait_until
@@ -53,6 +54,18 @@ def test_the_advised_commands_mend_a_full_quota(release, tmp_path, kvorumctl, do
             assert [kvorumctl(*shlex.split(command)[1:]).status for command in mend] == [0, 0, 0]
             client.put("k", "v")
             assert client.maintenance.status().size_bytes < 1_000_000
+
+
+def test_a_voter_that_has_never_started_needs_action(tmp_path, doctor):
+    cluster = Cluster(tmp_path)
+    members = [cluster.make(process.kvorum()) for _ in range(3)]
+    for member in members:
+        member.initial_cluster = ",".join(f"{one.name}={one.peer_url}" for one in members)
+    cluster.members.extend(members[:2])
+    with closing(cluster):
+        cluster.restart_all()
+        report = doctor(f"--endpoints={members[0].endpoint}")
+    assert ("member", "m3") in urgent(report)
 
 
 def test_a_slow_disk_elections_a_dead_member_and_no_quorum(tmp_path, doctor):

@@ -86,7 +86,7 @@ def test_limits_follow_their_file_and_spare_renewals_and_probes(kvorumctl, tmp_p
         (tmp_path / "new").replace(link)
 
     swap("first", "address 127.0.0.2/31 requests=0\nuser ann requests=0\nuser root bytes=1000MB")
-    flags = (f"--rate-limits={link}", *CHEAP_PASSWORDS)
+    flags = (f"--rate-limits={link}", "--audit-log=audit.log", *CHEAP_PASSWORDS)
     with (
         Member(process.kvorum(), tmp_path / "m.etcd", flags=flags) as member,
         grpc.insecure_channel(member.endpoint) as channel,
@@ -111,6 +111,7 @@ def test_limits_follow_their_file_and_spare_renewals_and_probes(kvorumctl, tmp_p
                 call(method, pb.RangeRequest(key=b"app/1"))
         assert TOO_MANY.encode() in call("Watch/Watch", pb.WatchRequest(create_request={"key": b"app/1"}))
         assert call("Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=1))
+        assert call("Auth/Authenticate", pb.AuthenticateRequest(name="ann", password="secret"))
         assert call("Maintenance/Status", pb.StatusRequest())
         assert fetch(member, "GET", "/v2/keys/", headers=ROOT)[0] == 200
         assert 'kvorum_rate_limited_requests_total{kind="user"} 3\n' in fetch(member, "GET", "/metrics")[1]
@@ -119,6 +120,13 @@ def test_limits_follow_their_file_and_spare_renewals_and_probes(kvorumctl, tmp_p
         assert "permission denied" in kvorumctl(*top, "--user=ann:secret").error[0]
         rows = json.loads(kvorumctl(*top, "--user=root:secret").stdout)["rows"]
         assert {row["user"] for row in rows if row["refused"]} == {"", "ann"}
+
+        kvorumctl("--endpoints", member.endpoint, "--user=root:secret", "audit")  # the lines are written now
+        lines = [json.loads(line) for line in (tmp_path / "audit.log").read_text().splitlines()]
+        refused = {
+            (line.get("user"), line["call"]) for line in lines if line["result"] == "ResourceExhausted"
+        }
+        assert refused >= {(None, "KV/Range"), (None, "v2 GET"), ("ann", "KV/Range"), ("ann", "Watch/Watch")}
 
         swap("bad", "# a typing error\nuser ann request=5")
         assert "line 2" in member.wait_log("cannot load the rate limits")

@@ -12,10 +12,10 @@ from typing import Any, Final, final
 from kvorum import errors
 from kvorum.api.audit import lines, subjects
 from kvorum.api.audit.file import AuditFile
-from kvorum.api.caller import Callers
+from kvorum.api.caller import Caller, Callers
 from kvorum.api.v3.service import parse
 from kvorum.base import limits
-from kvorum.errors import CODE_NAMES, OK, EtcdError
+from kvorum.errors import CODE_NAMES, ERR_REQUEST_TOO_MANY_REQUESTS, OK, RESOURCE_EXHAUSTED, EtcdError
 from kvorum.net.grpc.connection import CallObserver, StreamHandler, UnaryHandler
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto import rpc_pb2 as pb
@@ -285,6 +285,16 @@ def _short_key_of_put(body: bytes) -> str:
         if not 0x20 <= byte <= 0x7E or byte in (_QUOTE, _BACKSLASH):
             return ""
     return body[2:end].decode()
+
+
+def write_rate_limited(file: AuditFile, caller: Caller, method: str) -> None:
+    """Write the line for a call that a rate limit has refused before its handler."""
+    call = lines.text_field("call", method.partition(".")[2] or method)
+    file.add(
+        lines.caller_fields(caller)
+        + call
+        + _failure(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
+    )
 
 
 def _failure(code: int, text: str) -> str:

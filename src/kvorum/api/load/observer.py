@@ -1,6 +1,7 @@
 """Counts the requests that ``net/metering.py`` has chosen, and refuses those beyond a rate limit."""
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.api.caller import Caller, Callers
@@ -20,21 +21,25 @@ WATCH: Final = "/etcdserverpb.Watch/Watch"
 
 _EXEMPT: Final = frozenset(
     {
+        "/etcdserverpb.Auth/Authenticate",
         "/etcdserverpb.Lease/LeaseKeepAlive",
         "/etcdserverpb.Maintenance/Status",
         "/etcdserverpb.Cluster/MemberList",
         "/grpc.health.v1.Health/Check",
         "/grpc.health.v1.Health/List",
         "/grpc.health.v1.Health/Watch",
+        "/kvorumpb.Checkup/Vitals",
         "/kvorumpb.Load/Top",
     }
 )
-"""Lease renewals, probes, and the calls with which an operator sees the effect of a limit."""
+"""Lease renewals, probes, and the calls with which an operator sees the effect of a limit. All of them
+may need a login first: etcd's client logs in before it opens a stream."""
 _PROBES: Final = {"/etcdserverpb.KV/Range": b"\n\x06health", "/etcdserverpb.Maintenance/Alarm": b""}
 """The requests of ``endpoint health``."""
 _EVENT_STREAMS: Final = frozenset({WATCH, "/v3electionpb.Election/Observe"})
 """Other clients cause their answers, so these take nothing from a budget."""
 _NAME_CHARACTERS: Final = 128
+_REPORTS_PER_SECOND: Final = 1000
 
 
 @final
@@ -76,6 +81,10 @@ class LoadObserver:
         self._callers: Final = callers
         self._budgets: Final = budgets
         self.tables: Final = deque([LoadTable()], LOAD_SECONDS + 1)
+        self.on_refused: Callable[[Caller, str], None] = lambda _caller, _method: None
+        """Called for the first refusal of each client and method in a second."""
+        self._reported_in = self.tables[-1]
+        self._reported: set[RowKey] = set()
 
     def _row(self, entry: CountedCall, weight: int) -> Counts:
         row = self.tables[-1].row(key_of(entry.caller, entry.method, entry.prefix))
@@ -91,6 +100,14 @@ class LoadObserver:
         if not is_admitted:
             row.refused += weight
 
+    def _report(self, entry: CountedCall) -> None:
+        if self._reported_in is not self.tables[-1]:
+            self._reported_in, self._reported = self.tables[-1], set()
+        key = key_of(entry.caller, entry.method, b"")
+        if key not in self._reported and len(self._reported) < _REPORTS_PER_SECOND:
+            self._reported.add(key)
+            self.on_refused(entry.caller, entry.method)
+
     def _count_sent(self, entry: CountedCall, size: int, weight: int) -> None:
         for budget in entry.budgets:
             budget.size -= size
@@ -101,6 +118,7 @@ class LoadObserver:
         caller = entry.caller
         budgets = self._budgets.of(caller.user, caller.certificate, caller.host)
         if budgets and not self._budgets.admit(budgets, size):
+            self._report(entry)
             return False
         if entry.method not in _EVENT_STREAMS:
             entry.budgets = budgets
@@ -182,7 +200,9 @@ class LoadObserver:
             return None
         budgets = self._budgets.of(request.user, "", "")
         if not self._budgets.admit(budgets, entry.uncounted):
-            return self._refuse(request, entry)
+            refusal = self._refuse(request, entry)
+            self._report(entry)
+            return refusal
         entry.budgets += budgets
         return None
 

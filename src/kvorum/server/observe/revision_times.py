@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
+from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import check_regular
 
 COMPACTED_ROWS: Final = 4096
@@ -130,7 +131,7 @@ class TimesFile:
             file.write(self._header + self._encoded(times))
             if len(times) > 1:  # a crash of the machine must not lose the old rows
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
         unfinished.replace(self._path)
 
     def append(self, times: RevisionTimes) -> None:

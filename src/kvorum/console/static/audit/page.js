@@ -50,7 +50,12 @@ export default class AuditPage extends Component {
     const content = h("div", { class: "stack" }, hint(texts.loading)); // a late answer fills a removed one
     fill(this.#results, content);
     try {
-      const question = { key: prefix, prefix: true, deletions: this.#deletions.checked, limit: LINES };
+      const question = {
+        key: prefix,
+        prefix: Boolean(prefix),
+        deletions: this.#deletions.checked,
+        limit: LINES,
+      };
       const { lines, members } = await call("audit", question, this.signal);
       fill(content, listOf(lines, members), problemsOf(members));
     } catch (error) {
