@@ -417,7 +417,7 @@ def _certificates(certificates: Sequence[CertificateEnd], member: str, now: floa
             else "under 2 hours"
         )
         whose = f"{member}'s " if member else "the "
-        end = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=one.end_seconds)
+        end = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=max(one.end_seconds, 0))
         named = " in ".join(filter(None, (one.subject, one.file))) or "It"
         when = f"ends in {left}" if days > 0 else "has ended"
         advice = "Issue a new one, and replace its file."

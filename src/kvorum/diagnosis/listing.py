@@ -10,6 +10,7 @@ from kvorum.base.key_range import prefix_end
 from kvorum.client import AsyncClient, EtcdError, KeyRange, KeyValues, prefix
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.readable import NO_END
+from kvorum.diagnosis.scan import check_progress
 from kvorum.errors import RESOURCE_EXHAUSTED
 
 
@@ -71,6 +72,7 @@ class Level(NamedTuple):
             end, limit = self._next_read(rows, start) if rows else (keys.end, most)
             end = _earlier(end, keys.end)
             page = await self._read(KeyRange(start, end), limit)
+            check_progress(KeyRange(start, end), page)
             if not revision and start != keys.start:  # each further call repeats this count
                 deadline = time.monotonic() + limits.PAGE_SECONDS
             revision = revision or page.revision

@@ -10,7 +10,7 @@ from typing import Final, final
 
 from kvorum.client import AsyncClient, EtcdError, KeyRange, KeyValues
 from kvorum.diagnosis import limits
-from kvorum.errors import RESOURCE_EXHAUSTED
+from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED
 
 _PLACE_BYTES: Final = 512
 """The part of a key that the guess treats as a number."""
@@ -40,6 +40,7 @@ async def scan(
                 raise
             limit = 1
             continue
+        check_progress(part, found)
         revision, total, done = revision or found.revision, total or found.total, done + len(found)
         more = found.more or part.end != keys.end
         if found or not more:
@@ -51,6 +52,12 @@ async def scan(
         part = KeyRange(found[-1].key + b"\0" if found.more else part.end, keys.end)
         if total - done > limits.CHEAP_COUNT_KEYS:
             part = guess.shorten(part, found)
+
+
+def check_progress(keys: KeyRange, found: KeyValues) -> None:
+    """Raise EtcdError for an answer after which a reader would ask for the same keys again and again."""
+    if (found and found[-1].key < keys.start) or (found.more and not found):
+        raise EtcdError(INTERNAL, "the member has sent other keys than requested")
 
 
 @final

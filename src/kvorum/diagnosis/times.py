@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.base.limits import TIMED_REVISIONS
@@ -15,6 +15,9 @@ from kvorum.client import AsyncClient, EtcdError
 from kvorum.diagnosis import inspect, limits
 from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
 from kvorum.proto.timing_pb2 import RevisionTimesRequest, RevisionTimesResponse
+
+_LAST_MS: Final = 253_402_300_799_000
+"""The end of the year 9999."""
 
 
 @final
@@ -40,7 +43,7 @@ class TimeRange(NamedTuple):
 
 def time_text(time_ms: int) -> str:
     """Return a time in UTC, with whole seconds."""
-    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return f"{datetime.fromtimestamp(min(max(time_ms, 0), _LAST_MS) // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 async def spans_of(

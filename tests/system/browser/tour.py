@@ -58,6 +58,7 @@ class Tour:
         expect(rows(page)).to_have_text(["config/4", "elections/3", "jobs/35", "locks/3", "services/3"])
         self.client.put("pod", STORED_POD)
         row(page, "pod").click()
+        press(page, "Show managedFields")
         assert yaml.safe_load(value(page).inner_text()) == POD
 
     def edit_and_restore(self) -> None:

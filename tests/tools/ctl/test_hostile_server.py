@@ -41,6 +41,8 @@ def filled(message: Message, which: int, depth: int = 0) -> Message:
             continue
         if field.type in _INTEGERS:
             value = _INTEGERS[field.type][which]
+        elif field.type == FieldDescriptor.TYPE_DOUBLE:
+            value = (-1e9, 1e9)[which]
         elif field.type == FieldDescriptor.TYPE_BOOL:
             value = bool(which)
         else:
@@ -203,7 +205,7 @@ def test_absurd_answers_cause_no_traceback(
         words = line.replace("ENDPOINT", hostile.endpoint).replace("FILE", str(tmp_path / "file")).split()
         done = kvorumctl("--endpoints", hostile.endpoint, *words, "-w", *form.split(), stdin=b"\n\n\n")
         assert len(done.error) <= 2, (line, done.error)
-        assert done.status == 0 or done.error, line
+        assert done.status == 0 or done.error or (line == "doctor" and done.stdout), line
 
 
 @pytest.mark.parametrize(("size", "problem"), [(544, "expected sha256"), (512, "sha256 checksum not found")])

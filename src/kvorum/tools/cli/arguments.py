@@ -83,7 +83,7 @@ def find_command(
             child = _child(node, word)
             if child is None:
                 where = " ".join([program, *path])
-                near = "".join(f"\t{name}\n" for name in node.commands if _resembles(name, word))
+                near = "".join(f"\t{name}\n" for name in _suggestions(node, word))
                 hint = f"\nDid you mean this?\n{near}\n" if near else ""
                 problem = f'unknown command "{word}" for "{where}"\n{hint}Run \'{where} --help\' for usage.'
                 raise CtlError(EXIT_ERROR, problem)
@@ -92,6 +92,12 @@ def find_command(
         else:
             rest.append(word)
     return node, path, rest
+
+
+def _suggestions(group: CommandNode, word: str) -> list[str]:
+    """Return the commands near a word. Short added ones, such as ``ls``, would resemble most short words."""
+    names = (name for name, node in group.commands.items() if name[0] == word[:1] or not node.needs_full_name)
+    return [name for name in names if _resembles(name, word)]
 
 
 def _child(group: CommandNode, word: str) -> CommandNode | None:

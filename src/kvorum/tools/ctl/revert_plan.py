@@ -164,15 +164,11 @@ class Revert:
         async def next_slice() -> KeyValues | None:
             return await anext(slices, None)
 
-        last = b""
+        total = 0
         while (found := self._run(next_slice())) is not None:
-            if not last:
-                progress.total += found.total
-            for pair in found:
-                if pair.key <= last:
-                    raise CtlError(EXIT_ERROR, "the member has sent other keys than requested")
-                last = pair.key
-                yield pair
+            progress.total += found.total - total
+            total = found.total
+            yield from found
             progress.add(len(found))
 
     def plan(self, changes: Iterable[Difference]) -> None:
