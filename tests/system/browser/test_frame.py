@@ -123,7 +123,7 @@ def test_a_wrong_access_key_does_not_replace_the_right_one(
     client.put("colour", "green")
     visit(page, console)
     other = page.context.new_page()
-    other.goto(f"http://{console.authority}/console/#access=wrong")
+    other.goto(f"http://{console.authority}/console/#access=wrong/keys")
     expect(rows(other)).to_have_text(["colour"])
 
 
@@ -185,6 +185,6 @@ def test_a_link_with_an_access_key_does_not_hide_its_cluster(
     with Console(f"--clusters={path}") as console:
         page.goto(console.address_of("keys").replace("#", "?cluster=shop#"))
         expect(page).to_have_title("Keys · shop · Kvorum")
-        assert page.url.endswith("?cluster=shop")
+        assert page.url.endswith("?cluster=shop#/keys")
         page.get_by_label("Cluster").select_option("test")
         expect(page).to_have_title("Keys · test · Kvorum")
