@@ -19,12 +19,12 @@ from tests.support.process import Member
 from bench import h2load, messages, report, results, servers
 
 ROUNDS: Final = 30
-PUTS: Final = 50_000
+PUTS: Final = 30_000
 
 
 def _puts(member: Member) -> float:
     """Return the member's processor time for a put of one load."""
-    load, used = h2load.Load(PUTS, clients=16, streams=64), servers.ProcessorTime(member.pid)
+    load, used = h2load.Load(PUTS, clients=16, streams=16), servers.ProcessorTime(member.pid)
     h2load.run(load, member.url, messages.PUT_PATH, messages.put(0), member.data_dir.parent)
     return used.per_request(PUTS)
 
@@ -45,17 +45,20 @@ def main() -> int:
     about["command"] = "python -m bench.observing --before FOLDER"
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack, ThreadPoolExecutor() as pool:
         members = []
-        for program, flags in ((old, []), (new, []), (new, ["--audit-log=audit.log"])):
+        for program, flags in ((old, []), (old, []), (new, []), (new, ["--audit-log=audit.log"])):
             data_dir = Path(tempfile.mkdtemp(dir=name), "member")
             members.append(stack.enter_context(Member(program, data_dir, flags=flags)))
-        before, always, audited = zip(*(list(pool.map(_puts, members)) for _ in range(ROUNDS)), strict=True)
+        before, same, always, audited = zip(
+            *(list(pool.map(_puts, members)) for _ in range(ROUNDS)), strict=True
+        )
     rows = [
         _row("before top, slow and the times of revisions", before, before),
+        _row("the same again, to show the noise", same, before),
         _row("with them (target: 97%)", always, before),
         _row("also with --audit-log (target: 85%)", audited, always),
     ]
     print(*map("  ".join, rows), sep="\n")
-    results.record("Observing requests", ("", "time of a put", "rate of the row above"), rows, about)
+    results.record("Observing requests", ("", "time of a put", "relative rate"), rows, about)
     return 0
 
 

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, final
 LARGE_BYTES: Final = 64 * 1024
 """Messages of this size are always counted."""
 
-_SAMPLES_PER_SECOND: Final = 400
+_SAMPLES_PER_SECOND: Final = 200
 _SAMPLES_OF_BURST: Final = 12
 """A sudden load doubles the distance after about so many samples."""
 _PERIOD_SECONDS: Final = 5
