@@ -18,13 +18,13 @@ from tests.support.process import Member
 
 from bench import h2load, messages, report, results, servers
 
-ROUNDS: Final = 30
-PUTS: Final = 30_000
+ROUNDS: Final = 15
+PUTS: Final = 100_000
 
 
 def _puts(member: Member) -> float:
     """Return the member's processor time for a put of one load."""
-    load, used = h2load.Load(PUTS, clients=16, streams=16), servers.ProcessorTime(member.pid)
+    load, used = h2load.Load(PUTS, clients=16, streams=32), servers.ProcessorTime(member.pid)
     h2load.run(load, member.url, messages.PUT_PATH, messages.put(0), member.data_dir.parent)
     return used.per_request(PUTS)
 

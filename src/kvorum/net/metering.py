@@ -19,9 +19,9 @@ _SAMPLES_PER_SECOND: Final = 200
 _SAMPLES_OF_BURST: Final = 12
 """A sudden load doubles the distance after about so many samples."""
 _PERIOD_SECONDS: Final = 5
-_EXACT_OF_ALL: Final = 2000
+_EXACT_OF_ALL: Final = 500
 """First requests in a period, which the connections share. Each has at least one."""
-_EXACT_OF_ONE: Final = 50
+_EXACT_OF_ONE: Final = 15
 _NO_PERIOD: Final = -1
 
 
