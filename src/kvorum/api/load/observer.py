@@ -83,8 +83,12 @@ class LoadObserver:
         self.tables: Final = deque([LoadTable()], LOAD_SECONDS + 1)
         self.on_refused: Callable[[Caller, str], None] = lambda _caller, _method: None
         """Called for the first refusal of each client and method in a second."""
-        self._reported_in = self.tables[-1]
-        self._reported: set[RowKey] = set()
+        self._reported: Final[set[RowKey]] = set()
+
+    def next_second(self) -> None:
+        """Begin a new table."""
+        self.tables.append(LoadTable())
+        self._reported.clear()
 
     def _row(self, entry: CountedCall, weight: int) -> Counts:
         row = self.tables[-1].row(key_of(entry.caller, entry.method, entry.prefix))
@@ -101,8 +105,6 @@ class LoadObserver:
             row.refused += weight
 
     def _report(self, entry: CountedCall) -> None:
-        if self._reported_in is not self.tables[-1]:
-            self._reported_in, self._reported = self.tables[-1], set()
         key = key_of(entry.caller, entry.method, b"")
         if key not in self._reported and len(self._reported) < _REPORTS_PER_SECOND:
             self._reported.add(key)

@@ -85,7 +85,7 @@ class LoadService:
 
     def _next_second(self) -> None:
         self._meter.next_second()
-        self.observer.tables.append(LoadTable())
+        self.observer.next_second()
         self._begun.append(self._loop.time())
         self._timer = self._loop.call_later(1, self._next_second)
 
