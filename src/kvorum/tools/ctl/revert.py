@@ -163,23 +163,24 @@ def _from_archive(
     session: Session, revert: Revert, keys: KeyRange, params: Params, progress: ProgressLine
 ) -> Iterator[tuple[int, Iterator[KeyValue]]]:
     """Yield the old revision and its keys."""
-    if sys.platform == "win32":
-        raise CtlError(EXIT_ERROR, f"--archive-url works on a member's files: {NOT_ON_WINDOWS}")
-    from kvorum.archive.errors import ArchiveError
-    from kvorum.tools.utl.archive import keys_in_archive  # imported late, because it loads the storage
+    if sys.platform != "win32":
+        from kvorum.archive.errors import ArchiveError
+        from kvorum.tools.utl.archive import keys_in_archive  # imported late, because it loads the storage
 
-    try:
-        with keys_in_archive(
-            params["archive_url"],
-            keys.start,
-            keys.end,
-            revision=params["to_revision"],
-            time=params["to_time"],
-            cluster_id=_header(session, keys).cluster_id,
-        ) as past:
-            yield past.revision, map(key_value, past.keys)
-    except ArchiveError as error:
-        raise CtlError(EXIT_ERROR, str(error)) from None
+        try:
+            with keys_in_archive(
+                params["archive_url"],
+                keys.start,
+                keys.end,
+                revision=params["to_revision"],
+                time=params["to_time"],
+                cluster_id=_header(session, keys).cluster_id,
+            ) as past:
+                yield past.revision, map(key_value, past.keys)
+        except ArchiveError as error:
+            raise CtlError(EXIT_ERROR, str(error)) from None
+    else:
+        raise CtlError(EXIT_ERROR, f"--archive-url works on a member's files: {NOT_ON_WINDOWS}")
 
 
 def _show_preview(revert: Revert, say: Say) -> None:
