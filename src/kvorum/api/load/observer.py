@@ -83,7 +83,7 @@ class LoadObserver:
         self.tables: Final = deque([LoadTable()], LOAD_SECONDS + 1)
         self.on_refused: Callable[[Caller, str], None] = lambda _caller, _method: None
         """Called for the first refusal of each client and method in a second."""
-        self._reported: Final[set[RowKey]] = set()
+        self._reported: Final[dict[RowKey, None]] = {}
 
     def next_second(self) -> None:
         """Begin a new table."""
@@ -107,7 +107,7 @@ class LoadObserver:
     def _report(self, entry: CountedCall) -> None:
         key = key_of(entry.caller, entry.method, b"")
         if key not in self._reported and len(self._reported) < _REPORTS_PER_SECOND:
-            self._reported.add(key)
+            self._reported[key] = None
             self.on_refused(entry.caller, entry.method)
 
     def _count_sent(self, entry: CountedCall, size: int, weight: int) -> None:
