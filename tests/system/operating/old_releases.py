@@ -18,7 +18,7 @@ from tests.support.client import Client
 from tests.support.process import Member, Program
 from tests.system.operating.support import ask
 
-FORMAT_1, FORMAT_2, FORMAT_3 = "7a0062afd", "02e3b546", "8ef10cb6"
+FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4 = "7a0062afd", "02e3b546", "8ef10cb6", "dc0a3b7d"
 LAYOUTS = ("own", "taken-over", "taken-over-wal-dir")
 FLAGS = ("--enable-v2", "--snapshot-count=10", "--heartbeat-interval=10", "--election-timeout=100")
 _DATA = Path(__file__).with_name("data")

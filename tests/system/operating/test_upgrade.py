@@ -16,6 +16,7 @@ from tests.system.operating.old_releases import (
     FORMAT_1,
     FORMAT_2,
     FORMAT_3,
+    FORMAT_4,
     LAYOUTS,
     read,
     release,
@@ -41,7 +42,7 @@ def contents(*folders):
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("commit", [FORMAT_1, FORMAT_2, FORMAT_3])
+@pytest.mark.parametrize("commit", [FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4])
 def test_the_files_of_a_release_open_whole(commit, layout, tmp_path):
     member = unpack(commit, layout, tmp_path)
     verify = ["verify", str(member.data_dir), *(flag for flag in member.flags if "wal-dir" in flag)]
@@ -162,8 +163,9 @@ def test_a_killed_member_goes_back_to_format_2_and_is_upgraded_again(tmp_path):
         check_upgraded(member.start(), b"between")
 
 
-def test_a_rolling_upgrade_under_load_and_the_way_back(tmp_path):
-    old = release(FORMAT_2, tmp_path / "src")
+@pytest.mark.parametrize("commit", [FORMAT_2, FORMAT_4])
+def test_a_rolling_upgrade_under_load_and_the_way_back(commit, tmp_path):
+    old = release(commit, tmp_path / "src")
     with forming(tmp_path, [old] * 3, (*LOOSE, "--snapshot-count=50")) as cluster:
         write(cluster.members[0], b"before")
         with Load(cluster, 1, workers=2).running(0.02) as load:
@@ -174,8 +176,9 @@ def test_a_rolling_upgrade_under_load_and_the_way_back(tmp_path):
                 load.wait_acknowledged(20)
             member.stop()
             member.program = old
-            assert "not a bbolt file" in refusal(member)
-            (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
+            if commit == FORMAT_2:
+                assert "not a bbolt file" in refusal(member)
+                (member.data_dir / "member/snap/db").rename(member.data_dir / "member/snap/kvorum.lmdb")
             member.start()
             load.wait_acknowledged(20)
         for member in cluster.members:
