@@ -6,9 +6,10 @@ import pytest
 
 from kvorum.archive import names
 from kvorum.archive.backlog import Backlog
+from kvorum.archive.batches import AppliedBatch, batches_in
 from kvorum.archive.catalogue import ArchivedHistory, Target
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import AppliedBatch, HistoryFiles, batches_in
+from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position, mark_of
 from kvorum.archive.snapshots import oldest_needed
 from kvorum.archive.stores import open_store

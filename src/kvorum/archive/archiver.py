@@ -28,8 +28,9 @@ from typing import Final, NamedTuple, final
 
 from kvorum.archive import names, snapshots
 from kvorum.archive.backlog import Backlog
+from kvorum.archive.batches import AppliedBatch
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.files import AppliedBatch, HistoryFiles
+from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Mark
 from kvorum.archive.snapshots import beside_loop
 from kvorum.archive.stores import ArchiveStore

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple, final
 
-from kvorum.archive.files import AppliedBatch, batches_in
+from kvorum.archive.batches import AppliedBatch, batches_in
 from kvorum.archive.names import Mark, Position
 from kvorum.runtime.memory import Pool
 

@@ -1,9 +1,7 @@
-"""The contents of the archive's files. Numbers are little-endian.
+"""The contents of the archive's files.
 
     file         "kvorum-archive 1\\n" | body, as a zlib stream | SHA-256 of the file's name and all before
-    changes      one or more batches
-    batch        first index u64, entries u32, earliest and latest time in ms u64 each, revision after it u64
-                 | type of each entry u8 | size of each entry u32 | the entries' data
+    changes      batches of log entries (``batches.py``)
     description  JSON: the number of blocks, the size of the v2 tree, and the log position
     blocks       together: the v2 tree as etcd's JSON, then the database as etcd's bbolt file
 
@@ -11,23 +9,18 @@ The checksum keeps its form in later formats, so that a reader can tell a newer 
 """
 
 import hashlib
-import struct
 import zlib
-from collections.abc import Iterator, Sequence
-from itertools import accumulate, pairwise
-from typing import Final, NamedTuple, final
+from collections.abc import Sequence
+from typing import Final, final
 
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import Mark, mark_of
 from kvorum.archive.stores import ArchiveStore
-from kvorum.raft.types import ENTRY_NORMAL, Entry
 
 FORMAT_VERSION: Final = 1
 _FIRST_LINE: Final = b"kvorum-archive %d\n" % FORMAT_VERSION
 _DIGEST_BYTES: Final = 32
 _SAMPLE_BYTES: Final = 64 * 1024
 """A body is compressed if this much of it shrinks to half. Random bytes would take zlib the most time."""
-_BATCH_HEAD: Final = struct.Struct("<QIQQQ")
 
 
 @final
@@ -70,47 +63,3 @@ class HistoryFiles:
     def delete(self, names: Sequence[str]) -> None:
         """Delete files, also if they do not exist."""
         self._store.delete([f"{self.name}/{name}" for name in names])
-
-
-class AppliedBatch(NamedTuple):
-    """Entries that a member has applied together, and its revision after them."""
-
-    entries: list[Entry]
-    earliest_ms: int
-    """The entries were committed from this time to ``time_ms``. The two differ if the member was behind."""
-    time_ms: int
-    revision: int
-
-    def encode(self) -> bytes:
-        """Return the batch as it is stored. Terms are left out, because a restored cluster has its own."""
-        entries = self.entries
-        data = [entry.data for entry in entries]
-        head = _BATCH_HEAD.pack(entries[0].index, len(entries), self.earliest_ms, self.time_ms, self.revision)
-        types = bytes([entry.type for entry in entries])
-        return b"".join((head, types, struct.pack(f"<{len(data)}I", *map(len, data)), *data))
-
-    def last_mark(self) -> Mark | None:
-        """Return the mark of the last entry with a request."""
-        for entry in reversed(self.entries):
-            if entry.type == ENTRY_NORMAL and entry.data:
-                return mark_of(entry.index, entry.data)
-        return None
-
-    def mark_at(self, index: int) -> Mark | None:
-        """Return the mark of an entry; None if it is not in this batch."""
-        at = index - self.entries[0].index
-        return mark_of(index, self.entries[at].data) if 0 <= at < len(self.entries) else None
-
-
-def batches_in(body: bytes) -> Iterator[AppliedBatch]:
-    """Decode the body of a file of changes."""
-    at = 0
-    while at < len(body):
-        first, count, earliest_ms, time_ms, revision = _BATCH_HEAD.unpack_from(body, at)
-        at += _BATCH_HEAD.size
-        sizes = struct.unpack_from(f"<{count}I", body, at + count)
-        ends = list(accumulate(sizes, initial=at + 5 * count))
-        parts = zip(range(first, first + count), body[at : at + count], pairwise(ends), strict=True)
-        entries = [Entry(0, index, kind, body[start:end]) for index, kind, (start, end) in parts]
-        yield AppliedBatch(entries, earliest_ms, time_ms, revision)
-        at = ends[-1]

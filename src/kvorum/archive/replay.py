@@ -13,9 +13,10 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from kvorum.archive import snapshots
+from kvorum.archive.batches import AppliedBatch, batches_in
 from kvorum.archive.catalogue import Span, Target, changes_after
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.files import AppliedBatch, HistoryFiles, batches_in
+from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position, time_text
 from kvorum.base.golang import human_bytes
 from kvorum.raft.types import ENTRY_NORMAL, Entry
