@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: "The archive of {{ $labels.job }} lacks the changes of {{ $value | humanizeDuration }}."
 
+      - alert: KvorumProblem
+        expr: kvorum_problem{job=~"kvorum.*"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.kind }}; kvorumctl doctor names its cause."
+
       - alert: KvorumAuditLinesLost
         expr: increase(kvorum_audit_lost_lines_total{job=~"kvorum.*"}[10m]) > 0
         labels: {severity: warning}

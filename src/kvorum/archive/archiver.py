@@ -144,6 +144,7 @@ class Archiver:
         self._not_before: Final[dict[str, float]] = {}
         """Work in the background needs a listing that has begun after this time."""
         self._failures_total = self._bytes_total = 0
+        node.problems.clear("archive-changes")
         self._backlog.last = raft.first_index - 1
         self._keep(node.applied_index)
         node.when_applied(self._keep)

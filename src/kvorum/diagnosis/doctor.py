@@ -160,6 +160,7 @@ class _Cluster:
             yield from self._absence(one)
             yield from self._disk(one)
             yield from self._lag(one)
+            yield from _problems(one)
             yield from _certificates(one.certificates, _name(one), self._facts.now)
         yield from self._elections()
         yield from self._history()
@@ -398,6 +399,21 @@ def _disk_trouble(one: MemberFacts) -> tuple[Level, str, str] | None:
         f" {seconds / slow * 1000:.0f} ms on average. A good disk needs less than 10 ms."
     )
     return "action" if is_urgent else "warning", "is slow", evidence
+
+
+def _problems(member: MemberFacts) -> Iterator[Trouble]:
+    """Yield the lasting failures that a member reports itself."""
+    for one in member.problems:
+        cause = one.cause or "only root may see the cause, which is also in the member's log"
+        yield Trouble(
+            "action" if one.is_urgent else "warning",
+            one.kind,
+            _name(member),
+            one.summary,
+            f"On {_name(member)}, for {one.age_seconds:.0f} s: {cause.rstrip('.')}.",
+            one.advice,
+            [],
+        )
 
 
 def _certificates(certificates: Sequence[CertificateEnd], member: str, now: float) -> Iterator[Trouble]:

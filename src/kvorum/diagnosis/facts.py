@@ -26,7 +26,7 @@ from kvorum.diagnosis.members import LocatedMember, is_barred, locate, problem_o
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.net.tls.ends import CertificateEnd, end_of, ends_in
-from kvorum.proto.checkup_pb2 import VitalsRequest, VitalsResponse
+from kvorum.proto.checkup_pb2 import CurrentProblem, VitalsRequest, VitalsResponse
 
 _FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
 _VITALS: Final = ("disk", "elections", "quota", "history", "certificates", "access", "archive")
@@ -71,6 +71,8 @@ class MemberFacts:
     archive_lag_seconds: float = 0.0
     archive_max_lag_seconds: float = 0.0
     """0 without an archive."""
+    problems: Sequence[CurrentProblem] = ()
+    """The lasting failures that the member itself reports."""
     unchecked: dict[str, str] = field(default_factory=dict)
     """The reasons, by the names of the checks that could not be made."""
 
@@ -158,7 +160,7 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
     facts.disk = RecentSyncs(
         RECENT_SYNC_SECONDS, vitals.slow_syncs, vitals.slow_sync_seconds, vitals.stalled_seconds
     )
-    facts.elections = vitals.elections
+    facts.elections, facts.problems = vitals.elections, list(vitals.problems)
     facts.quota_bytes, facts.used_bytes = vitals.quota_bytes, status.size_in_use_bytes
     facts.compact_revision = max(0, vitals.compact_revision)
     facts.uncompacted_seconds = vitals.uncompacted_seconds

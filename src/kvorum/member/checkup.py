@@ -1,6 +1,5 @@
 """The service ``kvorumpb.Checkup``: the facts about this member that ``kvorumctl doctor`` judges."""
 
-import os
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, final
@@ -61,13 +60,22 @@ class CheckupService:
         if not users.enabled or users.refuses_admin(self._gate.user_of(call)) is None:
             response.is_root = True
             for one in certificates:
-                file = os.fsencode(one.file).decode(errors="replace")
                 response.certificates.add(
-                    use=one.use, file=file, subject=one.subject, end_seconds=one.end_seconds
+                    use=one.use, file=_encodable(one.file), subject=one.subject, end_seconds=one.end_seconds
                 )
             response.open_peer_urls.extend(_open(config.listen_peer_urls, config.peer_tls))
             if not users.enabled:
                 response.open_client_urls.extend(_open(config.client_ports, config.client_tls))
+        now = self._node.timers.time()
+        for kind, summary, cause, advice, is_urgent, since in self._node.problems.current():
+            response.problems.add(
+                kind=kind,
+                summary=_encodable(summary),
+                cause=_encodable(cause) if response.is_root else "",
+                advice=_encodable(advice),
+                is_urgent=is_urgent,
+                age_seconds=now - since,
+            )
         await call.write(response.SerializeToString())
 
     def _numbers(self) -> pb.VitalsResponse:
@@ -95,6 +103,11 @@ class CheckupService:
             if tls is not None and isinstance(context := await tls.context.fresh(), ServerContext):
                 found += [one._replace(use=port + one.use) for one in context.ends]
         return found
+
+
+def _encodable(text: str) -> str:
+    """Replace what protobuf refuses, such as the bytes of a file name that are no UTF-8."""
+    return text.encode(errors="replace").decode()
 
 
 def _open(urls: Sequence[Url], tls: TlsInfo) -> list[str]:

@@ -69,6 +69,7 @@ def bind_metrics(
     store = parts.store
     bind_process(metrics)
     bind_calls(metrics, observer)
+    bind("kvorum_problem", node.problems.gauges)
     bind("etcd_disk_wal_write_bytes_total", lambda: parts.wal.bytes_written)
     _bind_disk(metrics, parts.disk_metrics)
     _bind_background_jobs(metrics, node)

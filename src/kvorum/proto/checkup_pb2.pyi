@@ -11,7 +11,7 @@ class VitalsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class VitalsResponse(_message.Message):
-    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls")
+    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNCOMPACTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class VitalsResponse(_message.Message):
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     OPEN_CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
     OPEN_PEER_URLS_FIELD_NUMBER: _ClassVar[int]
+    PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     compact_revision: int
     uncompacted_seconds: float
@@ -38,7 +39,24 @@ class VitalsResponse(_message.Message):
     certificates: _containers.RepeatedCompositeFieldContainer[CertificateInUse]
     open_client_urls: _containers.RepeatedScalarFieldContainer[str]
     open_peer_urls: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ...) -> None: ...
+    problems: _containers.RepeatedCompositeFieldContainer[CurrentProblem]
+    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ...) -> None: ...
+
+class CurrentProblem(_message.Message):
+    __slots__ = ("kind", "summary", "cause", "advice", "is_urgent", "age_seconds")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    ADVICE_FIELD_NUMBER: _ClassVar[int]
+    IS_URGENT_FIELD_NUMBER: _ClassVar[int]
+    AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    summary: str
+    cause: str
+    advice: str
+    is_urgent: bool
+    age_seconds: float
+    def __init__(self, kind: _Optional[str] = ..., summary: _Optional[str] = ..., cause: _Optional[str] = ..., advice: _Optional[str] = ..., is_urgent: _Optional[bool] = ..., age_seconds: _Optional[float] = ...) -> None: ...
 
 class CertificateInUse(_message.Message):
     __slots__ = ("use", "file", "subject", "end_seconds")

@@ -70,6 +70,7 @@ from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.hash import HashKvResult as HashKvResult
 from kvorum.storage.mvcc.store import ReadView, Store
 from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.problems import Problems
 
 
 def _ignore(_result: Result) -> None:
@@ -116,9 +117,9 @@ class Node:
         self._snapshots: Final = snapshots
         self.timers: Final = timers
         self._log: Final = log
+        self.problems: Final = Problems(log, timers.time)
         self._options: Final = options
-        memory = options.memory
-        self.memory: Final = memory
+        self.memory: Final = (memory := options.memory)
         self.lessor: Final = _open_lessor(store, options)
         self.lease_clock: Final = LeaseClock(timers)
         self.header: Final = Header(cluster.id, member_id)

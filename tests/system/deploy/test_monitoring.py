@@ -43,6 +43,7 @@ SERIES = {
     'kvorum_memory_pool_limit_bytes pool="raft_log"': ("100+0", "100+0"),
     "kvorum_memory_pool_closed_connections_total": ("3+0", "0+1"),
     "kvorum_archive_lag_seconds": ("4+0", "4+60"),
+    'kvorum_problem kind="archive-snapshot"': ("0+0", "1+0"),
     "kvorum_audit_lost_lines_total": ("3+0", "0+1"),
     "process_cpu_seconds_total": ("0+30", "0+59"),
     "process_open_fds": ("70+0", "90+0"),

@@ -1,0 +1,73 @@
+"""The failures that last on a member, such as a background job that does not succeed.
+
+A log line alone scrolls away, and a counter does not say whether the failure is over. So a job reports its
+failure here, with the current cause, and clears it after its next success. The log, the metric
+``kvorum_problem``, the alert ``KvorumProblem`` and ``kvorumctl doctor`` all read this one list.
+"""
+
+import time
+from collections.abc import Callable
+from typing import Final, NamedTuple, final
+
+from kvorum.telemetry.logging import Logger
+
+_LOG_SECONDS: Final = 10.0
+"""The least time between two lines about one problem, because a cause may differ at each attempt."""
+
+
+class Problem(NamedTuple):
+    """A failure that has not ended. Only root sees ``cause``, which may name files and addresses."""
+
+    kind: str
+    """A fixed name such as ``archive-snapshot``. It is the label of the metric, and doctor's check."""
+    summary: str
+    """What does not work, as a sentence without a period."""
+    cause: str
+    advice: str
+    is_urgent: bool
+    since: float
+
+
+@final
+class Problems:
+    """The current problems of one member. Only the thread of the event loop may call the methods."""
+
+    def __init__(self, log: Logger, clock: Callable[[], float] = time.monotonic) -> None:
+        self._log: Final = log
+        self._clock: Final = clock
+        self._by_kind: Final[dict[str, Problem | None]] = {}
+        self._logged: Final[dict[str, tuple[str, float]]] = {}
+        """The last cause of each current problem that the log has, and when it was written."""
+
+    def report(
+        self,
+        kind: str,
+        summary: str,
+        cause: object,
+        advice: str,
+        *,
+        is_urgent: bool = False,
+        line: str = "",
+        **fields: object,
+    ) -> None:
+        """Record a problem, or its new cause. The log gets ``line``, or else the summary, with ``fields``."""
+        now, known, text = self._clock(), self._by_kind.get(kind), str(cause)
+        self._by_kind[kind] = Problem(kind, summary, text, advice, is_urgent, known.since if known else now)
+        logged = self._logged.get(kind)
+        if logged is None or (logged[0] != text and now - logged[1] >= _LOG_SECONDS):
+            self._logged[kind] = text, now
+            self._log.warn(line or summary, {**fields, "problem": kind, "error": text, "advice": advice})
+
+    def clear(self, kind: str, *, line: str = "a problem has ended", **fields: object) -> None:
+        """Record that a kind of problem does not exist now. The log gets ``line`` if it did."""
+        self._by_kind[kind] = None
+        if self._logged.pop(kind, None):
+            self._log.info(line, {**fields, "problem": kind})
+
+    def current(self) -> list[Problem]:
+        """Return the problems that have not ended."""
+        return [problem for problem in self._by_kind.values() if problem is not None]
+
+    def gauges(self) -> dict[tuple[str, ...], float]:
+        """Return the values of ``kvorum_problem``: 1 for each current kind, and 0 for a cleared one."""
+        return {(kind,): int(problem is not None) for kind, problem in self._by_kind.items()}

@@ -1,0 +1,20 @@
+"""The list of a member's lasting failures."""
+
+import json
+
+from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
+from tests.support.logs import Lines
+
+
+def test_the_log_gets_each_new_cause_and_the_end_but_no_repetition():
+    now, output = [0.0], Lines()
+    problems = Problems(Logger([output]), lambda: now[0])
+    for now[0], cause in ((0, "full"), (1, "gone"), (60, "full"), (61, "gone"), (99, "gone")):
+        problems.report("job", "The job fails", cause, "Fix it.")
+        assert [(one.cause, one.since) for one in problems.current()] == [(cause, 0)]
+    assert problems.gauges() == {("job",): 1}
+    problems.clear("job")
+    problems.clear("job")
+    assert (problems.current(), problems.gauges()) == ([], {("job",): 0})
+    assert [json.loads(line).get("error") for line in output.lines] == ["full", "gone", None]
