@@ -173,8 +173,8 @@ reference: $(VENV)/.run $(VENV)/.dev ## write the reference of the client, embed
 lock: ## pin the newest allowed versions of all dependencies
 	$(PYTHON) -m venv $(VENV)-lock
 	$(VENV)-lock/bin/python -m pip install -q pip-tools
-	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra s3 -o requirements.lock pyproject.toml
-	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra dev --extra tracing --extra s3 -o requirements-dev.lock pyproject.toml
+	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra s3 --extra age -o requirements.lock pyproject.toml
+	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra dev --extra tracing --extra s3 --extra age -o requirements-dev.lock pyproject.toml
 	printf 'mypy[mypyc]\ntypes-protobuf\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-compile.lock -
 	printf 'pdoc\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-reference.lock -
 	printf 'playwright\naxe-playwright-python\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-browser.lock -
