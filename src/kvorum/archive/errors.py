@@ -1,8 +1,15 @@
-"""The errors of the archive. Each message is one line for the user."""
+"""The errors of the archive. Each message is one line for the user.
+
+A message stays the same while its cause does, because a member logs a failure again when its text changes.
+"""
 
 
 class ArchiveError(Exception):
     """The archive cannot be reached, or does not have what was asked."""
+
+
+class UnavailableError(ArchiveError):
+    """The store is unreachable or overloaded. The same request may succeed a little later."""
 
 
 class DamagedError(ArchiveError):
@@ -10,3 +17,7 @@ class DamagedError(ArchiveError):
 
     def __init__(self, name: str, problem: str) -> None:
         super().__init__(f"{name} {problem}")
+
+
+class EncryptedError(ArchiveError):
+    """A file is intact, but the secret key that decrypts it was not given."""

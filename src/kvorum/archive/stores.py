@@ -4,28 +4,44 @@ A file is written with one request, and appears whole or not at all. It is far b
 one request, so there are no multipart uploads, whose aborted parts would stay hidden in the bucket.
 """
 
+import errno
 import os
 import re
 import shutil
 import tempfile
-from collections.abc import Iterator, Sequence
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from functools import partial
+from math import inf
 from pathlib import Path
-from typing import Final, Protocol, final
-from urllib.parse import unquote
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar, final
+from urllib.parse import unquote, urlsplit
 
-from kvorum.archive.errors import ArchiveError
+from kvorum.archive.errors import ArchiveError, UnavailableError
+from kvorum.archive.s3_causes import Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
+from kvorum.runtime.backoff import backoff
 from kvorum.runtime.system.file_sync import sync_file, sync_path
+
+if TYPE_CHECKING:
+    from obstore.store import ClientConfig
+
+T = TypeVar("T")
 
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/*(.*)", re.DOTALL)
 _BUCKET: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _FORMS: Final = "s3://BUCKET/PREFIX or file:///PATH"
 _RETRIES: Final = 2
-"""The library's own retries of a request. A member tries again later, and a tool should fail soon."""
-_ERROR_CHARACTERS: Final = 600
+"""The library's own retries of a request. A member tries again later, and a tool has ``RetryingStore``."""
+_FIRST_PAUSE_SECONDS: Final = 0.25
+_LONGEST_PAUSE_SECONDS: Final = 5.0
+_NETWORK_DISK_ERRORS: Final = (errno.EAGAIN, errno.EHOSTDOWN, errno.ENOTCONN, errno.ESTALE, errno.ETIMEDOUT)
+_ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
+_IN_HEADERS: Final = ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION")
 
 
 class ArchiveStore(Protocol):
@@ -96,8 +112,9 @@ class FolderStore:
         path = self._root / name
         with self._errors():
             self._make_folder(path.parent)
-            if (free := shutil.disk_usage(path.parent).free) < len(data) + limits.ARCHIVE_SPARE_BYTES:
-                raise ArchiveError(f"the disk of {self.url} is almost full: {human_bytes(free)} are free")
+            if shutil.disk_usage(path.parent).free < len(data) + limits.ARCHIVE_SPARE_BYTES:
+                spare = human_bytes(limits.ARCHIVE_SPARE_BYTES)
+                raise ArchiveError(f"the disk of {self.url} is almost full: the archive leaves {spare} free")
             handle, unfinished = tempfile.mkstemp(prefix=f"{path.name}.", suffix=".tmp", dir=path.parent)
             try:
                 with open(handle, "wb") as file:
@@ -122,6 +139,8 @@ class FolderStore:
         """Return a file; None if it does not exist."""
         with self._errors(), suppress(FileNotFoundError):
             return (self._root / name).read_bytes()
+        if not self._root.is_dir():
+            raise UnavailableError(f"{self._root} is gone: mount its disk")
         return None
 
     def folders(self) -> list[str]:
@@ -150,9 +169,10 @@ class FolderStore:
         with self._errors():
             for name in names:
                 (self._root / name).unlink(missing_ok=True)
-        for folder in {(self._root / name).parent for name in names}:
+        folders = {folder for name in names for folder in Path(name).parents[:-1]}
+        for folder in sorted(folders, reverse=True):  # a folder sorts before those within it
             with suppress(OSError):
-                folder.rmdir()
+                (self._root / folder).rmdir()
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -160,7 +180,12 @@ class FolderStore:
             yield
         except OSError as error:
             reason = (error.strerror or str(error)).lower()
-            raise ArchiveError(f"cannot use {error.filename or self._root}: {reason}") from error
+            if error.errno == errno.EROFS and "INVOCATION_ID" in os.environ:  # systemd sets it
+                reason += "; add the folder to ReadWritePaths= of the systemd unit"
+            elif error.errno in (errno.EACCES, errno.EPERM):
+                reason += f"; the folder and all its files must be accessible to the user {os.geteuid()}"
+            kind = UnavailableError if error.errno in _NETWORK_DISK_ERRORS else ArchiveError
+            raise kind(f"cannot use {self._root}: {reason}") from error
 
 
 def _entries(folder: Path) -> list[os.DirEntry[str]]:
@@ -172,7 +197,11 @@ def _entries(folder: Path) -> list[os.DirEntry[str]]:
 
 @final
 class ObjectStore:
-    """A prefix in a bucket. obstore reads the variables of AWS, and follows the pages of a listing."""
+    """A prefix in a bucket. obstore reads the variables of AWS, and follows the pages of a listing.
+
+    A bucket with Object Lock refuses an upload without a checksum header, and some compatible stores refuse
+    one that has it. So an invalid request is repeated in the other form, and the form that works is kept.
+    """
 
     def __init__(self, bucket: str, prefix: str) -> None:
         try:
@@ -182,54 +211,160 @@ class ObjectStore:
             raise ArchiveError("s3:// needs the extra s3: pip install 'kvorum[s3]'") from None
         self.url = f"s3://{bucket}/{prefix}".rstrip("/")
         self._failures: Final = (BaseError, OSError, ValueError)
-        endpoints = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
-        endpoint = next(filter(None, map(os.environ.get, endpoints)), "https://")
-        if not endpoint.lower().startswith(("http://", "https://")):
-            raise ArchiveError("AWS_ENDPOINT_URL must begin with http:// or https://")
         timeout = timedelta(seconds=limits.ARCHIVE_REQUEST_SECONDS)
-        with self._errors():
-            self._store: Final = S3Store(
-                bucket,
-                prefix=prefix or None,
-                client_options={"allow_http": endpoint.lower().startswith("http:"), "timeout": timeout},
-                retry_config={"max_retries": _RETRIES, "retry_timeout": timeout},
+        client = partial(
+            S3Store,
+            bucket,
+            prefix=prefix or None,
+            client_options={**_client_options(), "timeout": timeout},
+            retry_config={"max_retries": _RETRIES, "retry_timeout": timeout},
+        )
+        with self._errors(""):
+            self._store: Final = client()
+            self._with_checksum: Final = client(
+                checksum_algorithm=os.environ.get("AWS_CHECKSUM_ALGORITHM", "SHA256")
             )
+        self._sends_checksum = True
 
     def create(self) -> None:
         """Do nothing: a prefix exists with its first file."""
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file durably."""
-        with self._errors():
-            self._store.put(name, data, use_multipart=False)
+        with_checksum = self._sends_checksum
+        cause = self._put(name, data, with_checksum)
+        if cause is not None and cause.is_invalid_request:
+            other = self._put(name, data, not with_checksum)
+            if other is None or not other.is_invalid_request:
+                cause, self._sends_checksum = other, not with_checksum
+        if cause is not None:
+            raise self._error(cause)
+
+    def _put(self, name: str, data: bytes, with_checksum: bool) -> Cause | None:
+        try:
+            (self._with_checksum if with_checksum else self._store).put(name, data, use_multipart=False)
+        except self._failures as error:
+            return cause_of(str(error), "s3:PutObject")
+        return None
 
     def get(self, name: str) -> bytes | None:
         """Return a file; None if it does not exist."""
-        with self._errors(), suppress(FileNotFoundError):
-            return self._store.get(name).bytes().to_bytes()
+        with self._errors("s3:GetObject"):
+            try:
+                return self._store.get(name).bytes().to_bytes()
+            except FileNotFoundError as error:
+                if cause_of(str(error), "").code == "NoSuchBucket":
+                    raise
         return None
 
     def folders(self) -> list[str]:
         """Return the folders at the top."""
-        with self._errors():
+        with self._errors("s3:ListBucket"):
             return list(self._store.list_with_delimiter()["common_prefixes"])
 
     def names(self, folder: str, start: str) -> list[str]:
         """Return the files below a folder, by their names within it, if these sort after ``start``."""
-        with self._errors():
+        with self._errors("s3:ListBucket"):
             pages = self._store.list(folder, offset=f"{folder}/{start}" if start else None, chunk_size=1000)
             return [found["path"][len(folder) + 1 :] for page in pages for found in page]
 
     def delete(self, names: Sequence[str]) -> None:
-        """Delete files, also if they do not exist."""
-        with self._errors():
+        """Delete files, also if they do not exist. A versioned bucket keeps them as noncurrent versions."""
+        with self._errors("s3:DeleteObject"):
             if names:
                 self._store.delete(list(names))
 
     @contextmanager
-    def _errors(self) -> Iterator[None]:
+    def _errors(self, permission: str) -> Iterator[None]:
         try:
             yield
         except self._failures as error:
-            reason = " ".join(str(error).partition("Debug source")[0].split())
-            raise ArchiveError(f"cannot use {self.url}: {reason[:_ERROR_CHARACTERS]}") from error
+            raise self._error(cause_of(str(error), permission)) from error
+
+    def _error(self, cause: Cause) -> ArchiveError:
+        return (UnavailableError if cause.may_pass else ArchiveError)(f"cannot use {self.url}: {cause.text}")
+
+
+def _client_options() -> "ClientConfig":
+    """Return the options that obstore does not read itself, and refuse the values at which it would panic."""
+    for name in (*_ENDPOINTS, *_IN_HEADERS):
+        if re.search(r"[^!-~]", os.environ.get(name, "")):
+            raise ArchiveError(f"{name} contains a space, a line break or a character that is not ASCII")
+    name = next(filter(os.environ.get, _ENDPOINTS), "")
+    endpoint = os.environ[name].lower() if name else ""
+    if endpoint and not endpoint.startswith(("http://", "https://")):
+        raise ArchiveError(f"{name} must begin with http:// or https://")
+    try:
+        is_valid = urlsplit(endpoint).hostname and urlsplit(endpoint).port != 0
+    except ValueError:
+        is_valid = False
+    if endpoint and (not is_valid or re.search(r'["<>`{}\\^|]', endpoint)):
+        raise ArchiveError(f"{name} must be a URL such as https://HOST:PORT")
+    options: ClientConfig = {"allow_http": endpoint.startswith("http:")}
+    if bundle := os.environ.get("AWS_CA_BUNDLE"):
+        try:
+            options["root_certificate"] = certificates = Path(bundle).read_bytes()
+        except OSError as error:
+            raise ArchiveError(f"cannot read AWS_CA_BUNDLE {bundle}: {str(error.strerror).lower()}") from None
+        if b"-----BEGIN CERTIFICATE-----" not in certificates:
+            raise ArchiveError(f"AWS_CA_BUNDLE {bundle} has no certificate in PEM format")
+    return options
+
+
+@final
+class RetryingStore:
+    """Repeats the requests of a tool while a store is unavailable, so that a long restore is not lost.
+
+    Members do not use it. They retry by themselves, and must report a failure at once.
+    """
+
+    def __init__(
+        self, store: ArchiveStore, warn: Callable[[str], None], seconds: float = limits.ARCHIVE_RETRY_SECONDS
+    ) -> None:
+        self.url = store.url
+        self._store: Final = store
+        self._warn: Final = warn
+        self._seconds: Final = seconds
+        self._lock: Final = threading.Lock()
+        self._warned_at: Final[dict[str, float]] = {}
+
+    def create(self) -> None:
+        """Create the archive's own folder."""
+        self._retry(self._store.create)
+
+    def put(self, name: str, data: bytes) -> None:
+        """Write a file durably."""
+        self._retry(partial(self._store.put, name, data))
+
+    def get(self, name: str) -> bytes | None:
+        """Return a file; None if it does not exist."""
+        return self._retry(partial(self._store.get, name))
+
+    def folders(self) -> list[str]:
+        """Return the folders at the top."""
+        return self._retry(self._store.folders)
+
+    def names(self, folder: str, start: str) -> list[str]:
+        """Return the files below a folder, by their names within it, if these sort after ``start``."""
+        return self._retry(partial(self._store.names, folder, start))
+
+    def delete(self, names: Sequence[str]) -> None:
+        """Delete files, also if they do not exist."""
+        self._retry(partial(self._store.delete, names))
+
+    def _retry(self, request: Callable[[], T]) -> T:
+        end, pauses = inf, 0
+        while True:
+            try:
+                return request()
+            except UnavailableError as error:
+                now = time.monotonic()
+                end = min(end, now + self._seconds)
+                if now >= end:
+                    raise ArchiveError(f"{error}; gave up after {self._seconds:g} s of retries") from error
+                with self._lock:  # several threads read ahead, and meet the same error
+                    if now - self._warned_at.get(str(error), -inf) >= self._seconds:
+                        self._warned_at[str(error)] = now
+                        self._warn(f"{error}; retrying for up to {self._seconds:g} s")
+            time.sleep(min(backoff(pauses, _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS), end - now))
+            pauses += 1

@@ -355,6 +355,8 @@ ARCHIVE_FILE_BYTES: Final = 8 * 1024 * 1024
 """A file of the archive ends with the batch or piece that reaches this size. A member holds it in memory."""
 ARCHIVE_REQUEST_SECONDS: Final = 60.0
 """Longest time of a request to an object store. So a link must carry 140 kB a second."""
+ARCHIVE_RETRY_SECONDS: Final = 120.0
+"""How long a tool repeats one request while the store is unavailable. That outlasts a store's restart."""
 ARCHIVE_SPARE_BYTES: Final = 256 * 1024 * 1024
 """What an archive in a folder leaves free on its disk, which may also be a member's disk."""
 ARCHIVE_STOP_SECONDS: Final = 3.0
