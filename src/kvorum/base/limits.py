@@ -55,12 +55,17 @@ MAX_LONG_READS: Final = 8
 
 # --------------------------------------------------
 RESERVED_FILE_DESCRIPTORS: Final = 150
-"""File descriptors reserved for the log, the database and peers (etcd ``embed``: ``reservedInternalFDNum``).
-The process accepts ``RLIMIT_NOFILE`` minus this many connections; further ones wait in the kernel's queue."""
+"""File descriptors reserved for the log, the database, connections to peers, and probes (etcd ``embed``:
+``reservedInternalFDNum``). The process serves ``RLIMIT_NOFILE`` minus this many connections."""
+CONNECTION_WAIT_SECONDS: Final = 0.4
+"""How long further connections wait in the kernel's queue before all but probes are refused. A probe of
+Kubernetes times out after a second (etcd: they all wait without bound)."""
+PROBE_CONNECTIONS: Final = 16
+"""Connections beyond the limit, on the client port and on the metrics port each, that may be probes."""
 PEER_CONNECTIONS: Final = 256
-"""Connections reserved for other members, or a quarter of all if there are few. Each member holds two streams
-and, while those are down, four POSTs (etcd limits each port separately, so two ports can use up all
-descriptors)."""
+"""Connections reserved for other members, or a twentieth of all if there are few. Each member holds two
+streams and, while those are down, four POSTs (etcd limits each port separately, so two ports can use up
+all descriptors)."""
 ACCEPT_PAUSE_SECONDS: Final = 0.25
 """Pause after an accept that failed for lack of descriptors or memory (Go: 5 ms growing to 1 s)."""
 FIRST_BYTES_SECONDS: Final = 10.0

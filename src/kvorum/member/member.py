@@ -481,7 +481,8 @@ class Member:
         if config.enable_discovery_service:
             own = config.advertise_client_urls[0].address
             discovery_service(node, self.log, config.discovery_service_ttl, own).install(http)
-        for server in (http, self._ports.metrics_http):
+        self._ports.report_to(node.problems)
+        for server in self._ports.probed:
             health.install(server)
             install_metrics(server, metrics.render)
         self._audit_all(gate, metrics)

@@ -16,12 +16,19 @@ from kvorum.net.connection_limit import ConnectionLimit
 from kvorum.net.grpc.server import GrpcOptions, GrpcServer
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
+from kvorum.net.overflow import overflow_listener, probe_server
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.runtime.memory import MemoryBudget, Pool
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 
 METRICS_BUFFERED_BYTES: Final = 16 * 1024 * 1024
 """The buffers of all connections to the metrics port, where no request has a body."""
+
+_FULL: Final = "connections"
+_CHECK_SECONDS: Final = 1.0
+_ENOUGH_ROOM: Final = 0.9
+"""The problem of a full member ends below this part of the limit, so that it does not end at each close."""
 
 
 def browser_guard(config: Config) -> BrowserGuard:
@@ -66,6 +73,10 @@ class Ports:
         # Like etcd, answer gRPC on the peer port, too. Its clients must not use up the other members' share.
         self._peer_grpc: Final = GrpcServer(options, alike=self.grpc, allows_origin=browsers.allows)
         self.connection_limit: Final = ConnectionLimit()
+        self._overflows: Final = {http: probe_server(log, gate) for http in (self.http, self.metrics_http)}
+        self.probed: Final = (*self._overflows, *self._overflows.values())
+        """The servers that need the routes of probes and metrics."""
+        self._room_check: asyncio.TimerHandle | None = None
         self._clients: Listener | None = None
         self._peers: Listener | None = None
         self._http_clients: Listener | None = None
@@ -97,7 +108,8 @@ class Ports:
             )
         else:
             self._clients = self._listener(self.http, self.grpc, security.clients)
-        self._scrapers = self._listener(self.metrics_http, GrpcServer(memory=memory), security.scrapers)
+        scrapers_tls = security.scrapers if any(url.secure for url in config.listen_metrics_urls) else None
+        self._scrapers = self._listener(self.metrics_http, GrpcServer(memory=memory), scrapers_tls)
         peers = [str(url) for url in config.listen_peer_urls]
         log.info("configuring peer listeners", {"listen-peer-urls": peers})
         self.peer_urls = self._peers.bind(config.listen_peer_urls)
@@ -108,6 +120,31 @@ class Ports:
             self.http_urls = self._http_clients.bind(config.listen_client_http_urls)
             self.client_urls += self.http_urls
         self._metrics_urls = self._scrapers.bind(config.listen_metrics_urls)
+
+    def report_to(self, problems: Problems) -> None:
+        """Report a problem from the moment at which a connection finds no room until there is enough."""
+        limit, loop = self.connection_limit, asyncio.get_running_loop()
+
+        def check_room() -> None:
+            if limit.used < _ENOUGH_ROOM * limit.for_clients:
+                self._room_check = None
+                problems.clear(_FULL)
+            else:
+                self._room_check = loop.call_later(_CHECK_SECONDS, check_room)
+
+        def report() -> None:
+            if self._room_check is None:
+                self._room_check = loop.call_later(_CHECK_SECONDS, check_room)
+                problems.report(
+                    _FULL,
+                    "The member has reached its connection limit, and refuses new clients",
+                    f"too many open files: the limit allows {limit.for_clients} connections",
+                    "Find the client that leaks connections, or raise the hard limit of open files"
+                    " (LimitNOFILE, ulimit -Hn) and restart the member.",
+                    is_urgent=True,
+                )
+
+        limit.on_full = report
 
     def serve_peers(self) -> None:
         """Start answering other members."""
@@ -158,6 +195,8 @@ class Ports:
         """Close the peer port."""
         if self._peers is not None:
             await self._peers.shutdown(grace_seconds)
+        if self._room_check is not None:
+            self._room_check.cancel()
 
     def _listener(
         self,
@@ -168,6 +207,7 @@ class Ports:
         for_peers: bool = False,
         only_grpc: bool = False,
     ) -> Listener:
+        probes = self._overflows.get(http)
         return Listener(
             self._log,
             http1=http,
@@ -177,4 +217,5 @@ class Ports:
             for_peers=for_peers,
             reuse_port=self._config.socket_reuse_port,
             only_grpc=only_grpc,
+            overflow=None if probes is None else overflow_listener(self._log, probes, tls),
         )

@@ -6,6 +6,10 @@ from typing import Final, final
 
 from kvorum.base import limits
 
+_PEER_SHARES: Final = 20
+"""With 1,024 descriptors a twentieth is 43, enough for six other members to connect anew."""
+_LEAST_PEER_SHARE: Final = 16
+
 
 def raise_descriptor_limit() -> None:
     """Raise the soft limit of open files to the hard limit, as Go's runtime does at start."""
@@ -25,6 +29,11 @@ def connections_allowed() -> int:
     return max(soft - limits.RESERVED_FILE_DESCRIPTORS, 16)
 
 
+def _peer_share(maximum: int) -> int:
+    """Return how many connections are reserved for other members."""
+    return min(limits.PEER_CONNECTIONS, max(maximum // _PEER_SHARES, min(maximum // 4, _LEAST_PEER_SHARE)))
+
+
 @final
 class ConnectionLimit:
     """A limit on the connections of several listeners together.
@@ -35,14 +44,21 @@ class ConnectionLimit:
     def __init__(self, maximum: int | None = None) -> None:
         """``maximum``: by default what the limit of open files allows."""
         self.maximum: Final = maximum or connections_allowed()
+        self.for_clients: Final = self.maximum - _peer_share(self.maximum)
+        """With so many connections open on all ports, only other members are admitted."""
+        self.on_full: Callable[[], None] = lambda: None
+        """Called when a connection has found no room."""
         self._counts: Final[list[Callable[[], int]]] = []
 
     def add(self, count: Callable[[], int]) -> None:
         """Include a listener; ``count`` returns the number of its connections."""
         self._counts.append(count)
 
+    @property
+    def used(self) -> int:
+        """The number of open connections."""
+        return sum(count() for count in self._counts)
+
     def has_room(self, *, for_peers: bool) -> bool:
         """Return whether one more connection may be accepted."""
-        free = self.maximum - sum(count() for count in self._counts)
-        share = 0 if for_peers else min(limits.PEER_CONNECTIONS, self.maximum // 4)
-        return free > share
+        return self.used < (self.maximum if for_peers else self.for_clients)

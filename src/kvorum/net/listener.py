@@ -4,6 +4,7 @@
 does not use the event loop's server, which does not offer three things:
 
 * The number of connections is bounded. The rest waits in the kernel's queue, as behind etcd's LimitListener.
+  If that lasts, a member passes them to an overflow that answers probes (``overflow.py``).
 * When an accept fails because descriptors or memory run out, accepting pauses before it is tried again.
 * A connection that sends nothing is dropped.
 
@@ -16,7 +17,7 @@ import asyncio
 import errno
 import socket
 import ssl
-from collections.abc import Sequence, Sized
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Protocol, cast, final
@@ -34,6 +35,8 @@ ACCEPTS_AT_ONCE: Final = 64
 """Connections accepted for one event of a socket, so that a burst of new ones does not delay others."""
 HALF_OPEN_CONNECTIONS: Final = 4096
 """Connections whose protocol, HTTP/2 or HTTP/1.1, is not known yet. Beyond it the oldest one is closed."""
+_OVERFLOW_PAUSE_SECONDS: Final = 0.02
+"""Pause while the overflow has no room. Its connections end within milliseconds, and probes wait."""
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n"
 """The first line of HTTP/2's connection preface. No HTTP/1.1 request begins with it."""
@@ -46,8 +49,8 @@ class ProtocolServer(Protocol):
     """The server of one protocol: `HttpServer` or `GrpcServer`."""
 
     @property
-    def connections(self) -> Sized:
-        """Its open connections."""
+    def sockets(self) -> int:
+        """The number of its open connections that the limit counts."""
 
     def protocol(self) -> asyncio.BaseProtocol:
         """Return the protocol object of a new connection."""
@@ -101,6 +104,7 @@ class Listener:
         handshake_seconds: float = limits.TLS_HANDSHAKE_SECONDS,
         reuse_port: bool = False,
         only_grpc: bool = False,
+        overflow: "Listener | None" = None,
     ) -> None:
         """Create a listener without sockets.
 
@@ -118,6 +122,7 @@ class Listener:
             handshake_seconds: how long a handshake may take.
             reuse_port: ``--socket-reuse-port``.
             only_grpc: whether HTTP/2 serves only gRPC with TLS, too.
+            overflow: a listener without sockets, for the connections that have found no room.
         """
         self.only_grpc: Final = only_grpc
         self.http1: Final = http1
@@ -139,6 +144,9 @@ class Listener:
         self._bound.add(lambda: self.connections)
         # A listener may use all of a limit that it does not share.
         self._for_peers: Final = for_peers or bound is None
+        self._overflow: Final = overflow
+        self._full_since: float | None = None
+        """Since when connections have waited for room, without the kernel's queue becoming empty."""
         self._silent_bound: Final = silent_connections
         self._reuse_port: Final = reuse_port
         self._sockets: list[ListeningSocket] = []
@@ -191,6 +199,8 @@ class Listener:
         """Start to accept. Connections since `bind` have waited in the kernel's queue."""
         self._accepting = True
         self._watch_sockets()
+        if self._overflow is not None:
+            self._overflow.start()
 
     def stop_accepting(self) -> None:
         """Close the listening sockets, and drop connections without a protocol. The others stay open."""
@@ -214,6 +224,8 @@ class Listener:
         for task in list(self._connecting):
             task.cancel()
         await asyncio.gather(*self._connecting, return_exceptions=True)
+        if self._overflow is not None:
+            await self._overflow.shutdown(0)
         await asyncio.gather(self.http1.shutdown(grace_seconds), self.http2.shutdown(grace_seconds))
         if self._sweeper is not None:
             self._sweeper.cancel()
@@ -235,7 +247,7 @@ class Listener:
     @property
     def connections(self) -> int:
         """The number of open connections of every kind."""
-        settled = len(self.http1.connections) + len(self.http2.connections)
+        settled = self.http1.sockets + self.http2.sockets
         handshakes = 0 if self._handshake_queue is None else len(self._handshake_queue.pending)
         return len(self._connecting) + handshakes + len(self._silent) + settled
 
@@ -254,33 +266,58 @@ class Listener:
 
     def _accept(self, one: "ListeningSocket") -> None:
         """Accept the connections that wait on one socket, within the bounds."""
+        if not self._has_room():
+            self._accept_beyond_limit(one)
+            return
         for _ in range(ACCEPTS_AT_ONCE):
-            if not self._bound.has_room(for_peers=self._for_peers):
-                self._pause_accepting()
+            if not self._accept_one(one, self) or not self._has_room():
                 return
-            try:
-                accepted, _ = one.socket.accept()
-            except OSError as error:
-                if error.errno in _NO_RESOURCES:
-                    self._accept_failures += 1
-                    self._logger.warn("accept failed", error=error, retry_seconds=limits.ACCEPT_PAUSE_SECONDS)
-                    self._pause_accepting()
-                    return
-                if error.errno in _TRY_AGAIN:
-                    return
-                continue  # ECONNABORTED and similar: this client is gone, others may wait
-            self._set_up(accepted, self._handshake_queue if one.secure else None, plain=one.plain)
 
-    def _set_up(
-        self, accepted: socket.socket, handshake_queue: HandshakeQueue | None, *, plain: bool
-    ) -> None:
+    def _has_room(self) -> bool:
+        return self._bound.has_room(for_peers=self._for_peers)
+
+    def _accept_beyond_limit(self, one: "ListeningSocket") -> None:
+        """Let a connection wait, or pass it to the overflow.
+
+        The overflow gets one in each turn of the loop, so that it reads a probe before it has to drop any.
+        """
+        now = asyncio.get_running_loop().time()
+        if self._full_since is None:
+            self._full_since = now
+        self._bound.on_full()
+        if self._overflow is None or now - self._full_since < limits.CONNECTION_WAIT_SECONDS:
+            self._pause_accepting(limits.ACCEPT_PAUSE_SECONDS)
+        elif self._overflow._has_room():
+            self._accept_one(one, self._overflow)
+        else:
+            self._pause_accepting(_OVERFLOW_PAUSE_SECONDS)
+
+    def _accept_one(self, one: "ListeningSocket", receiver: "Listener") -> bool:
+        """Accept a connection for this listener or its overflow. Returns whether another may follow."""
+        try:
+            accepted, _ = one.socket.accept()
+        except OSError as error:
+            if error.errno in _NO_RESOURCES:
+                self._accept_failures += 1
+                self._logger.warn("accept failed", error=error, retry_seconds=limits.ACCEPT_PAUSE_SECONDS)
+                self._pause_accepting(limits.ACCEPT_PAUSE_SECONDS)
+                return False
+            if error.errno in _TRY_AGAIN:
+                self._full_since = None
+                return False
+            return True  # ECONNABORTED and similar: this client is gone, others may wait
+        receiver._set_up(accepted, one)
+        return True
+
+    def _set_up(self, accepted: socket.socket, one: "ListeningSocket") -> None:
+        handshake_queue = self._handshake_queue if one.secure else None
         accepted.setblocking(False)
         loop = asyncio.get_running_loop()
         self._accepted += 1
         connection = (
             ProtocolDetector(self, loop)
             if handshake_queue is None
-            else PendingHandshake(handshake_queue, self.transport_ready, plain=plain)
+            else PendingHandshake(handshake_queue, self.transport_ready, plain=one.plain)
         )
         task = loop.create_task(self._connect(loop, connection, accepted))
         connection.setting_up = task
@@ -301,12 +338,10 @@ class Listener:
     def _first_bytes(self) -> "ProtocolDetector":
         return ProtocolDetector(self, asyncio.get_running_loop())
 
-    def _pause_accepting(self) -> None:
+    def _pause_accepting(self, seconds: float) -> None:
         """Stop accepting for a moment, because connections or descriptors have run out."""
         self._unwatch_sockets()
-        self._accept_timer = asyncio.get_running_loop().call_later(
-            limits.ACCEPT_PAUSE_SECONDS, self._resume_accepting
-        )
+        self._accept_timer = asyncio.get_running_loop().call_later(seconds, self._resume_accepting)
 
     def _resume_accepting(self) -> None:
         self._accept_timer = None
@@ -339,8 +374,10 @@ class Listener:
 
     def open_http(self) -> asyncio.Protocol | None:
         """Return the protocol for a request over HTTP/2, which counts as a connection. None: no room."""
-        has_room = self._bound.has_room(for_peers=self._for_peers)
-        return cast("asyncio.Protocol", self.http1.protocol()) if has_room else None
+        if self._has_room():
+            return cast("asyncio.Protocol", self.http1.protocol())
+        self._bound.on_full()
+        return None if self._overflow is None else self._overflow.open_http()
 
     def _drop_silent(self, connection: "ProtocolDetector") -> None:
         self._silent.pop(connection, None)

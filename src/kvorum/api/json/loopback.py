@@ -97,6 +97,8 @@ class LoopbackConnection(asyncio.Transport):
         self._closed = False
         self.unsent: Final = server.memory.responses
         """Counts answers that clients have not read."""
+        self._server: Final = server
+        server.loopbacks += 1
         self._protocol: Final = server.protocol()
         self._protocol.connection_made(self)
         self._flush()
@@ -189,6 +191,7 @@ class LoopbackConnection(asyncio.Transport):
     abort = close
 
     def _lost(self) -> None:
+        self._server.loopbacks -= 1
         self._protocol.connection_lost(None)
         self._client_info = _ignore  # it refers to the request, which may refer to this connection
         self._engine.lost(_STOPPED)

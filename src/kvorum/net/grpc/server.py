@@ -68,6 +68,8 @@ class GrpcServer:
         self.windows: Final[RequestWindows] = (
             alike.windows if alike else RequestWindows(self.memory.grpc_requests)
         )
+        self.loopbacks = 0
+        """The connections of the JSON gateway, which are inside this process."""
         self.lost_calls = 0
         """The calls of lost connections that are not cancelled yet."""
         self._stopping = False
@@ -85,6 +87,11 @@ class GrpcServer:
     def services(self) -> list[str]:
         """The names of the services with at least one method, sorted."""
         return sorted(self.methods.services)
+
+    @property
+    def sockets(self) -> int:
+        """The number of open connections that have a file descriptor."""
+        return len(self.connections) - self.loopbacks
 
     def protocol(self) -> "GrpcProtocol":
         """Return a protocol object for one new connection."""

@@ -142,6 +142,11 @@ class HttpServer:
             stream_body=stream_body,
         )
 
+    @property
+    def sockets(self) -> int:
+        """The number of open connections."""
+        return len(self.connections)
+
     def protocol(self) -> HttpConnection:
         """Return the protocol object of a new connection (a factory for asyncio)."""
         return HttpConnection(self, asyncio.get_running_loop())
