@@ -41,6 +41,7 @@ def original(tmp_path_factory):
             if revision == LAST:
                 client.compact(5, physical=True)
                 Etcdctl(member.endpoint).run("user", "add", "ada:secret")
+                compacted = client.hash_kv().hash
             client.put(b"key%d" % (revision % 2), b"%d" % revision)
             hashes[revision] = client.hash_kv().hash
             wait_archived(folder, revision)
@@ -50,7 +51,7 @@ def original(tmp_path_factory):
                 wait_until(lambda: len(wait_archived(folder, 4).snapshots) > 1)
                 member.flags = usual
                 member.restart()
-    return SimpleNamespace(folder=folder, hashes=hashes)
+    return SimpleNamespace(folder=folder, hashes=hashes, at_end={**hashes, LAST - 1: compacted})
 
 
 @pytest.fixture
@@ -61,7 +62,8 @@ def archive(original, tmp_path, kvorumutl):
 
     def restores(revision, *target):
         shutil.rmtree(new, ignore_errors=True)
-        return restored_hash(kvorumutl, folder, new, *target) == (revision, original.hashes[revision])
+        hashes = original.at_end if "--to-revision" in target else original.hashes
+        return restored_hash(kvorumutl, folder, new, *target) == (revision, hashes[revision])
 
     def refusal(*target):
         shutil.rmtree(new, ignore_errors=True)
@@ -148,7 +150,7 @@ def test_etcd_serves_a_snapshot_file(archive, original, kvorumutl, tmp_path):
     command = [peers.program(peers.ETCDUTL_3_7), "snapshot", "restore", file, "--data-dir", member.data_dir]
     subprocess.run(command, check=True, capture_output=True)
     with member, Client(member.endpoint) as client:
-        assert client.hash_kv().hash == original.hashes[6]
+        assert client.hash_kv().hash == original.at_end[6]
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 

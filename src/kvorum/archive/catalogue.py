@@ -94,10 +94,11 @@ class ArchivedHistory:
         return bool(self.spans and self.end and self.spans[-1].end.mark == self.end.mark)
 
     def span_at(self, target: Target) -> Span | None:
-        """Return the span that has a moment."""
+        """Return the span that has a moment. If a gap divides a revision, the later span has its end."""
         if not any(target):
             return self.spans[-1] if self.is_complete else None
-        inside = (span for span in self.spans if target.compare(span.start) >= 0 >= target.compare(span.end))
+        spans = self.spans[::-1] if target.revision else self.spans
+        inside = (span for span in spans if target.compare(span.start) >= 0 >= target.compare(span.end))
         return next(inside, None)
 
     def why_not(self, target: Target) -> str:

@@ -53,21 +53,36 @@ class Restored(NamedTuple):
     time_ms: int
     entry: int
     """The index of its last entry."""
+    is_superseded: bool
+    """Whether the target is a revision, and the changes have shown the entry that makes the next one."""
+
+
+class Inspection(NamedTuple):
+    """A function that looks at the store during a restore, once it has applied the entry at an index."""
+
+    entry: int
+    look: Callable[[Store], None]
 
 
 def restore(
-    files: HistoryFiles, span: Span, target: Target, path: Path, step: BeginStep, warn: Callable[[str], None]
+    files: HistoryFiles,
+    span: Span,
+    target: Target,
+    path: Path,
+    step: BeginStep,
+    warn: Callable[[str], None],
+    inspection: Inspection | None = None,
 ) -> Restored:
     """Create the database of a moment in a span. If a snapshot is damaged, the one before it is used.
 
-    A revision is restored as it was at its beginning, before later changes of leases, users and v2 keys.
+    Changes of users, leases and v2 keys, and compactions, make no revision. So many states have the same
+    revision, and the last of them is restored. An inspection cannot be combined with a target.
 
     Raises:
         ArchiveError: the moment cannot be restored.
         BackendError, OSError: the disk failed. After any error, the caller removes the file.
     """
-    least = 1 if target.revision else 0
-    usable = [each for each in span.snapshots if target.compare(each.position) >= least] or span.snapshots[:1]
+    usable = [each for each in span.snapshots if target.compare(each.position) >= 0] or span.snapshots[:1]
     while True:
         snapshot = usable.pop()
         try:
@@ -85,8 +100,7 @@ def restore(
             step("Replaying revisions", last - store.revision, str) as progress,
             closing(_batches(files, snapshot.position, changes, target)) as batches,
         ):
-            time_ms = _replay(batches, target, store, snapshot.position.time_ms, progress)
-        restored = Restored(store.revision, time_ms, store.consistent_index)
+            restored = _replay(batches, target, store, snapshot.position.time_ms, progress, inspection)
     finally:
         store.close()
     sync_path(path)
@@ -106,11 +120,19 @@ def _load(files: HistoryFiles, snapshot: FullSnapshot, path: Path, step: BeginSt
 
 
 def _replay(
-    batches: Iterator[AppliedBatch], target: Target, store: Store, time_ms: int, progress: StepProgress
-) -> int:
-    """Apply batches up to the target. ``time_ms`` is the time of the store; the new one is returned."""
+    batches: Iterator[AppliedBatch],
+    target: Target,
+    store: Store,
+    time_ms: int,
+    progress: StepProgress,
+    inspection: Inspection | None,
+) -> Restored:
+    """Apply batches up to the target. ``time_ms`` is the time of the store."""
     replica = Replica(store, Logger([]), max_learners=sys.maxsize, with_responses=False)
-    while store.revision != target.revision and (batch := next(batches, None)):
+    store.compact_now()  # the snapshot may have been taken during a compaction
+    if inspection is not None and inspection.entry <= store.consistent_index:
+        inspection.look(store)
+    for batch in batches:
         known, before = store.consistent_index + 1 - batch.entries[0].index, store.revision
         if known >= len(batch.entries):
             continue  # the snapshot or the file before has it
@@ -120,16 +142,46 @@ def _replay(
             if target.time_ms > time_ms:
                 _check_later(chain([batch], batches), target, store)
             break
+        entries = batch.entries[known:]
+        if 0 < target.revision < batch.revision:
+            last = _apply_to_end_of(target.revision, replica, entries)
+            return Restored(
+                target.revision, time_ms if last < entries[0].index else batch.time_ms, last, True
+            )
+        if inspection is not None and 0 < (count := inspection.entry - store.consistent_index) <= len(
+            entries
+        ):
+            replica.apply(entries[:count])
+            inspection.look(store)
+            entries = entries[count:]
+        replica.apply(entries)
         time_ms = batch.time_ms
-        if before < target.revision <= batch.revision:
-            replica.apply(takewhile(lambda _: store.revision < target.revision, batch.entries[known:]))
-            break
-        replica.apply(batch.entries[known:])
         if store.revision != batch.revision:
             raise ArchiveError(f"the changes lead to revision {store.revision} in place of {batch.revision}")
         progress.add(store.revision - before)
         store.commit_if_due(time.monotonic())
-    return time_ms
+    return Restored(store.revision, time_ms, store.consistent_index, False)
+
+
+def _apply_to_end_of(revision: int, replica: Replica, entries: Sequence[Entry]) -> int:
+    """Apply the entries before the one that makes the next revision, and close the store after them.
+
+    Only applying a transaction or a lease's revocation shows whether it makes a revision. So each entry is
+    tried after a commit, and the first that makes one is dropped with the open transaction of the database.
+
+    Returns:
+        The index of the last entry that the database has.
+    """
+    store = replica.store
+    for entry in entries:
+        if store.revision == revision:
+            store.commit()
+        replica.apply((entry,))
+        if store.revision > revision:
+            store.backend.abandon()
+            return entry.index - 1
+        store.commit_if_due(time.monotonic())
+    raise ArchiveError(f"the changes lead to revision {store.revision}, although the cluster had a later one")
 
 
 def _check_later(batches: Iterator[AppliedBatch], target: Target, store: Store) -> None:

@@ -257,6 +257,25 @@ def select_nodes(records: Iterable[tuple[bytes, bytes]], *, members: bool) -> It
             yield key, record
 
 
+def client_node_checksums(records: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:
+    """Yield a checksum for each record, without building the tree. It does not depend on the nodes' IDs.
+
+    It is empty for the top directories, which a store creates by itself, and for the members below ``/0``.
+    """
+    directories = {0: b""}
+    for key, record in select_nodes(records, members=False):
+        created, modified, expires, flags, size = _NODE.unpack_from(record)
+        parent_id, path = _place_in(record)
+        place = directories[parent_id]
+        for name in path.split("/"):
+            place = sha256(place + name.encode("utf-8", "surrogateescape")).digest()
+        if flags & _DIR:
+            directories[_NODE_KEY.unpack(key)[0]] = place
+        fields = place + _NODE.pack(created, modified, expires, flags & _DIR, 0)
+        is_top = not parent_id and "/" not in path
+        yield b"" if is_top else sha256(fields + record[_NODE.size + size :]).digest()
+
+
 def cluster_directories(tables: BackendTables) -> dict[str, dict[str, TreeNode]]:
     """Return the content of each directory in ``/0``, such as ``members``. It reads the whole table."""
     top = StoredTree(select_nodes(Records(tables).nodes(), members=True)).root.children or {}

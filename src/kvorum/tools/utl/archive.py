@@ -7,23 +7,27 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.archive import replay
 from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.names import Position, time_text
+from kvorum.archive.names import Position, cluster_of, time_text
+from kvorum.archive.state_hash import hash_state
 from kvorum.archive.verify import verify
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.base.steps import finish
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
-from kvorum.storage.mvcc.backend import BackendError
+from kvorum.storage.mvcc.backend import BackendError, lock_path
 from kvorum.storage.mvcc.lmdb_files import CommittedReader
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.cli.terminal import ProgressLine, coloured
+from kvorum.tools.utl import old_members
+from kvorum.tools.utl.backup import warn
 
 
 def print_list(url: str, *, as_json: bool) -> None:
@@ -85,12 +89,39 @@ class PastMoment:
         self.description = ""
         """What was restored."""
 
-    def make_database(self, path: Path) -> str:
-        """Create the database, as a ``MakeDatabase`` does."""
+    def rebuild(self, path: Path) -> replay.Restored:
+        """Create the database as the old members had it."""
         files = self._history.files
-        done = replay.restore(files, self._span, self._target, path, ProgressLine, _warn)
+        done = replay.restore(files, self._span, self._target, path, ProgressLine, warn)
         self.description = f"revision {done.revision} at {time_text(done.time_ms)} of {files.url}"
-        return f" {files.name} {done.entry}"
+        return done
+
+    def make_database(self, path: Path) -> str:
+        """Create the database, as a ``MakeDatabase`` does.
+
+        Its text depends only on the old cluster's ID and on the state, so any copy of the archive will do.
+        """
+        with self._for_new_cluster(path) as store, ProgressLine("Hashing the restored data"):
+            v2_index = old_members.remove_traces(store, warn)
+            return (
+                f" {cluster_of(self._history.files.name)} {v2_index} {json.dumps(finish(hash_state(store)))}"
+            )
+
+    @contextmanager
+    def _for_new_cluster(self, path: Path) -> Iterator[Store]:
+        """Create the database without the old members' alarms and checkpoints, and open it."""
+        done, end = self.rebuild(path), self._history.end
+        if self._target.revision and not done.is_superseded and end and done.entry < end.mark.entry:
+            warn(
+                f"the archive has a gap or a damaged file before the end of revision {done.revision}. The v3"
+                " keys are complete, but changes of users, authentication, leases and v2 keys after"
+                f" {time_text(done.time_ms)} may be missing"
+            )
+        with closing(Store.open(str(path), clock=time.monotonic)) as store:
+            old_members.remove_conditions(store, warn)
+            old_members.restart_leases(store)
+            yield store
+        os.unlink(lock_path(str(path)))
 
     def write_backup(self, path: Path) -> None:
         """Write a file as ``snapshot save`` does. It appears only when it is complete."""
@@ -98,7 +129,10 @@ class PastMoment:
             raise ArchiveError(f"{path} exists")
         with tempfile.TemporaryDirectory(prefix=f"{path.name}.", dir=path.parent) as folder:
             database, backup = Path(folder, "db"), Path(folder, "backup")
-            self.make_database(database)
+            with self._for_new_cluster(database) as store:
+                old_members.remove_members(store)
+                if old_members.has_v2_keys(store):
+                    warn("a snapshot file cannot hold the cluster's v2 keys; use --data-dir to keep them")
             backup.touch(0o600)
             with CommittedReader(str(database), INITIAL_MAP_BYTES, None) as view, backup.open("r+b") as file:
                 with ProgressLine(f"Writing {path}"):
@@ -109,10 +143,6 @@ class PastMoment:
                 sync_file(file.fileno())
             backup.rename(path)
         sync_path(path.parent)
-
-
-def _warn(text: str) -> None:
-    print(f"warning: {text}", file=sys.stderr)
 
 
 class PastKeys(NamedTuple):
@@ -140,7 +170,7 @@ def keys_in_archive(
 
 
 def _opened(moment: PastMoment, path: Path) -> Store:
-    moment.make_database(path)
+    moment.rebuild(path)
     return Store.open(str(path), clock=time.monotonic, synced=False)
 
 

@@ -5,7 +5,7 @@ SHA-256. A member's ``db`` file, of etcd or Kvorum, is accepted too, but has no 
 
 Restoring creates a new cluster. Its ID is new only if the
 peer URLs or ``--initial-cluster-token`` are. Every member is restored from the same file with the same flags.
-It starts with the keys, leases, users and alarms of the backup, and with the new members.
+It starts with the keys, leases and users of the backup, and with the new members (``old_members.py``).
 Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 """
 
@@ -13,6 +13,7 @@ import asyncio
 import hashlib
 import os
 import shutil
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -25,7 +26,6 @@ from crc32c import crc32c
 
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
-from kvorum.base.tables import CLUSTER_TABLE, V2_MEMBERS_KEY
 from kvorum.base.urls import parse_cluster, parse_urls
 from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
@@ -53,6 +53,7 @@ from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.wal import Wal
 from kvorum.tools.cli.terminal import ProgressLine
+from kvorum.tools.utl import old_members
 from kvorum.tools.utl.datadir import DataDir
 
 _SECTOR_BYTES: Final = 512
@@ -141,9 +142,14 @@ def _damaged(path: Path, error: Exception) -> BackupError:
     return BackupError(str(error) if is_named else f"{path} has a damaged record: {error}")
 
 
+def warn(text: str) -> None:
+    """Print a warning about a restore."""
+    print(f"warning: {text}", file=sys.stderr)
+
+
 MakeDatabase = Callable[[Path], str]
-"""Creates a database at a path, in place of a backup. Returns a text that identifies its contents. The text
-is added to the cluster's token, so that members with other contents refuse each other."""
+"""Creates a database at a path, in place of a backup. Returns a text that identifies its
+contents. The text is added to the cluster's token, so that members with other contents refuse each other."""
 
 
 @dataclass(frozen=True)
@@ -234,7 +240,7 @@ class Restore:
     def _make_database(self, target: Path) -> str:
         """Create the database, as a ``MakeDatabase`` does. A backup adds nothing to the token, as in etcd."""
         if not isinstance(self.source, Path):
-            return self.source(target)
+            return f"{self.source(target)} {self.bump_revision}"
         with (
             as_bbolt(self.source, target.parent) as source,
             ProgressLine("Restoring", source.stat().st_size, human_bytes) as progress,
@@ -245,14 +251,13 @@ class Restore:
     def _make_new_cluster(self, path: str, members: Sequence[MemberInfo]) -> None:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
-            for name in (b"members", b"members_removed"):
-                table = store.table(name)
-                for key, _ in list(table.iterate()):
-                    table.delete(key)
-            store.table(CLUSTER_TABLE).delete(V2_MEMBERS_KEY)
+            old_members.remove_members(store)
+            if len(members) == 1:
+                old_members.remove_conditions(store, warn)
+            else:  # etcd's tool may restore the others
+                old_members.report_conditions(store, warn)
             cluster = Cluster(request_ids.cluster_id(member.id for member in members), 0, store)
-            cluster.mirror = mirror = V2Members(V2Store(store, time.time_ns))
-            mirror.clear()
+            cluster.mirror = V2Members(V2Store(store, time.time_ns))
             for member in members:
                 cluster.add(member)
             if self.bump_revision and store.revision + self.bump_revision > _MAX_BUMPED_REVISION:

@@ -436,7 +436,7 @@ def _archive_verify(words: Words, params: Params) -> int:
 
 def _archive_restore_options() -> list[Flag]:
     return [
-        Flag("to-revision", UINT, "", "stop at this revision  [the last change]"),
+        Flag("to-revision", UINT, "", "restore the last state with this revision  [the last change]"),
         Flag("to-time", STRING, _LATEST, "stop at this time, with its zone: 2026-12-29T10:15:00Z"),
         Flag("snapshot-file", STRING, "", "write a file as snapshot save does, in place of a directory"),
         *_restore_options(),

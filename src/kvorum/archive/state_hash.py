@@ -1,0 +1,104 @@
+"""A hash of the state that clients have stored. It is equal on all members that have applied the same log.
+
+The hash has one part for each kind of data, so that a comparison can say what differs:
+
+    keys      the revision, the compact revision, and HashKV of the keys with their history
+    users     whether authentication is enabled, the users with their roles, and the roles' permissions
+    leases    the IDs and the TTLs
+    v2 keys   all nodes with their values, indexes and expiry times, including the users of the v2 API
+
+It leaves out what belongs to the members (their list, alarms, versions, lease checkpoints), and two things in
+which healthy members can differ. Password hashes differ if etcd 3.4 has logged the password, because each
+member then chooses its own salt. A short TTL is raised to a minimum that follows from each member's election
+timeout, so all TTLs up to the largest such minimum count as equal.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from hashlib import sha256
+from typing import Final, TypeAlias
+
+from kvorum.base.steps import Steps
+from kvorum.config.settings import MAX_ELECTION_MS
+from kvorum.proto.auth_pb2 import Role, User
+from kvorum.proto.go_messages import parse_from_go
+from kvorum.proto.lease_pb2 import Lease
+from kvorum.state.lease.types import minimum_ttl
+from kvorum.storage.mvcc.backend import BackendSnapshot
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.v2.tables import NODE_TABLE, client_node_checksums
+
+StateHash: TypeAlias = dict[str, str]
+"""The hash of each part, by its name."""
+V2_KEYS: Final = "v2 keys"
+
+_STEP_RECORDS: Final = 250
+_LARGEST_MINIMUM_TTL: Final = minimum_ttl(MAX_ELECTION_MS, 1)
+_SUM_BITS: Final = 128
+
+
+def hash_state(store: Store) -> Steps[StateHash]:
+    """Hash the state that the store has at the first step. Writes may continue between the steps.
+
+    The first step commits, so the store must not be paused then. The steps must be closed before the store
+    is, and are of no use after a snapshot has replaced its contents.
+
+    Raises:
+        SnapshotExpiredError: the database had to grow meanwhile.
+    """
+    if store.dirty:
+        store.commit()
+    with store.hash_kv_job() as keys:
+        with store.backend.snapshot() as view:
+            parts = {
+                "users": (yield from _sum(_users(view))),
+                "leases": (yield from _sum(map(_lease, _values(view, b"lease")))),
+                V2_KEYS: (yield from _sum(client_node_checksums(_records(view, NODE_TABLE)))),
+            }
+        while not keys.step():
+            yield
+        found = keys.result
+    return {"keys": f"{found.hash_revision}/{found.compact_revision}/{found.hash}", **parts}
+
+
+def _sum(items: Iterable[bytes]) -> Steps[str]:
+    """Return a hash that does not depend on the order of the items. Empty items do not count."""
+    total = 0
+    for count, item in enumerate(items, 1):
+        if item:
+            total += int.from_bytes(sha256(item).digest(), "big")
+        if not count % _STEP_RECORDS:
+            yield
+    yield
+    return f"{total % (1 << _SUM_BITS):032x}"
+
+
+def _records(view: BackendSnapshot, table: bytes) -> Iterator[tuple[bytes, bytes]]:
+    after = b""
+    while table in view.tables and (chunk := view.chunk(table, after, _STEP_RECORDS)):
+        yield from chunk
+        after = chunk[-1][0]
+
+
+def _values(view: BackendSnapshot, table: bytes) -> Iterator[bytes]:
+    return (value for _, value in _records(view, table))
+
+
+def _users(view: BackendSnapshot) -> Iterator[bytes]:
+    yield from (key + value for key, value in _records(view, b"auth"))
+    kinds: dict[bytes, Callable[[bytes], bytes]] = {b"authUsers": _user, b"authRoles": _role}
+    for table, canonical in kinds.items():
+        yield from (table + canonical(value) for value in _values(view, table))
+
+
+def _user(record: bytes) -> bytes:
+    user = parse_from_go(User, record)
+    return repr((user.name, list(user.roles), user.options.no_password, bool(user.password))).encode()
+
+
+def _role(record: bytes) -> bytes:
+    return Role.FromString(record).SerializeToString(deterministic=True)
+
+
+def _lease(record: bytes) -> bytes:
+    lease = Lease.FromString(record)
+    return b"%d %d" % (lease.ID, max(lease.TTL, _LARGEST_MINIMUM_TTL))
