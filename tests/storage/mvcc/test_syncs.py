@@ -164,3 +164,17 @@ def test_the_map_grows_once_all_commits_are_synced(tmp_path):
     store = open_deferred(path)
     assert contents(store) == synced
     store.close()
+
+
+def test_a_record_whose_removal_was_not_synced_is_still_there(tmp_path):
+    """Otherwise the disk would keep a record that the next process does not know."""
+    disk, path = DatabaseDisk(), tmp_path / "db"
+    store = open_deferred(path, disk)
+    apply(store)
+    sync(store)
+    apply(store)
+    store.backend.syncs.log_index, disk.fail_at = 2, 1
+    with pytest.raises(BackendError, match="Input/output error"):
+        store.close()
+    assert needs_roll_back(str(path))
+    assert index_after_restart(path) == 1

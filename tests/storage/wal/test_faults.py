@@ -14,7 +14,18 @@ from kvorum.storage.wal.memdisk import MemoryDisk
 from kvorum.storage.wal.record import WalSnapshot
 from kvorum.storage.wal.segments import exists
 from kvorum.storage.wal.wal import Wal
-from tests.storage.wal.logs import CONF_STATE, METADATA, VOTE, WAL_DIR, create, entry, fill, reopen
+from tests.storage.wal.logs import (
+    CONF_STATE,
+    METADATA,
+    VOTE,
+    WAL_DIR,
+    create,
+    entry,
+    fill,
+    last_path,
+    reopen,
+    save,
+)
 
 SEGMENT_BYTES = 2048
 
@@ -178,3 +189,19 @@ def test_a_partial_preallocation_is_undone(tmp_path: Path, monkeypatch: pytest.M
         disk.preallocate(handle, 1 << 20)
     disk.close(handle)
     assert path.stat().st_size == len(b"records")
+
+
+@pytest.mark.parametrize("size", [40, 6000])
+def test_a_restart_after_a_failed_sync_leaves_no_hole_in_the_log(size: int) -> None:
+    """The next process reads the unwritten entry from the cache, and acknowledges others behind it."""
+    disk = MemoryDisk()
+    wal = create(disk)
+    entries = fill(wal, 3)
+    unwritten, later = entry(len(entries) + 1, size), entry(len(entries) + 2, 2000)
+    wal.write_unsynced(wal.prepare(None, [unwritten]))
+    disk.fail_sync(last_path(disk))
+    disk.kill()
+    log = reopen(disk)
+    assert disk.crash(random.Random(0)).content(last_path(disk)) == disk.content(last_path(disk))
+    save(log.wal, None, [later])
+    assert reopen(disk.crash(random.Random(0))).entries == [*entries, unwritten, later]

@@ -5,6 +5,8 @@ On macOS, fsync only moves the data into the drive's cache. F_FULLFSYNC also emp
 
 import errno
 import os
+import sys
+from contextlib import suppress
 from typing import Final
 
 try:
@@ -41,3 +43,14 @@ def sync_path(path: str | os.PathLike[str]) -> None:
         sync_file(handle)
     finally:
         os.close(handle)
+
+
+def drop_cache(handle: int) -> None:
+    """Ask Linux to forget the clean pages of an open file that no process has mapped.
+
+    After a failed sync, these pages may differ from the medium, and the file system's state for them may be
+    wrong, too. Later reads and writes then start from what the medium has.
+    """
+    if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
+        with suppress(OSError):  # it is only advice
+            os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -7,6 +7,9 @@ synced commit. Putting them back undoes all later commits, and the Raft log appl
 The record is in the unused rest of the first page, in a sector of its own, so a crash cannot tear it. Its
 fields are ``_MAGIC``, the page size, the start of both meta pages, and a CRC-32. A member that stops in order
 removes it. A member that runs holds a lock on the file, so that no other program rolls it back.
+
+A failed sync leaves pages in the kernel's cache that the disk does not have. They belong to later commits
+than the record's, so the rollback frees them. The record itself is taken back if its own sync fails.
 """
 
 import errno
@@ -15,16 +18,17 @@ import os
 import struct
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from threading import Lock
 from typing import Final, final
 
 from kvorum.runtime import failpoint
-from kvorum.runtime.system.file_sync import sync_file
+from kvorum.runtime.system.file_sync import drop_cache, sync_file
 
 _OFFSET: Final = 512
 _MAGIC: Final = b"kvorumSC"
 _META_BYTES: Final = 192
-"""More than the page header and ``MDB_meta`` of LMDB's ``mdb.c``, which have 152 bytes."""
+"""More than the page header and ``MDB_meta`` of LMDB's ``mdb.c``, which have up to 160 bytes."""
 _RECORD: Final = struct.Struct(f"<8sI{_META_BYTES}s{_META_BYTES}s")
 _BYTES: Final = _RECORD.size + 4
 
@@ -71,8 +75,7 @@ class SyncRecord:
                 self._sync(self._handle)
                 if failpoint.enabled:
                     failpoint.hit("backend_before_record")
-                os.pwrite(self._handle, record, _OFFSET)
-                self._sync(self._handle)
+                _replace(self._handle, record, self._sync)
 
     def remove(self) -> None:
         """Make the newest commit durable, and leave a plain file of LMDB."""
@@ -114,6 +117,7 @@ def roll_back(path: str) -> None:
         os.pwrite(handle, first, 0)
         os.pwrite(handle, second, page_bytes)
         sync_data(handle)
+        drop_cache(handle)
     forget_record(path)
 
 
@@ -121,8 +125,19 @@ def forget_record(path: str) -> None:
     """Remove the record of a file that no member has open, and keep all commits. Raises OSError."""
     with open(path, "r+b") as file:
         if _read(file.fileno()):
-            os.pwrite(file.fileno(), bytes(_BYTES), _OFFSET)
-            sync_data(file.fileno())
+            _replace(file.fileno(), bytes(_BYTES), sync_data)
+
+
+def _replace(handle: int, record: bytes, sync: Sync) -> None:
+    """Write a record durably. After an error, the next start reads the old one, which the disk may have."""
+    old = os.pread(handle, _BYTES, _OFFSET)
+    os.pwrite(handle, record, _OFFSET)
+    try:
+        sync(handle)
+    except OSError:
+        with suppress(OSError):
+            os.pwrite(handle, old, _OFFSET)
+        raise
 
 
 def _encode(handle: int, page_bytes: int) -> bytes:

@@ -27,7 +27,7 @@ import sys
 from contextlib import suppress
 from typing import Final, Protocol, final
 
-from kvorum.runtime.system.file_sync import sync_file, sync_path
+from kvorum.runtime.system.file_sync import drop_cache, sync_file, sync_path
 from kvorum.runtime.system.regular_files import check_regular
 
 PRIVATE_FILE_MODE: Final = 0o600
@@ -87,6 +87,10 @@ class Disk(Protocol):
 
     def write_durable(self, handle: int, data: bytes, offset: int) -> None:
         """Write all of ``data`` at ``offset``, durably. Other unsynced data of the file may stay unsynced."""
+        ...
+
+    def rewrite(self, handle: int, data: bytes) -> None:
+        """Write the start of a file again, so that the next sync covers it even if an earlier one failed."""
         ...
 
     def fdatasync(self, handle: int) -> None:
@@ -207,6 +211,11 @@ class OsDisk:
                 return
         self.pwrite(handle, data, offset)
         self.fdatasync(handle)
+
+    def rewrite(self, handle: int, data: bytes) -> None:
+        """See :class:`Disk`."""
+        drop_cache(handle)
+        self.pwrite(handle, data, 0)
 
     def fdatasync(self, handle: int) -> None:
         """See :class:`Disk`."""

@@ -24,12 +24,14 @@ _Names: TypeAlias = "dict[str, _File]"
 class _File:
     """The content that programs see, and the content on the medium."""
 
-    __slots__ = ("content", "dirty", "durable", "locked_by")
+    __slots__ = ("content", "dirty", "durable", "locked_by", "lost")
 
     def __init__(self, durable: bytes = b"") -> None:
         self.content = bytearray(durable)
         self.durable = bytearray(durable)
         self.dirty: set[int] = set()
+        self.lost: set[int] = set()
+        """Sectors that a failed sync has left unwritten. No sync writes them until they change again."""
         self.locked_by = -1
 
     def resize(self, size: int) -> None:
@@ -44,8 +46,13 @@ class _File:
         self.dirty.update(range(start // SECTOR_BYTES, (end + SECTOR_BYTES - 1) // SECTOR_BYTES))
 
     def sync(self) -> None:
-        """Write everything to the medium."""
-        self.durable = bytearray(self.content)
+        """Write everything to the medium, except the lost sectors."""
+        self.lost -= self.dirty
+        before, self.durable = self.durable, bytearray(self.content)
+        for sector in self.lost:
+            place = slice(sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES)
+            size = len(self.durable[place])
+            self.durable[place] = before[place][:size].ljust(size, b"\0")
         self.dirty.clear()
 
     def sync_range(self, start: int, end: int) -> None:
@@ -123,6 +130,12 @@ class MemoryDisk:
         """
         for handle in list(self._handles):
             self.close(handle)
+
+    def fail_sync(self, path: str) -> None:
+        """Fail a sync as Linux does: its unsynced data stays readable, but counts as clean."""
+        file = self._names[path]
+        file.lost |= file.dirty
+        file.dirty.clear()
 
     def is_dirty(self, path: str) -> bool:
         """Return whether a power cut could undo a change of a file."""
@@ -232,6 +245,10 @@ class MemoryDisk:
         """See :class:`~kvorum.storage.wal.disk.Disk`."""
         self.pwrite(handle, data, offset)
         self._handles[handle].sync_range(offset, offset + len(data))
+
+    def rewrite(self, handle: int, data: bytes) -> None:
+        """See :class:`~kvorum.storage.wal.disk.Disk`."""
+        self.pwrite(handle, data, 0)
 
     def fdatasync(self, handle: int) -> None:
         """See :class:`~kvorum.storage.wal.disk.Disk`."""
