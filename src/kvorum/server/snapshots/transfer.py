@@ -190,9 +190,15 @@ def _check_export(done: process.ProcessResult) -> None:
         raise OSError(f"cannot export the database: {done.error}")
 
 
-def _check_tree(exported: ExportResult, v2: bytes) -> None:
+def _check_contents(exported: ExportResult, v2: bytes, revision: int, index: int) -> None:
+    """Refuse an export that lacks a part of what the store had at this revision and log index."""
     if len(v2) != exported.v2_bytes:
         raise OSError("cannot export the database: the output of the process is incomplete")
+    if exported.revision < revision or exported.index < index:
+        raise OSError(
+            f"cannot export the database: the copy has revision {exported.revision} and log index"
+            f" {exported.index}, but the member had already applied revision {revision} and index {index}"
+        )
 
 
 def _close_in_thread(file: IO[bytes]) -> None:
@@ -309,6 +315,7 @@ class SnapshotSource:
     async def _export_records(self, v2_form: str) -> ExportedSnapshot:
         """Start the process that streams the records, and read what it writes before them."""
         module = "kvorum.storage.snapshot.export_records"
+        applied = self._store.revision, self._store.consistent_index
         async with AsyncExitStack() as running:
             with _reader_attempts(self._store) as attempts:
                 for _ in attempts:
@@ -320,7 +327,7 @@ class SnapshotSource:
                 _check_export(await process.result_of(child))
             exported = ExportResult.from_line(line)
             v2 = await process.read_up_to(child.stdout, exported.v2_bytes)
-            _check_tree(exported, v2)
+            _check_contents(exported, v2, *applied)
             end = partial(self._end_export, running.pop_all())
         return ExportedSnapshot(exported, v2, partial(_pieces_of_process, child), end, is_direct=True)
 
@@ -342,10 +349,11 @@ class SnapshotSource:
     async def _export(self, v2_form: str, file: IO[bytes] | None = None) -> tuple[ExportResult, bytes]:
         """Write the database to a file, if there is one. Returns the v2 tree (``export_bbolt.V2_FORMS``)."""
         files = [] if file is None else [file.fileno()]
+        applied = self._store.revision, self._store.consistent_index
         done = await _run_reader(self._store, "kvorum.storage.snapshot.export_bbolt", [v2_form], files)
         _check_export(done)
         exported, v2 = ExportResult.from_line(done.first_line), done.rest
-        _check_tree(exported, v2)
+        _check_contents(exported, v2, *applied)
         return exported, v2
 
 

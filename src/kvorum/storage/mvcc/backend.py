@@ -48,7 +48,6 @@ from kvorum.base.limits import (
     BACKEND_BATCH_LIMIT,
     INITIAL_MAP_BYTES,
     MAP_HEADROOM_BYTES,
-    MAX_BACKEND_TABLES,
     MAX_COMMIT_BYTES,
 )
 from kvorum.base.tables import V2_TABLE_PREFIX
@@ -56,6 +55,7 @@ from kvorum.runtime import failpoint
 from kvorum.runtime.system.file_sync import FULL_SYNC, sync_path
 from kvorum.runtime.system.regular_files import check_regular
 from kvorum.storage.layout import OLD_DATABASE_FILE
+from kvorum.storage.mvcc.lmdb_library import cause_of, open_file, stored_table_names
 from kvorum.storage.mvcc.lmdb_truncation import truncation_reason
 from kvorum.storage.mvcc.sync_record import Sync, SyncRecord, needs_roll_back, roll_back
 from kvorum.storage.mvcc.syncs import MAX_UNSYNCED_COMMITS, Syncs
@@ -366,23 +366,16 @@ class Backend:
                 self.syncs.use(self._env, self._record)
             self._begin()
         except (lmdb.Error, OSError) as error:
-            raise BackendError(f"cannot open the database {path}: {error}") from error
+            raise BackendError(f"cannot open the database {path}: {cause_of(error, path)}") from error
         self.key_db = self._tables[KEY_TABLE]
 
     def _open(self, map_bytes: int, synced: bool, record_format: bool) -> None:
         """Open the file and its tables, and commit what it lacks."""
-        self._env: lmdb.Environment = lmdb.open(
-            os.fsencode(self.path),
-            map_size=map_bytes,
-            subdir=False,
-            max_dbs=MAX_BACKEND_TABLES,
-            mode=0o600,
-            sync=synced,
-        )
+        self._env: lmdb.Environment = open_file(self.path, map_size=map_bytes, sync=synced)
         self._map_bytes: int = map_bytes
         self._page_bytes: int = int(self._env.stat()["psize"])
         with self._env.begin() as txn:
-            names = {*txn.cursor().iternext(values=False), KEY_TABLE, META_TABLE}
+            names = {*stored_table_names(txn), KEY_TABLE, META_TABLE}
         self._begin()
         self._tables: dict[bytes, _Database] = {
             name: self._env.open_db(name, self.txn) for name in sorted(names)
@@ -509,7 +502,7 @@ class Backend:
 
     def fail(self, what: str, error: Exception) -> BackendError:
         """Make the backend unusable; return the error to raise."""
-        self._failure = BackendError(f"the database failed to {what}: {error}")
+        self._failure = BackendError(f"the database failed to {what}: {cause_of(error, self.path)}")
         return self._failure
 
     def forbid_commits(self) -> None:

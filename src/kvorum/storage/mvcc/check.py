@@ -11,13 +11,11 @@ The check reads the records one by one and uses nothing that the store derives f
 - The markers in ``meta`` are revisions, and the finished compaction is not after the scheduled one.
 """
 
-import os
 from dataclasses import dataclass, field
 from typing import Final, final
 
 import lmdb
 
-from kvorum.base.limits import MAX_BACKEND_TABLES
 from kvorum.storage.mvcc.backend import (
     CONSISTENT_INDEX,
     FINISHED_COMPACT,
@@ -28,6 +26,7 @@ from kvorum.storage.mvcc.backend import (
     readable_file,
 )
 from kvorum.storage.mvcc.keyvalue import KeyValueView, parse
+from kvorum.storage.mvcc.lmdb_library import open_file
 from kvorum.storage.mvcc.revision import REVISION_BYTES, from_etcd_key, is_tombstone, main_of, sub_of
 from kvorum.storage.mvcc.unfinished import without_unfinished
 
@@ -142,9 +141,7 @@ def check_database(path: str) -> Report:
     """
     try:
         with readable_file(path) as readable:
-            env = lmdb.open(
-                os.fsencode(readable), subdir=False, readonly=True, lock=False, max_dbs=MAX_BACKEND_TABLES
-            )
+            env = open_file(readable, readonly=True, lock=False)
     except (lmdb.Error, OSError) as error:
         raise BackendError(f"cannot open the database {path}: {error}") from error
     try:

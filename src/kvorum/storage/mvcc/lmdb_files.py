@@ -19,11 +19,14 @@ from typing import Final, NamedTuple, final
 
 import lmdb
 
-from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES, MAX_BACKEND_TABLES, MAX_COMMIT_BYTES
+from kvorum.base.limits import INITIAL_MAP_BYTES, MAP_HEADROOM_BYTES, MAX_COMMIT_BYTES
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.storage.mvcc.backend import (
+    FINISHED_COMPACT,
     FORMAT_KEY,
+    KEY_TABLE,
     META_TABLE,
+    SCHEDULED_COMPACT,
     BackendError,
     NewerFormatError,
     has_unsynced_commits,
@@ -32,6 +35,8 @@ from kvorum.storage.mvcc.backend import (
     recover_file,
     reject_newer_format,
 )
+from kvorum.storage.mvcc.lmdb_library import cause_of, open_file, stored_table_names
+from kvorum.storage.mvcc.revision import main_of
 from kvorum.storage.mvcc.unfinished import without_unfinished
 
 BULK_COMMIT_RECORDS: Final = 100_000
@@ -76,24 +81,20 @@ class CommittedReader:
     """
 
     def __init__(self, path: str, map_bytes: int, expected: FileIdentity | None) -> None:
+        self._path: Final = path
         try:
             if expected is not None and FileIdentity.of(path) != expected:
                 raise FileReplacedError(path)
             with readable_file(path) if expected is None else nullcontext(path) as readable:
-                self._env: Final = lmdb.open(
-                    os.fsencode(readable),
-                    map_size=map_bytes,
-                    subdir=False,
-                    readonly=True,
-                    max_dbs=MAX_BACKEND_TABLES,
-                    lock=expected is not None,
+                self._env: Final = open_file(
+                    readable, map_size=map_bytes, readonly=True, lock=expected is not None
                 )
             try:
                 self._env.reader_check()  # killed readers fill LMDB's table while the member commits nothing
                 self._txn: Final = self._env.begin()
                 if expected is not None and FileIdentity.of(path) != expected:
                     raise FileReplacedError(path)
-                names = sorted(self._txn.cursor().iternext(values=False))
+                names = stored_table_names(self._txn)
                 self._tables: Final = {
                     name: self._env.open_db(name, self._txn, create=False) for name in names
                 }
@@ -117,11 +118,39 @@ class CommittedReader:
         """Yield the records of a table in order, none if the table does not exist.
 
         Changes of an unfinished revision are left out.
+
+        Raises:
+            BackendError: at the end, if the table had more or fewer records than LMDB has counted.
         """
         if table not in self._tables:
             return iter(())
-        records = self._txn.cursor(self._tables[table]).iternext()
-        return without_unfinished(table, records, lambda name: self.get(META_TABLE, name))
+        return without_unfinished(table, self._all_records(table), lambda name: self.get(META_TABLE, name))
+
+    def _all_records(self, table: bytes) -> Iterator[tuple[bytes, bytes]]:
+        db, found = self._tables[table], 0
+        for record in self._txn.cursor(db).iternext():
+            found += 1
+            yield record
+        if found != (expected := self._txn.stat(db)["entries"]):
+            name = table.decode("utf-8", "backslashreplace")
+            raise BackendError(
+                f"the database {self._path} is damaged: {found} records were read from its table {name},"
+                f" which should have {expected}"
+            )
+
+    def check_is_store(self) -> None:
+        """Raise BackendError unless the tables of every store were found. A copy would be empty otherwise."""
+        if not {KEY_TABLE, META_TABLE} <= self._tables.keys():
+            raise BackendError(
+                f"the database {self._path} lacks the tables key and meta: it has {self.tables}"
+            )
+
+    def revision(self) -> int:
+        """Return the newest revision that has a record or was compacted, even if it is unfinished."""
+        cursor = self._txn.cursor(self._tables[KEY_TABLE])
+        marks = (self.get(META_TABLE, name) for name in (SCHEDULED_COMPACT, FINISHED_COMPACT))
+        compacted = [main_of(mark) for mark in marks if mark]  # etcd's form also begins with the revision
+        return max(1, main_of(cursor.key()) if cursor.last() else 0, *compacted)
 
     def copy_to(self, path: str) -> None:
         """Copy the database durably to a new file without free pages.
@@ -139,7 +168,7 @@ class CommittedReader:
             self._env.copyfd(file, compact=True)
             sync_file(file)
         except lmdb.Error as error:
-            raise OSError(f"cannot copy the database to {path}: {error}") from error
+            raise OSError(f"cannot copy the database to {path}: {cause_of(error, path)}") from error
         finally:
             os.close(file)
 
@@ -234,15 +263,7 @@ class BulkWriter:
         map_bytes = max(INITIAL_MAP_BYTES, 4 * expected_bytes + MAP_HEADROOM_BYTES)
         try:
             # Commits need no sync, because nothing uses the file before ``finish``.
-            self._env: Final = lmdb.open(
-                os.fsencode(path),
-                map_size=map_bytes,
-                subdir=False,
-                max_dbs=MAX_BACKEND_TABLES,
-                mode=0o600,
-                sync=False,
-                lock=False,
-            )
+            self._env: Final = open_file(path, map_size=map_bytes, sync=False, lock=False)
             self._txn = self._env.begin(write=True)
         except lmdb.Error as error:
             raise self._failed(error) from error
@@ -344,4 +365,4 @@ class BulkWriter:
         return db
 
     def _failed(self, error: Exception) -> BackendError:
-        return BackendError(f"cannot write the database {self._path}: {error}")
+        return BackendError(f"cannot write the database {self._path}: {cause_of(error, self._path)}")

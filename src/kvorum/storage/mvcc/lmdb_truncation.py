@@ -15,7 +15,8 @@ from typing import Final, NamedTuple
 
 from kvorum.runtime.system.regular_files import check_regular
 
-_PAGE_HEADER_BYTES: Final = 16
+_PAGE_HEADER_BYTES: Final = (16, 24)
+"""In LMDB 0.9 and in LMDB 1.0."""
 _META: Final = struct.Struct("<IIQQ")
 """Magic, version, address, map size; followed by two trees (free list and main), last page, txn ID."""
 _TREE: Final = struct.Struct("<IHHQQQQQ")
@@ -62,15 +63,18 @@ def truncation_reason(path: str) -> str | None:
     return f"it has {size} bytes and needs at least {needed}" if size < needed else None
 
 
-_META_BYTES: Final = _PAGE_HEADER_BYTES + _META.size + 2 * _TREE.size + 16
+_META_BYTES: Final = max(_PAGE_HEADER_BYTES) + _META.size + 2 * _TREE.size + 16
 
 
 def _read_meta(data: bytes) -> _Meta | None:
-    if len(data) < _META_BYTES or _META.unpack_from(data, _PAGE_HEADER_BYTES)[0] != _MAGIC:
+    if len(data) < _META_BYTES:
         return None
-    at = _PAGE_HEADER_BYTES + _META.size
+    header = next((size for size in _PAGE_HEADER_BYTES if _META.unpack_from(data, size)[0] == _MAGIC), None)
+    if header is None:
+        return None
+    at = header + _META.size
     trees = [_TREE.unpack_from(data, at + number * _TREE.size) for number in range(2)]
     pages = _META_PAGES + sum(sum(tree[3:6]) for tree in trees)
     last_root = max((tree[7] for tree in trees if tree[7] != _NO_PAGE), default=0)
-    (txn_id,) = struct.unpack_from("<Q", data, _META_BYTES - 8)
+    (txn_id,) = struct.unpack_from("<Q", data, at + 2 * _TREE.size + 8)
     return _Meta(txn_id, trees[0][0], pages, last_root)

@@ -7,6 +7,9 @@ interpreter lock. LMDB lets another process read the last committed state for as
 arguments identify the database (``mvcc.lmdb_files.FileIdentity``). The result says which state was exported:
 consistent index, term and configuration are read in the same transaction as everything else.
 
+An export is complete, or it fails. The reader compares the number of records in each table with LMDB's own
+count, and the member compares the result with its store (``server/snapshots/transfer.py``).
+
 The bbolt file is written to an inherited file descriptor. Standard output receives a line of JSON
 (``ExportResult``), then the v2 tree as JSON. Exit codes: 0; 3: the database was replaced, so try again; 1:
 any other error, with a line on standard error.
@@ -57,6 +60,7 @@ class ExportResult:
     conf_state: str
     """Raft's configuration as protobuf, in hex."""
     v2_bytes: int
+    revision: int
 
     def to_line(self) -> bytes:
         """Encode the result as one line of JSON."""
@@ -80,8 +84,10 @@ def export(view: CommittedReader, file: BinaryIO, *, with_v3: bool = True) -> in
 
     Raises:
         OSError: the disk failed.
+        BackendError: the database cannot be read completely.
         CodecError: the database's configuration cannot be decoded.
     """
+    view.check_is_store()
     writer = BboltWriter(file)
     for bucket in BUCKETS:
         records = to_etcd(bucket, view.records(bucket))
@@ -115,7 +121,8 @@ def report(view: CommittedReader, size: int, v2: bytes) -> SnapshotPosition:
     """Write the result and the v2 tree to standard output. Returns the log position in the result."""
     position = own_position(lambda key: view.get(META, key))
     conf_state = encode_conf_state(position.conf_state).hex()
-    sys.stdout.buffer.write(ExportResult(size, position.index, position.term, conf_state, len(v2)).to_line())
+    result = ExportResult(size, position.index, position.term, conf_state, len(v2), view.revision())
+    sys.stdout.buffer.write(result.to_line())
     sys.stdout.buffer.write(v2)
     return position
 
@@ -126,6 +133,7 @@ def run_export(argv: Sequence[str], write: Callable[[CommittedReader, bytes], No
     map_bytes, data, lock = map(int, argv[2:5])
     try:
         with CommittedReader(path, map_bytes, FileIdentity(data, lock) if data else None) as view:
+            view.check_is_store()
             v2 = V2_FORMS[v2_form](view)
             check_size(len(v2))
             write(view, v2)
