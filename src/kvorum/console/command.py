@@ -20,6 +20,7 @@ from kvorum.console import ROOT, limits
 from kvorum.console.clusters import ShownCluster
 from kvorum.console.server import ConsoleServer
 from kvorum.net.http1.server import HttpServer
+from kvorum.runtime.system import kept_files
 from kvorum.telemetry.redaction import without_credentials
 
 _ENDPOINTS: Final = Flag("endpoints", STRING, "127.0.0.1:2379", "Members of the cluster, with commas.")
@@ -64,6 +65,7 @@ def run(arguments: Sequence[str]) -> int:
     try:
         host, port = _parse_listen_address(str(line.values.get("listen-addr", FLAGS["listen-addr"].default)))
         server = ConsoleServer(_shown_clusters(line.values), secrets.token_urlsafe(16))
+        kept_files.keep()
         with suppress(KeyboardInterrupt):
             asyncio.run(_serve(server, host, port))
     except (ValueError, OSError) as error:

@@ -13,9 +13,6 @@ import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
-from importlib.resources import files
-from importlib.resources.abc import Traversable
-from pathlib import PurePath
 from typing import Final, TypeAlias, final
 
 from kvorum.client import EtcdError
@@ -35,6 +32,7 @@ from kvorum.console.tickets import WriteTickets
 from kvorum.diagnosis import member_http
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.http1.types import APPLICATION_JSON, HttpRequest, HttpResponse
+from kvorum.runtime.system import kept_files
 from kvorum.telemetry.logging import Logger
 
 _CALLS: Final = f"{ROOT}api/"
@@ -94,7 +92,7 @@ class ConsoleServer:
             await cluster.close()
 
     def _add_files(self) -> None:
-        pages = dict(_static_files(files(__package__).joinpath("static"), ROOT))
+        pages = dict(_static_files())
         pages["/"] = HttpResponse(302, b"", (("Location", ROOT),))
         pages[ROOT] = pages[f"{ROOT}index.html"]
         pages[ROOT.rstrip("/")] = pages["/"]
@@ -215,12 +213,10 @@ class _Stderr:
             os.write(2, line)
 
 
-def _static_files(folder: Traversable, path: str) -> Iterator[tuple[str, HttpResponse]]:
-    for file in folder.iterdir():
-        if file.is_dir():
-            yield from _static_files(file, f"{path}{file.name}/")
-        elif kind := _TYPES.get(PurePath(file.name).suffix):
-            yield path + file.name, HttpResponse(200, file.read_bytes(), (("Content-Type", kind),))
+def _static_files() -> Iterator[tuple[str, HttpResponse]]:
+    for name, content in kept_files.read_folder(os.path.join(os.path.dirname(__file__), "static")):
+        if kind := _TYPES.get(os.path.splitext(name)[1]):
+            yield ROOT + name, HttpResponse(200, content, (("Content-Type", kind),))
 
 
 def _json(status: int, answer: Answer) -> HttpResponse:

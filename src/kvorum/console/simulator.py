@@ -14,6 +14,7 @@ from kvorum.client import DeadlineExceededError, PermissionDeniedError, Unavaila
 from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
+from kvorum.runtime.system import kept_files
 
 _LARGEST_SEED: Final = 2**53 - 1
 """JavaScript has no larger exact number."""
@@ -61,10 +62,16 @@ async def _run(arguments: list[str], lines: asyncio.Queue[bytes]) -> None:
     try:
         async with asyncio.timeout(limits.SIMULATOR_SECONDS), _ONE_AT_A_TIME:
             problem = f"the run has not ended within {limits.SIMULATOR_SECONDS} s"
-            # With -P, Python imports nothing from the working directory.
-            command = sys.executable, "-P", "-m", "kvorum.sim", "--record", *arguments
+            python, kept = kept_files.python_command("kvorum.sim")
             child = await asyncio.create_subprocess_exec(
-                *command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, limit=limits.SIMULATOR_LINE_BYTES
+                *python,
+                "--record",
+                *arguments,
+                pass_fds=kept,
+                stdin=DEVNULL,
+                stdout=PIPE,
+                stderr=DEVNULL,
+                limit=limits.SIMULATOR_LINE_BYTES,
             )
             try:
                 _lower_priority(child)

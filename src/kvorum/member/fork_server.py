@@ -23,6 +23,7 @@ from typing import Final, final
 from kvorum.member import clock_steps
 from kvorum.member.lifetime import remove_at_end
 from kvorum.runtime import garbage
+from kvorum.runtime.system import kept_files
 
 LENGTH_BYTES: Final = 4
 NUMBER_BYTES: Final = 8
@@ -148,5 +149,6 @@ def serve(descriptor: int, directory: str) -> bool:
         for name in _LOADED:
             with suppress(ImportError):  # uvloop does not exist for every platform
                 importlib.import_module(name)
+        kept_files.keep()  # once for all members, whose modules are those of this moment
         garbage.freeze(None)
     return server.serve()

@@ -23,6 +23,7 @@ from kvorum.member.security import SecurityError
 from kvorum.net.sockets import ListenError
 from kvorum.runtime.garbage import keep_collections_short
 from kvorum.runtime.out_of_memory import has_ended_callback
+from kvorum.runtime.system import kept_files
 from kvorum.runtime.system.process_end import end_process
 from kvorum.runtime.system.systemd import notify_ready
 from kvorum.server.maintenance.corruption import CorruptionError
@@ -63,6 +64,7 @@ def run(config: Config, log: Logger, ready: Callable[[Config], None] | None = No
         from kvorum.member import gofail
 
         gofail.serve(failpoints_at)
+    kept_files.keep(log.warn)
     faulthandler.enable()  # print a traceback if an unreadable page of the database kills the process
     sys.setswitchinterval(SWITCH_INTERVAL_SECONDS)
     keep_collections_short()

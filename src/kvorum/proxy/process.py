@@ -9,6 +9,7 @@ import signal
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, NoReturn
 
+from kvorum.runtime.system import kept_files
 from kvorum.runtime.system.process_end import end_process
 from kvorum.telemetry.logging import Logger
 
@@ -26,6 +27,7 @@ def serve(
         log: Logs the signal.
         fast_loop: Whether to use uvloop if it is available.
     """
+    kept_files.keep(log.warn)
     factory: Callable[[], asyncio.AbstractEventLoop] | None = None
     if fast_loop:
         try:

@@ -13,6 +13,7 @@ from typing import IO, Any, Final, NamedTuple, final
 
 import kvorum
 from kvorum.base import limits
+from kvorum.runtime.system import kept_files
 
 _PIPE_BYTES: Final = 1024 * 1024
 """The buffer of a pipe, where the system lets us choose. With 64 KiB, both sides would mostly wait."""
@@ -76,18 +77,18 @@ async def result_of(process: ChildProcess) -> ProcessResult:
 def start(
     module: str, arguments: Sequence[str], pass_fds: Sequence[int]
 ) -> AbstractAsyncContextManager[ChildProcess]:
-    """Run a module of this package, at most until the end of the block. Raises OSError."""
-    command = (sys.executable, "-P", "-m", module, *arguments)
+    """Run a module of the running release, at most until the end of the block. Raises OSError."""
+    python, kept = kept_files.python_command(module)
     options: dict[str, Any] = {
         "stdin": subprocess.PIPE,
         "stdout": subprocess.PIPE,
         "stderr": subprocess.PIPE,
-        "pass_fds": pass_fds,
+        "pass_fds": (*pass_fds, *kept),
         "start_new_session": True,  # the member handles Ctrl-C
         "env": _environment(),
     }
     is_of_asyncio = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
-    return (_start_by_loop if is_of_asyncio else _start_without_fork)(command, options)
+    return (_start_by_loop if is_of_asyncio else _start_without_fork)((*python, *arguments), options)
 
 
 @asynccontextmanager
