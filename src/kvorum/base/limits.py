@@ -40,6 +40,10 @@ SLOW_CALLS_PER_SECOND: Final = 20
 """Slow requests that are kept and logged in one second. A further one must be twice as slow as these."""
 UNREAD_SLOW_CALLS: Final = 64
 """Answers that wait for their clients, and whose time of sending is measured."""
+CLOCK_TOLERANCE_MS: Final = 2500
+"""A smaller step of a clock, or difference between two clocks, counts as the inaccuracy of recorded times."""
+CLOCK_SETTLE_SECONDS: Final = 600.0
+"""How long after a step of the wall clock the recorded times cover both the old and the new time."""
 REVISION_TIME_ROWS: Final = 1 << 19
 """Seconds with changes whose revisions have a time, in 17 MB. Then the older half is merged in pairs."""
 TIMED_REVISIONS: Final = 1000

@@ -1,0 +1,78 @@
+"""Finds a time among changes whose recorded times come from clocks that may have been wrong.
+
+The changes are in the order of the log, which is always right. Each has an earliest time (0 if it is unknown)
+and a latest time. If a change claims to be older than one before it, the times *go back*, and a clock was
+wrong by at least that much. Either it was ahead before that place, or it was behind after it. The wrong
+period began or ended with a jump forward, which looks like a pause in the changes. So the nearest pause of
+that length on each side bounds the changes whose times are widened. If neither side has one, nothing tells
+which times are right, and both readings of the overlap count.
+"""
+
+from collections.abc import Iterator, MutableSequence, Sequence
+from typing import NamedTuple
+
+from kvorum.base.limits import CLOCK_TOLERANCE_MS
+
+
+class Candidates(NamedTuple):
+    """The state at a time is that after one of the changes ``first`` to ``last``. -1 means before all."""
+
+    first: int
+    last: int
+
+
+def candidates_at(
+    earliest: Sequence[int], latest: Sequence[int], time_ms: int, slack_ms: int = 0
+) -> Candidates:
+    """Return the changes that may be the last one at a time.
+
+    A change that was made at most ``slack_ms`` before the time may count as later.
+    """
+    low, high = list(earliest), list(latest)
+    is_overlap = False
+    for peak, back in _steps_back(earliest, latest):
+        if not _widen(low, high, latest, peak, back, earliest[peak] - latest[back]):
+            is_overlap |= latest[back] <= time_ms < earliest[peak]
+    places = range(len(low) - 1, -1, -1)
+    first = next((at for at in places if high[at] <= time_ms), -1)
+    last = max(first, next((at for at in places if 0 < low[at] < time_ms - slack_ms), -1))
+    while last + 1 < len(low) and low[last + 1] <= 0:
+        last += 1
+    if is_overlap:
+        first = next(at for at, each in enumerate(high) if each > time_ms) - 1
+    elif first >= 0 and latest[first] == time_ms:  # a listed time means the change that it was listed for
+        last = first
+    return Candidates(first, last)
+
+
+def _steps_back(earliest: Sequence[int], latest: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """Yield the change with the highest time, and the later one that contradicts it, for each such pair."""
+    peak = peak_ms = 0
+    for at, (low, high) in enumerate(zip(earliest, latest, strict=True)):
+        is_back = high < peak_ms - CLOCK_TOLERANCE_MS
+        if is_back:
+            yield peak, at
+        if is_back or low >= peak_ms:
+            peak, peak_ms = at, low
+
+
+def _widen(
+    low: MutableSequence[int],
+    high: MutableSequence[int],
+    latest: Sequence[int],
+    peak: int,
+    back: int,
+    ms: int,
+) -> bool:
+    """Widen the times that a clock may have got wrong by ``ms`` or more. Returns whether there are any."""
+    began = next((at for at in range(peak, 0, -1) if latest[at] - latest[at - 1] >= ms), None)
+    ended = next((at for at in range(back + 1, len(latest)) if latest[at] - latest[at - 1] >= ms), None)
+    if began is not None:
+        pause = latest[began] - latest[began - 1]
+        for at in range(began, back):
+            low[at] = max(min(low[at], 1), min(low[at], latest[at] - pause))
+    if ended is not None:
+        pause = latest[ended] - latest[ended - 1]
+        for at in range(back, ended):
+            high[at] = max(high[at], latest[at] + pause)
+    return began is not None or ended is not None
