@@ -288,7 +288,7 @@ class Run:
         if not profile.quota_bytes:
             return
         for member in self.cluster.up:
-            size = member.require().node.store.backend.size_without_v2
+            size = member.require().node.store.backend.quota_used_bytes
             if size > profile.quota_bytes + QUOTA_MARGIN_BYTES:
                 raise ViolationError("quota", f"{member.name} holds {size} bytes")
 

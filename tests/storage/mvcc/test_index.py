@@ -127,7 +127,7 @@ def test_index_against_whole_histories(history: list[tuple[bytes, bool, bool]], 
     assert dict(index.history()) == {key: b"".join(all_) for key, all_ in twin.items()}
 
     loaded = KeyIndex()
-    last = loaded.load(records, LargeDict())
+    last, _ = loaded.load(records, LargeDict())
     loaded.load_finished()
     loaded.check_invariants()
     assert dict(loaded.history()) == dict(index.history())

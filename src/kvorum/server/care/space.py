@@ -1,6 +1,6 @@
 """``--auto-defrag``: gives free pages back to the disk, and ends the member's own NOSPACE alarm.
 
-The two chores are independent. The quota counts only pages in use, so a compaction is enough to end the
+The two chores are independent. The quota counts no free pages, so a compaction is enough to end the
 alarm, also on a disk that has no room for a defragmentation.
 """
 
@@ -103,6 +103,7 @@ class DisarmNoSpace(Chore):
             "disarmed the NOSPACE alarm",
             f"at least {limits.NOSPACE_FREE_SHARE:.0%} of the quota is free",
             size_in_use_bytes=node.db_size_in_use_bytes,
+            quota_used_bytes=node.store.backend.quota_used_bytes,
             quota_size_bytes=node.quota_bytes,
         )
 

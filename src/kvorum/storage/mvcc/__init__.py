@@ -8,6 +8,7 @@
 - ``view``, ``scan``: reads at the current or an older revision
 - ``compaction``, ``hash``: long work, done in slices
 - ``install``: replaces the whole store by another member's snapshot
+- ``lmdb_library``: the supported releases of LMDB, and the causes of its errors
 - ``lmdb_files``: a database read by another process, and databases written in bulk
 - ``check``: verifies the same invariants in a database file at rest
 

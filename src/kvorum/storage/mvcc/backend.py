@@ -90,6 +90,8 @@ _BATCH_BYTES: Final = 1024 * 1024
 """Target size of a batch of records: copying it takes less than a millisecond."""
 _UNMEASURED_RECORDS: Final = 8
 """Number of records read before their size is checked; each may have MAX_REQUEST_BYTES."""
+_BBOLT_RECORD_BYTES: Final = 33
+"""What a KeyValue takes in etcd's file besides its own bytes: a leaf element of 16, and a revision of 17."""
 _LOCK_FILE_BYTES: Final = 16384
 """At least the size of LMDB's lock file for 126 readers, its default: 8,192 bytes on x86-64, 8,256 on
 arm64."""
@@ -299,6 +301,7 @@ class Backend:
         "commits",
         "holds",
         "key_db",
+        "key_value_bytes",
         "must_grow",
         "on_commit",
         "path",
@@ -348,6 +351,8 @@ class Backend:
         self.commit_seconds = 0.0
         """How long the last commit took."""
         self.pending = self.pending_bytes = self.size = self._in_use = 0
+        self.key_value_bytes = 0
+        """The size of all values in the key table. The store counts them when it loads or changes them."""
         self.holds = 0
         """The number of jobs for which log entries wait."""
         self.must_grow = False
@@ -639,33 +644,36 @@ class Backend:
         """Bytes of pages that hold data in the open transaction. ``size`` also counts free pages."""
         return self._size_of(self._tables.values())
 
-    @property
-    def size_without_v2(self) -> int:
-        """The same without the tables of the v2 tree, to which the quota does not apply."""
-        return self._size_of(self._tables_without_v2())
-
-    def _tables_without_v2(self) -> list[_Database]:
-        return [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
-
     def _size_of(self, tables: Iterable[_Database]) -> int:
         """Return the bytes of the pages of some tables, and of the file's own pages."""
-        stats = [self.txn.stat(db) for db in (None, *tables)]
-        pages = sum(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats)
-        return (2 + int(pages)) * self._page_bytes
+        return (2 + sum(map(self._pages_of, (None, *tables)))) * self._page_bytes
 
-    def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:
-        """Return whether ``cost_bytes`` more fit into a quota. Free pages of the file count as available.
+    def _pages_of(self, table: _Database | None) -> int:
+        stat = self.txn.stat(table)
+        return int(stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
+
+    @property
+    def quota_used_bytes(self) -> int:
+        """What the quota counts: the pages in use, but for the keys no more than etcd would need at least.
+
+        LMDB gives each value of more than half a page whole pages of its own, but bbolt packs such values.
+        So the same keys can take twice the space here, and data that fits in etcd would exceed its quota.
 
         The first page of each table does not count: etcd keeps small tables in a common page, and its users
-        choose quotas of a few pages for tests. The estimate may omit what the open transaction has added.
-
-        As in etcd, the v2 tree does not count. It has other users, and a limit of its own.
+        choose quotas of a few pages for tests. As in etcd, the v2 tree does not count. It has its own limit.
         """
+        tables = [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
+        used = self._size_of(tables) - len(tables) * self._page_bytes
+        keys_here = (self._pages_of(self.key_db) - 1) * self._page_bytes
+        keys_in_etcd = self.key_value_bytes + self.count_records() * _BBOLT_RECORD_BYTES
+        return max(used - max(0, keys_here - keys_in_etcd), self._page_bytes)
+
+    def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:
+        """Return whether ``cost_bytes`` more fit into a quota. Uncommitted changes may be left out."""
         if self.size + cost_bytes < quota_bytes:
             return True
         if not self._in_use:
-            tables = self._tables_without_v2()
-            self._in_use = max(self._size_of(tables) - len(tables) * self._page_bytes, self._page_bytes)
+            self._in_use = self.quota_used_bytes
         return self._in_use + cost_bytes < quota_bytes
 
 

@@ -209,22 +209,23 @@ class Compaction:
             failpoint.hit("backend_before_compact_slice")
         if not self._doomed:
             self._take()
-        doomed = self._doomed[: -_DELETE_RECORDS - 1 : -1]
-        del self._doomed[-_DELETE_RECORDS:]
-        self._found -= len(doomed) * REVISION_BYTES
         store = self._store
-        delete, db = store.backend.txn.delete, store.backend.key_db
+        pop, db = store.backend.txn.pop, store.backend.key_db
         page = b""
+        count = size = 0
         try:
-            for packed in doomed:
-                deleted = delete(packed, b"", db)
-                assert deleted, "a revision of the index was not in the tree"
+            while self._doomed and count < _DELETE_RECORDS and size < STEP_BYTES:
+                packed = self._doomed.pop()
+                deleted = pop(packed, db)
+                assert deleted is not None, "a revision of the index was not in the tree"
+                count, size = count + 1, size + len(deleted)
                 if packed > page:
                     # A page holds roughly _PAGE_RECORDS, so this record is on another page.
                     page = after_main(main_of(packed) + _PAGE_RECORDS)
                     self._touched += 1
         except lmdb.Error as error:
             raise store.backend.fail("delete", error) from error
-        count = len(doomed)
+        self._found -= count * REVISION_BYTES
+        store.backend.key_value_bytes -= size
         store.revisions_compacted(count)
         self._uncommitted += count

@@ -330,15 +330,16 @@ class KeyIndex:
 
     # --- loading ------------------------------------------------------------------------------------------
 
-    def load(self, records: Iterable[tuple[bytes, bytes]], leases: LargeDict[int]) -> bytes:
+    def load(self, records: Iterable[tuple[bytes, bytes]], leases: LargeDict[int]) -> tuple[bytes, int]:
         """Add records of the revision tree, in order, as (packed revision, KeyValue bytes).
 
         Call ``load_finished`` afterwards. ``leases`` receives key -> lease for the keys that exist and have
-        one. Returns the last revision.
+        one. Returns the last revision, and the size of all KeyValues.
         """
         heads = self._head.parts
-        revision, has_leases = b"", False
+        revision, size, has_leases = b"", 0, False
         for revision, kv in interruptible(records):
+            size += len(kv)
             if not kv:  # the mark of ``Store.skip_revisions``
                 self.put(b"", revision)
                 continue
@@ -359,7 +360,7 @@ class KeyIndex:
             head[key], lease = _loaded_state(revision, kv, at)
             if lease:
                 leases[key], has_leases = lease, True
-        return revision
+        return revision, size
 
     def load_finished(self) -> None:
         """Sort the loaded keys.

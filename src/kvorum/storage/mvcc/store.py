@@ -17,7 +17,7 @@ Work that grows with the keyspace runs in slices, which the event loop schedules
 
 Invariants (``check_invariants``): ``compact_revision`` <= ``revision``; every revision in the index has a
 record in the tree; every record has a revision in the index, except those that a running compaction has yet
-to delete; the index's own invariants hold.
+to delete; the backend's ``key_value_bytes`` is the size of all records; the index's own invariants hold.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class Store:
         remove_unfinished(backend)
         cursor = backend.txn.cursor(backend.key_db)
         records = cursor.iternext() if with_keys else islice(cursor.iterprev(), 1)
-        last = self.index.load(records, self.restored_leases)
+        last, backend.key_value_bytes = self.index.load(records, self.restored_leases)
         self.index.load_finished()
         self._restored_keys = group_keys(self.restored_leases)
         self._load_position(main_of(last) if last else 0)
@@ -254,6 +254,7 @@ class Store:
         other = prepared.store
         put_in_place(prepared.path, self.backend)
         self.backend.swap_contents(other.backend)
+        self.backend.key_value_bytes = other.backend.key_value_bytes
         self.index.swap_contents(other.index)
         replaced, self._compactions = self._compactions, []
         self.compaction_hashes.clear()
@@ -636,13 +637,16 @@ class Store:
         for key, history in self.index.history():
             indexed.update((history[at : at + 12], key) for at in range(0, len(history), 12))
         doomed = set(chain.from_iterable(job.backlog() for job in self._compactions))
+        uncounted = self.backend.key_value_bytes
         for packed, kv in self.records(b"\0"):
+            uncounted -= len(kv)
             assert main_of(packed) <= self.revision, "a record above the current revision"
             if packed not in doomed:
                 assert indexed.pop(packed, None) == key_of(kv), (
                     f"a record that is not in the index: {packed!r}"
                 )
         assert not indexed, f"revisions without records: {indexed}"
+        assert not uncounted, f"the size of the records is wrong by {uncounted} bytes"
 
 
 def _marker_bytes(main: int) -> bytes:

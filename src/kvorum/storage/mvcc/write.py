@@ -32,6 +32,7 @@ class WriteTxn:
     """
 
     __slots__ = (
+        "_backend",
         "_db",
         "_fresh",
         "_index",
@@ -52,8 +53,9 @@ class WriteTxn:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._index = store.index
-        self._lmdb = store.backend.txn
-        self._db = store.backend.key_db
+        self._backend = backend = store.backend
+        self._lmdb = backend.txn
+        self._db = backend.key_db
         self.main: Final = store.revision + 1
         """The main revision of this transaction's changes."""
         self.changes: list[bytes] = []
@@ -108,9 +110,11 @@ class WriteTxn:
         try:
             appended = self._lmdb.put(packed, kv, True, True, True, self._db)
             assert appended, "a revision that is not the newest"
-            self.size_bytes += len(kv) + RECORD_OVERHEAD_BYTES
+            size = len(kv)
+            self.size_bytes += size + RECORD_OVERHEAD_BYTES
+            self._backend.key_value_bytes += size
         except lmdb.Error as error:
-            raise self._store.backend.fail("write", error) from error
+            raise self._backend.fail("write", error) from error
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> list[bytes]:
         """Delete keys; return their previous KeyValues, serialized. ``range_end`` is as for ``Store.range``.
@@ -190,7 +194,7 @@ class WriteTxn:
 
     def part_committed(self) -> None:
         """Write the rest of the changes into the next LMDB transaction (called by Store.commit_part)."""
-        self._lmdb = self._store.backend.txn
+        self._lmdb = self._backend.txn
         self.size_bytes = 0
 
     def end(self) -> int:
@@ -211,7 +215,7 @@ class WriteTxn:
         try:
             yield from self._undo_changes()
         except Exception as error:  # the failure of the transaction has left a change half done
-            raise self._store.backend.fail("undo a transaction", error) from error
+            raise self._backend.fail("undo a transaction", error) from error
         self._store.txn_rolled_back(self)
 
     def _undo_changes(self) -> Steps[None]:
@@ -228,8 +232,10 @@ class WriteTxn:
             change = self.changes[sub]
             self._index.undo(key_of(change), record)
             packed = pack_revision(self.main, sub << 1 | is_delete(change))
-            deleted = self._lmdb.delete(packed, b"", self._db)
-            assert deleted, "a change without a record"
+            deleted = self._lmdb.pop(packed, self._db)
+            assert deleted is not None, "a change without a record"
+            self._backend.key_value_bytes -= len(deleted)
+            read_bytes += len(deleted)
             if not sub % STEP_KEYS or read_bytes >= STEP_BYTES:
                 read_bytes = 0
                 yield
