@@ -6,7 +6,6 @@ other errors (logged). Source of behaviour: etcd ``server/etcdmain/etcd.go``.
 
 import os
 import platform
-import signal
 import socket
 import sys
 from collections.abc import Callable, Sequence
@@ -23,6 +22,8 @@ from kvorum.config.settings import UNSET_ADVERTISE_CLIENT_URLS, Config, ConfigEr
 from kvorum.config.sources import load
 from kvorum.runtime.system.build import build_kind
 from kvorum.runtime.system.platforms import NOT_ON_WINDOWS
+from kvorum.runtime.system.process_name import drop_interpreter_from_command_line
+from kvorum.runtime.system.signals import handle_signals_like_go
 from kvorum.runtime.system.standard_streams import open_standard_streams
 from kvorum.telemetry.log_outputs import FdOutput
 from kvorum.telemetry.logging import WARN, Logger, capture_standard_logging
@@ -63,9 +64,6 @@ EXIT_FAILURE: Final = 1
 EXIT_USAGE: Final = 2
 _SUBCOMMANDS: Final = ("gateway", "grpc-proxy")
 _EPHEMERAL: Final = "--ephemeral"
-_IGNORED_SIGNALS: Final = (
-    "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGVTALRM", "SIGPROF", "SIGXCPU", "SIGIO", "SIGPWR",
-)  # fmt: skip
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -96,7 +94,8 @@ def _serve(arguments: list[str]) -> int:
 
     early = Logger([FdOutput(2)])  # until the flags that configure the log are parsed
     capture_standard_logging(early)
-    ignore_signals()
+    handle_signals_like_go()
+    drop_interpreter_from_command_line()
     raise_descriptor_limit()
     if arguments and arguments[0] in _SUBCOMMANDS:
         from kvorum.proxy import command  # imported late for a fast --help
@@ -120,18 +119,6 @@ def _serve(arguments: list[str]) -> int:
 
         return check_config.run(partial(_load, arguments))
     return _start_ephemeral(arguments, early) if is_ephemeral else _start(arguments, early)
-
-
-def ignore_signals() -> None:
-    """Ignore the signals that end a process by default, but have no meaning for a server, as Go does.
-
-    For example, tools that rotate log files send SIGUSR1.
-    """
-    named = [getattr(signal, name) for name in _IGNORED_SIGNALS if hasattr(signal, name)]
-    if sys.platform == "linux":
-        named += range(signal.SIGRTMIN + 1, signal.SIGRTMAX + 1)
-    for number in named:
-        signal.signal(number, signal.SIG_IGN)
 
 
 def _wants_version(line: CommandLine) -> bool:
