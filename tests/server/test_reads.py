@@ -130,7 +130,7 @@ def test_an_unanswered_request_is_repeated_and_finally_times_out() -> None:
     c.reads.confirmed(context, 1)
     c.reads.run(1)
     assert len(c.answers) == 1, "an answer that comes too late is for nobody"
-    assert (c.reads.slow_total, c.reads.failed_total) == (1, 1)
+    assert (c.reads.slow_total, c.reads.failed_total) == (1, 0), "etcd counts a timeout as slow"
 
 
 @pytest.mark.parametrize("answered", range(3))

@@ -200,6 +200,7 @@ class Bootstrap:
             pre_vote=self._config.pre_vote,
             trace=log.info,
             error=log.error,
+            warn=log.warn,
         )
         return self._machine.limit_raft(config)
 

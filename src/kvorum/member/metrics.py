@@ -1,7 +1,10 @@
 """Connects the member's counters to ``/metrics`` and the charts, and its state to the health endpoints."""
 
+import asyncio
+import platform
 import time
 from collections.abc import Mapping, Sequence
+from itertools import count
 from typing import Any, Final, final
 
 from kvorum import ETCD_VERSION
@@ -22,6 +25,13 @@ from kvorum.telemetry.metrics import (
     bind_process,
     histogram,
 )
+
+_SYNC_POLL_SECONDS: Final = 0.005
+_PROXY_METRICS: Final = (
+    "cache_hits_total", "cache_keys_total", "cache_misses_total", "events_coalescing_total",
+    "watchers_coalescing_total",
+)  # fmt: skip
+"""A member has no proxy, so these are 0, as in a member of etcd."""
 
 
 @final
@@ -49,8 +59,15 @@ class NodeHealth:
         self._node.store.read().range(b"health", b"", count_only=True)
 
     async def linearizable_read(self) -> None:
-        """Read one key after a quorum has confirmed the commit index."""
+        """Read one key after a quorum has confirmed the commit index, and the running sync has ended.
+
+        The read itself needs no sync, but a member whose disk hangs cannot write, and must not look ready. In
+        etcd, each linearizable read waits for the running sync.
+        """
+        began = time.monotonic()
         await self._node.linearizable_read(is_health_check=True)
+        while time.monotonic() - began < self._node.waited_for_disk():  # noqa: ASYNC110 - costs writes nothing
+            await asyncio.sleep(_SYNC_POLL_SECONDS)
         self.serializable_read()
 
 
@@ -107,8 +124,21 @@ def bind_metrics(
     bind("etcd_server_id", lambda: {(hex_id(node.member_id),): 1})
     bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
     bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
+    bind("etcd_server_go_version", lambda: {(f"python{platform.python_version()}",): 1})
+    for name in _PROXY_METRICS:
+        bind(f"etcd_grpc_proxy_{name}", lambda: 0)
+    _bind_scrapes(metrics)
     _bind_memory(metrics, node, parts)
     return metrics
+
+
+def _bind_scrapes(metrics: Metrics) -> None:
+    """Count the earlier scrapes. The event loop renders one page at a time, and refuses none."""
+    scrapes = count()
+    metrics.bind("promhttp_metric_handler_requests_in_flight", lambda: 1)
+    metrics.bind(
+        "promhttp_metric_handler_requests_total", lambda: {("200",): next(scrapes), ("500",): 0, ("503",): 0}
+    )
 
 
 def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
@@ -136,7 +166,7 @@ def _bind_raft(metrics: Metrics, node: Node) -> None:
     bind("etcd_server_is_leader", lambda: int(node.is_leader))
     bind("etcd_server_is_learner", lambda: int(node.is_learner))
     bind("etcd_server_learner_promote_successes", lambda: node.reconfigure.promotions_total)
-    bind("etcd_server_leader_changes_seen_total", lambda: node.leader_changes_total)
+    bind("etcd_server_leader_changes_seen_total", lambda: node.position.leader_changes)
     bind("etcd_server_proposals_applied_total", lambda: node.applied_index)
     bind("etcd_server_proposals_committed_total", lambda: node.committed_index)
     bind("etcd_server_proposals_pending", lambda: node.proposals.pending)
@@ -151,9 +181,19 @@ def _bind_disk(metrics: Metrics, disk: DiskMetrics) -> None:
     # A commit of LMDB only writes and syncs pages: it has changed them before.
     metrics.bind("etcd_disk_backend_commit_duration_seconds", disk.commit_seconds)
     metrics.bind("etcd_debugging_disk_backend_commit_write_duration_seconds", disk.commit_seconds)
+    for phase in ("rebalance", "spill"):
+        name = f"etcd_debugging_disk_backend_commit_{phase}_duration_seconds"
+        metrics.bind(name, lambda: _without_duration(disk.commit_seconds))
     metrics.bind("etcd_debugging_snap_save_marshalling_duration_seconds", disk.snap_encode)
     metrics.bind("etcd_debugging_snap_save_total_duration_seconds", disk.snap_save)
     metrics.bind("etcd_snap_fsync_duration_seconds", disk.snap_fsync)
+
+
+def _without_duration(events: Histogram) -> Histogram:
+    """Return a histogram with the same buckets, in which each of the events took no time."""
+    instant = Histogram(events.bounds)
+    instant.observe_many(0.0, events.count)
+    return instant
 
 
 def _bind_background_jobs(metrics: Metrics, node: Node) -> None:
@@ -168,6 +208,7 @@ def _bind_background_jobs(metrics: Metrics, node: Node) -> None:
     metrics.bind("etcd_debugging_mvcc_db_compaction_last", last_compaction)
     metrics.bind("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", times.slice_ms)
     metrics.bind("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", times.total_ms)
+    metrics.bind("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", times.index_ms)
     metrics.bind("etcd_mvcc_hash_duration_seconds", jobs.hashes.backend_seconds)
     metrics.bind("etcd_mvcc_hash_rev_duration_seconds", jobs.hashes.revision_seconds)
 
@@ -202,6 +243,10 @@ def _bind_watches(metrics: Metrics, node: Node) -> None:
     name = "etcd_debugging_server_watch_send_loop_watch_stream_duration"
     metrics.bind(f"{name}_seconds", times.total)
     metrics.bind(f"{name}_per_event_seconds", times.per_response)
+    metrics.bind("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", times.control)
+    metrics.bind(
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds", node.watch_progress_seconds
+    )
     metrics.bind("etcd_debugging_mvcc_watch_stream_total", lambda: len(hub.streams))
     metrics.bind("etcd_debugging_mvcc_watcher_total", lambda: hub.watchers)
     metrics.bind("etcd_debugging_mvcc_slow_watcher_total", lambda: hub.slow_watchers)

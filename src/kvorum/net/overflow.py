@@ -28,7 +28,7 @@ _BUFFERED_BYTES: Final = 4 * 1024 * 1024
 _STAGE_SECONDS: Final = 2.0
 """Time for the handshake, for the request and for reading the response. Other probes wait meanwhile."""
 _SILENT_CONNECTIONS: Final = limits.PROBE_CONNECTIONS // 2
-"""Idle connections of a client's pool must not take all the room."""
+"""Idle connections of a client's pool must leave space for probes."""
 
 
 def probe_server(log: Logger, gate: Gate) -> HttpServer:

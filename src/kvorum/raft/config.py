@@ -42,6 +42,7 @@ class RaftConfig:
     max_inflight_bytes: int = limits.RAFT_MAX_INFLIGHT_BYTES
     trace: Callable[[str], None] = _no_trace
     error: Callable[[str], None] = _no_trace
+    warn: Callable[[str], None] = _no_trace
 
     def __post_init__(self) -> None:
         if self.id == 0:

@@ -113,6 +113,7 @@ class Raft:
         "_pre_vote",
         "_random",
         "_trace",
+        "_warn",
         "config",
         "election_elapsed",
         "heartbeat_elapsed",
@@ -143,7 +144,7 @@ class Raft:
         self.id = parameters.id
         self._limits = parameters
         self.max_committed_size_per_ready = parameters.max_committed_size_per_ready
-        self._trace = parameters.trace
+        self._trace, self._warn = parameters.trace, parameters.warn
         self._random = parameters.random
         self._election_ticks = parameters.election_ticks
         self._heartbeat_ticks = parameters.heartbeat_ticks
@@ -215,7 +216,7 @@ class Raft:
         active = {member: pr.recent_active for member, pr in self.progress.items() if not pr.is_learner}
         active[self.id] = True
         if self._vote_result(active) != quorum.VOTE_WON:
-            self._trace(f"{self.id:x} stepped down to follower since quorum is not active")
+            self._warn(f"{self.id:x} stepped down to follower since quorum is not active")
             self._become_follower(self.term, NONE)
         for member, pr in self.progress.items():
             pr.recent_active = member == self.id

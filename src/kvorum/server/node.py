@@ -70,6 +70,7 @@ from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.hash import HashKvResult as HashKvResult
 from kvorum.storage.mvcc.store import ReadView, Store
 from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.metrics import Histogram
 from kvorum.telemetry.problems import Problems
 
 
@@ -111,7 +112,7 @@ class Node:
         self.store: Final = store
         self.cluster: Final = cluster
         self.position = MemberPosition(member_id, raft, store.consistent_index, timers.time())
-        self.leader_changes_total = self.late_heartbeats_total = self._begun_term = 0
+        self.late_heartbeats_total = self._begun_term = 0
         self._raft: Final = raft
         self._loop: Final = loop
         self._snapshots: Final = snapshots
@@ -224,10 +225,10 @@ class Node:
     @property
     def stalled_seconds(self) -> float:
         """How long writes have been waiting for the disk; 0 if the cluster has no other member."""
-        seconds = self._waited_for_disk()
+        seconds = self.waited_for_disk()
         return 0.0 if not seconds or self._snapshots.is_alone() else seconds
 
-    def _waited_for_disk(self) -> float:
+    def waited_for_disk(self) -> float:
         """Return the seconds of the running sync: of the log, or of the database if entries wait for it."""
         loop = self._loop
         return max(loop.stalled_seconds, loop.database_stalled_seconds if self.store.backend.is_held else 0.0)
@@ -366,6 +367,11 @@ class Node:
         """Return the index of the last unapplied request about a lease, or 0 (``LeaseBacklog.logged_at``)."""
         return self._apply_queue.lease_backlog.logged_at(number, lease_id, self.position.applied_index)
 
+    @property
+    def watch_progress_seconds(self) -> Histogram:
+        """How long it took to queue the periodic progress notifications."""
+        return self._watch_driver.progress_seconds
+
     def when_applied(self, callback: Callable[[int], None]) -> None:
         """Set the function that gets the applied index after each batch of entries."""
         self._apply_queue.on_applied = callback
@@ -383,7 +389,7 @@ class Node:
         Raises:
             EtcdError: ERR_TIMEOUT, ERR_LEADER_CHANGED, ERR_STOPPED, ERR_REQUEST_TOO_MANY_REQUESTS.
         """
-        if is_health_check and self._waited_for_disk() >= self._options.request_timeout_seconds:
+        if is_health_check and self.waited_for_disk() >= self._options.request_timeout_seconds:
             raise ERR_TIMEOUT
         confirmed: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         read: Read = partial(settle, confirmed)
@@ -444,8 +450,8 @@ class Node:
         """Handle the loss of the leader, or a new one."""
         if leader == self.position.leader:
             return
+        self._log.named("raft").info(self.position.describe_change(leader))
         self.position.set_leader(leader, self.timers.time())
-        self.leader_changes_total += 1
         self.reads.leader_changed()
         self.proposals.leader_changed()
         if not self.position.is_leader:

@@ -21,6 +21,8 @@ class MemberPosition:
         self.leader = raft.lead
         """The leader's ID, or 0 if there is no leader."""
         self.leader_since = now
+        self.leader_changes = 0
+        """How often the member has got a leader, also the same one again. Losing one does not count."""
         self.applied_index = applied_index
         self.former_leaders: Final[deque[tuple[int, float]]] = deque(maxlen=_FORMER_LEADERS)
         """The last leaders that another one has replaced, each with the time of that."""
@@ -32,6 +34,8 @@ class MemberPosition:
     def set_leader(self, leader: int, now: float) -> None:
         """Record a new leader, or with 0 the loss of the leader."""
         self.leader, self.leader_since = leader, now
+        if leader:
+            self.leader_changes += 1
         if leader and self._raft.term != self._elected_term:
             if self._elected_term:
                 self.elections.append(now)
@@ -40,6 +44,16 @@ class MemberPosition:
             if self._last_leader:
                 self.former_leaders.append((self._last_leader, now))
             self._last_leader = leader
+
+    def describe_change(self, leader: int) -> str:
+        """Return the log message for a change to this leader. Runbooks search for these words of etcd."""
+        if not leader:
+            change = f"lost leader {self.leader:x}"
+        elif self.leader:
+            change = f"changed leader from {self.leader:x} to {leader:x}"
+        else:
+            change = f"elected leader {leader:x}"
+        return f"raft.node: {self.member_id:x} {change} at term {self._raft.term}"
 
     @property
     def is_leader(self) -> bool:

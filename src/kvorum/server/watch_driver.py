@@ -4,6 +4,7 @@ New events need no timer, because applying an entry queues them. Source: etcd
 ``server/mvcc/watchable_store.go`` (syncWatchersLoop), ``v3rpc/watch.go`` (sendLoop's ticker).
 """
 
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Final, final
@@ -11,6 +12,7 @@ from typing import Final, final
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.runtime.timers import Timers
 from kvorum.state.watch.hub import WatchHub
+from kvorum.telemetry.metrics import histogram
 
 
 @final
@@ -26,15 +28,24 @@ class WatchDriver:
         self._notify_step: Final = partial(run_or_stop_member, self._notify_more)
         self._catch_up_step: Final = partial(run_or_stop_member, self._catch_up)
         self._stopped = False
+        self.progress_seconds: Final = histogram(
+            "etcd_debugging_server_watch_send_loop_progress_duration_seconds"
+        )
         hub.on_unsynced = self._begin
 
     def tick(self, now: float) -> None:
         """Queue the progress notifications that are due; each may be late by up to one tick."""
-        progress = self._hub.progress
-        progress.tick(now)
-        due = progress.next_tick_at
-        if due is not None and due <= now:
+        if not self._is_due(now):
+            return
+        began = time.perf_counter()
+        self._hub.progress.tick(now)
+        self.progress_seconds.observe(time.perf_counter() - began)
+        if self._is_due(now):
             self._lane.later(self, self._notify_step)
+
+    def _is_due(self, now: float) -> bool:
+        due = self._hub.progress.next_tick_at
+        return due is not None and due <= now
 
     def _notify_more(self) -> None:
         """Continue with the notifications for which the last turn had no time."""

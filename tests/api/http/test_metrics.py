@@ -5,6 +5,8 @@ import math
 import re
 import time
 from bisect import bisect_left
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -27,6 +29,7 @@ from kvorum.telemetry.metrics import (
 from kvorum.telemetry.metrics.catalogue import CATALOGUE, HISTOGRAM, Metric
 from kvorum.telemetry.metrics.registry import number
 from tests.api.http.test_endpoints import ask
+from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member
 
@@ -177,3 +180,30 @@ def test_calls_show_zeros_from_the_start() -> None:
     assert sum(handled.values()) == 2
     assert page["grpc_server_msg_sent_total"].samples[0].value == 2
     assert page["etcd_network_client_grpc_received_bytes_total"].samples[0].value == 9
+
+
+@pytest.mark.long
+def test_the_durations_of_watches_commits_and_compactions_are_counted(start_member, connect) -> None:
+    member = start_member(process.kvorum(), flags=["--watch-progress-notify-interval=100ms"])
+    client = connect(member)
+    watch = b'{"create_request": {"key": "YQ==", "progress_notify": true}}'
+
+    def counts() -> dict[str, float]:
+        page = families(ask(member.client_port, "/metrics")[2].decode())
+        return {one.name: one.value for family in page.values() for one in family.samples if one.value}
+
+    assert counts().get("promhttp_metric_handler_requests_total") is None
+    assert counts()["promhttp_metric_handler_requests_total"] == 1
+    client.call(
+        "etcdserverpb.KV/Compact", pb.CompactionRequest(revision=1, physical=True), pb.CompactionResponse
+    )
+    with closing(HTTPConnection("127.0.0.1", member.client_port, timeout=60)) as connection:
+        connection.request("POST", "/v3/watch", watch)
+        response = connection.getresponse()
+        assert [b"created" in response.readline() for _ in range(2)] == [True, False]
+    found = counts()
+    assert found["etcd_debugging_server_watch_send_loop_control_stream_duration_seconds_count"] == 1
+    assert found["etcd_debugging_server_watch_send_loop_progress_duration_seconds_sum"] > 0
+    assert found["etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds_count"] >= 1
+    commits = found["etcd_disk_backend_commit_duration_seconds_count"]
+    assert 0 < found["etcd_debugging_disk_backend_commit_spill_duration_seconds_count"] <= commits

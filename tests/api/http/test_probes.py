@@ -1,10 +1,13 @@
-"""The metrics port of a member that starts without a quorum."""
+"""The probes of a member that has no quorum, or whose disk hangs."""
+
+from contextlib import suppress
 
 import pytest
 
 from tests.proxy.support import ask
 from tests.support.ports import free_port
 from tests.support.process import Member, etcd37, kvorum
+from tests.support.waiting import wait_until
 
 WITHOUT_A_QUORUM = {
     "/livez": (200, b"ok\n"),
@@ -37,3 +40,24 @@ def test_a_member_that_waits_for_a_quorum_is_alive_but_not_ready(program, tmp_pa
         first.start(wait=False).wait_log("serving metrics")
         assert ask(f"{url}/livez", timeout=60)[0] == 200
         first.kill()
+
+
+@pytest.mark.long
+def test_a_lone_member_is_not_ready_while_its_sync_hangs(tmp_path):
+    failpoints = f"127.0.0.1:{free_port()}"
+    with Member(kvorum(), tmp_path / "m", env={"GOFAIL_HTTP": failpoints}) as member:
+        assert ask(f"{member.url}/readyz", timeout=60)[0] == 200
+        ask(f"http://{failpoints}/raftBeforeSave", "PUT", b'sleep("600s")', timeout=60)
+        try:
+            with pytest.raises(TimeoutError):
+                ask(f"{member.url}/v3/kv/put", "POST", b'{"key": "YQ=="}', timeout=0.2)
+            wait_until(
+                lambda: ask(f"http://{failpoints}/raftBeforeSave/count")[1] != b"0", "the sync to hang"
+            )
+            for path in ("/readyz", "/health"):
+                with suppress(TimeoutError):  # the member answers 503 after the request timeout
+                    assert ask(member.url + path, timeout=0.5)[0] == 503
+            for path in ("/livez", "/health?serializable=true"):
+                assert ask(member.url + path, timeout=60)[0] == 200
+        finally:
+            member.kill()

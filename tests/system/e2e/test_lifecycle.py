@@ -224,7 +224,7 @@ def test_snapshots_and_segments_are_purged(start_member: StartMember, connect: C
         snaps = [*member.data_dir.glob("member/snap/*.snap")]
         segments = [*member.data_dir.glob("member/wal/*.wal")]
         said = messages(member)
-        is_saved = said.count("triggering snapshot") == said.count("saved snapshot") >= 4
+        is_saved = said.count("triggering snapshot") == said.count("saved snapshot to disk") >= 4
         return is_saved and (len(snaps), len(segments)) == (2, 1)
 
     wait_until(is_purged)

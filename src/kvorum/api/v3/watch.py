@@ -126,7 +126,9 @@ class WatchService(V3Service):
     async def _read(self, feed: _Feed) -> None:
         call, stream = feed.call, feed.stream
         while (body := await call.read()) is not None:
+            began = time.perf_counter()
             self._handle(call, stream, parse(WatchRequest, body))
+            self.node.times.watches.control.observe(time.perf_counter() - began)
             del body  # it may be long, and the next request may never come
             while stream.backlogged:
                 feed.backlog_cleared = asyncio.get_running_loop().create_future()

@@ -164,6 +164,8 @@ class CompactionTimes:
     def __init__(self, log: Logger) -> None:
         self._log: Final = log
         self.slice_ms: Final = histogram("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds")
+        self.index_ms: Final = histogram("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds")
+        """The same slices in other buckets: each compacts the index together with the database."""
         self.total_ms: Final = histogram("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds")
         self.last_ended: float | None = None
         """When the last compaction ended, on the loop's clock."""
@@ -180,6 +182,7 @@ class CompactionTimes:
         done = store.compaction_step(seconds, clock, batch=batch)
         now = clock()
         self.slice_ms.observe((now - began) * 1000)
+        self.index_ms.observe((now - began) * 1000)
         if store.finished_compact_revision != finished:
             self.total_ms.observe((now - self._began) * 1000)
             self.last_ended = now

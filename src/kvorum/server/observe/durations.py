@@ -216,12 +216,15 @@ class RangeTimes:
 class WatchTimes:
     """Measures how long it takes to write the responses that are ready for one client."""
 
-    __slots__ = ("per_response", "total")
+    __slots__ = ("control", "per_response", "total")
 
     def __init__(self) -> None:
         name = "etcd_debugging_server_watch_send_loop_watch_stream_duration"
         self.total: Final = histogram(f"{name}_seconds")
         self.per_response: Final = histogram(f"{name}_per_event_seconds")
+        self.control: Final = histogram(
+            "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds"
+        )
 
     def observe(self, seconds: float, responses: int) -> None:
         """Observe some responses that were written together."""

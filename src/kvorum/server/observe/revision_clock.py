@@ -18,6 +18,7 @@ from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
 from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
+from kvorum.server.reads.linearizable import RoutineRead
 from kvorum.telemetry.logging import Logger
 
 _PERIOD_SECONDS: Final = 1.0
@@ -104,7 +105,7 @@ class RevisionClock:
         self._node.timers.call_later(_PERIOD_SECONDS, self._tick)
         if self._node.leader and not self._is_reading:
             self._is_reading = True
-            self._node.reads.wait(partial(self._confirmed, _now_ms()))
+            self._node.reads.wait(RoutineRead(partial(self._confirmed, _now_ms())))
         else:
             self._note()
 

@@ -8,6 +8,7 @@ confirm a batch, it is requested again, and finally it fails with a timeout. Sou
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from datetime import timedelta
 from functools import partial
 from typing import Final, final
 
@@ -53,6 +54,20 @@ class HealthCheck:
 
 
 @final
+class RoutineRead:
+    """A read that the member repeats by itself. etcd has none, so its failure is not logged or counted."""
+
+    __slots__ = ("_done",)
+
+    def __init__(self, done: Read) -> None:
+        self._done: Final = done
+
+    def __call__(self, error: errors.EtcdError | None) -> None:
+        """Report the result."""
+        self._done(error)
+
+
+@final
 class _Batch:
     __slots__ = ("asked_at", "began", "contexts", "deadline", "index", "reads", "size")
 
@@ -65,6 +80,10 @@ class _Batch:
         self.asked_at = now
         self.deadline = deadline
         self.index = -1
+
+    def is_routine(self) -> bool:
+        """Return whether the batch has only the member's own periodic read, of which one runs at a time."""
+        return len(self.reads) == 1 and isinstance(self.reads[0], RoutineRead)
 
 
 @final
@@ -118,7 +137,9 @@ class LinearizableReads:
         """The number of batches at the start of ``_confirmed`` whose health checks have run."""
         self._failed: Final[deque[tuple[Read, errors.EtcdError]]] = deque()
         self.failed_total = 0
+        """Batches that a change of the leader has ended. etcd counts in the same way."""
         self.slow_total = 0
+        """Batches that have timed out."""
         self.timeline: Timeline | None = None
         self.run_batch: Callable[[Callable[[], None]], None] = _run
         """Runs the reads of a round. It may measure them."""
@@ -151,7 +172,12 @@ class LinearizableReads:
             if now - asked.asked_at < READ_INDEX_RETRY_SECONDS:
                 return None
             asked.asked_at = now
-            self.slow_total += 1
+            if self._waiting or not asked.is_routine():
+                self._log.warn(
+                    "waiting for ReadIndex response took too long, retrying",
+                    sent_request_id=int.from_bytes(asked.contexts[-1], "big"),
+                    retry_timeout=timedelta(seconds=READ_INDEX_RETRY_SECONDS),
+                )
         elif self._waiting:
             asked = self._asked = _Batch(self._waiting, self._waiting_bytes, now, now + self._timeout_seconds)
             self._waiting, self._waiting_bytes = [], 0
@@ -226,6 +252,8 @@ class LinearizableReads:
         """Fail the requested batch with an error that clients retry: the leader it was sent to is gone."""
         asked, self._asked = self._asked, None
         if asked is not None:
+            if not asked.is_routine():
+                self.failed_total += 1
             self._fail_batch(asked, errors.ERR_LEADER_CHANGED())
 
     def expire(self, now: float) -> None:
@@ -233,6 +261,12 @@ class LinearizableReads:
         asked = self._asked
         if asked is not None and asked.deadline <= now:
             self._asked = None
+            if not asked.is_routine():
+                self.slow_total += 1
+                self._log.warn(
+                    "timed out waiting for read index response (local node might have slow network)",
+                    timeout=timedelta(seconds=self._timeout_seconds),
+                )
             self._fail_batch(asked, errors.ERR_TIMEOUT())
 
     def fail_all(self, error: errors.EtcdError) -> None:
@@ -260,6 +294,5 @@ class LinearizableReads:
             self._schedule_round()
 
     def _fail(self, reads: list[Read], error: errors.EtcdError) -> None:
-        self.failed_total += len(reads)
         for read in reads:
             call_back(self._log, read, error)

@@ -229,7 +229,7 @@ class Snapshots:
     def _marked(self, marker: WalSnapshot) -> None:
         """Remove what is older than the snapshot, now that the log contains its marker."""
         index = marker.index
-        self._log.info("saved snapshot", snapshot_index=index)
+        self._log.info("saved snapshot to disk", snapshot_index=index)
         if index > self._index:  # false if a snapshot from the leader was installed meanwhile
             self._index = index
             self._files.release_to(index)

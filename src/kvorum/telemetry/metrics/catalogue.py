@@ -129,6 +129,20 @@ _METRICS: Final = (
     Metric("etcd_debugging_mvcc_watcher_total", GAUGE, "Watchers that exist."),
     Metric("etcd_debugging_server_lease_expired_total", COUNTER, "Leases that expired."),
     Metric(
+        "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
+        HISTOGRAM,
+        "Time handling a request to create or cancel a watch, or for progress, took.",
+        buckets=_DISK_SECONDS,
+        since="3.6",
+    ),
+    Metric(
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
+        HISTOGRAM,
+        "Time queuing the periodic progress notifications that were due took.",
+        buckets=_DISK_SECONDS,
+        since="3.6",
+    ),
+    Metric(
         "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
         HISTOGRAM,
         "Time writing events to one client took.",
@@ -434,7 +448,7 @@ _METRICS: Final = (
     ),
     Metric("etcd_server_is_leader", GAUGE, "1 while this member leads, else 0."),
     Metric("etcd_server_is_learner", GAUGE, "1 while this member is a learner, else 0."),
-    Metric("etcd_server_leader_changes_seen_total", COUNTER, "Changes of leader that this member saw."),
+    Metric("etcd_server_leader_changes_seen_total", COUNTER, "Times that this member got a leader."),
     Metric("etcd_server_learner_promote_successes", COUNTER, "Learners that this member promoted as leader."),
     Metric("etcd_server_proposals_applied_total", GAUGE, "Index of the last log entry applied."),
     Metric("etcd_server_proposals_committed_total", GAUGE, "Index of the last log entry committed."),
@@ -444,7 +458,7 @@ _METRICS: Final = (
     Metric(
         "etcd_server_read_indexes_failed_total",
         COUNTER,
-        "Linearizable reads that got no read index.",
+        "Requests for a read index that a change of the leader ended.",
     ),
     Metric(
         "etcd_server_range_duration_seconds",
@@ -463,7 +477,7 @@ _METRICS: Final = (
         since="3.6",
     ),
     Metric("etcd_server_slow_apply_total", COUNTER, "Entries that took too long to apply."),
-    Metric("etcd_server_slow_read_indexes_total", COUNTER, "Read indexes that were slow or timed out."),
+    Metric("etcd_server_slow_read_indexes_total", COUNTER, "Requests for a read index that timed out."),
     Metric(
         "etcd_server_snapshot_apply_in_progress_total",
         GAUGE,
@@ -575,6 +589,8 @@ _METRICS: Final = (
     Metric("process_start_time_seconds", GAUGE, "When the process started, in Unix seconds."),
     Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory."),
     Metric("process_virtual_memory_max_bytes", GAUGE, "Virtual memory that the process may have."),
+    Metric("promhttp_metric_handler_requests_in_flight", GAUGE, "Scrapes that are being answered."),
+    Metric("promhttp_metric_handler_requests_total", COUNTER, "Answered scrapes, by status.", ("code",)),
 )
 
 CATALOGUE: Final = {metric.name: metric for metric in _METRICS}
