@@ -2,6 +2,8 @@
 
 import json
 import re
+import subprocess
+from pathlib import Path
 from urllib.request import urlopen
 
 from kvorum.archive.catalogue import read_histories
@@ -59,3 +61,12 @@ def restore_member(kvorumutl, url, member, *target):
 def contents(folder):
     """Return all files below a folder."""
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def unpack_sample(version, folder):
+    """Unpack the files that a member has once written in this format, and return the folder."""
+    folder.mkdir()
+    subprocess.run(
+        ["tar", "xf", Path(__file__).with_name(f"format-{version}.tar.gz")], cwd=folder, check=True
+    )
+    return folder

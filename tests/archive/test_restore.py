@@ -186,7 +186,7 @@ def test_a_later_snapshot_bridges_lost_changes_and_an_earlier_one_a_damaged_snap
 
 def test_a_later_format_is_not_taken_for_damage(archive):
     name = archive.first_with(LAST).name
-    content = b"kvorum-archive 2\nanything"
+    content = b"kvorum-archive 3\nanything"
     archive.path(name).write_bytes(content + hashlib.sha256(name.encode() + content).digest())
     assert "use a newer release" in archive.refusal()
 

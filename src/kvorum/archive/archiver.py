@@ -29,6 +29,7 @@ from typing import Final, NamedTuple, final
 from kvorum.archive import names, snapshots
 from kvorum.archive.backlog import Backlog
 from kvorum.archive.batches import AppliedBatch
+from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Mark
@@ -72,6 +73,7 @@ class ArchiveOptions:
     snapshot_seconds: float
     retention_seconds: float
     history_file: Path
+    recipients: Recipients | None = None
 
 
 class _Seen(NamedTuple):
@@ -267,6 +269,9 @@ class Archiver:
 
     # --- reading the archive -----------------------------------------------------------------------------
 
+    def _files(self, history: str) -> HistoryFiles:
+        return HistoryFiles(self._store, history, recipients=self._options.recipients)
+
     async def _look(self) -> None:
         """Learn what the archive has, and release those entries."""
         before, began = self._seen, self._clock()
@@ -304,7 +309,7 @@ class Archiver:
         histories = sorted(await beside_loop(self._store.folders), reverse=True)
         last = None
         for name in (name for name in histories if names.cluster_of(name) == self._node.cluster.id):
-            seen = await self._list(_Seen(HistoryFiles(self._store, name), None, []))
+            seen = await self._list(_Seen(self._files(name), None, []))
             if seen.tip is not None and await self._is_own(seen.tip.end.mark):
                 return seen
             may_be_own = seen.tip is not None and seen.tip.end.mark.entry < self._backlog.first
@@ -357,7 +362,7 @@ class Archiver:
             await beside_loop(self._store.create)
         if not is_gap:
             name = names.new_history(self._node.cluster.id, _now_ms())
-            self._seen = _Seen(HistoryFiles(self._store, name), None, [])
+            self._seen = _Seen(self._files(name), None, [])
         if not await self._upload_changes():
             return
         if is_gap and before and before.tip:

@@ -1,17 +1,18 @@
 """What an archive can restore. It follows from the names of the files (``names.py``)."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import groupby
 from typing import Final, NamedTuple, final
 
 from kvorum.archive import names
+from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position
-from kvorum.archive.stores import open_store
+from kvorum.archive.stores import RetryingStore, open_store
 
 
 class Target(NamedTuple):
@@ -147,28 +148,43 @@ def parse_time(text: str) -> int:
     return max(1, (moment - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1))
 
 
-def read_histories(url: str, cluster_id: int = 0) -> list[ArchivedHistory]:
+def split_url(url: str) -> tuple[str, str]:
+    """Return the URL of the whole archive, and the name of the history that ends the URL, if one does."""
+    url = open_store(url).url
+    parent, _, last = url.rpartition("/")
+    return (url, "") if names.cluster_of(last) is None else (parent, last)
+
+
+def read_histories(
+    url: str,
+    cluster_id: int = 0,
+    *,
+    identities: Identities | None = None,
+    warn: Callable[[str], None] | None = None,
+    with_leftovers: bool = False,
+) -> list[ArchivedHistory]:
     """Return the histories of an archive, oldest first, or the one that ends the URL. Raises ArchiveError.
 
-    With ``cluster_id``, a URL of a whole archive gives only the histories of that cluster.
+    Args:
+        url: The archive, or one of its histories.
+        cluster_id: If it is given, a URL of a whole archive gives only the histories of that cluster.
+        identities: The secret keys for encrypted files.
+        warn: If it is given, requests are repeated while the store is unavailable, and it is notified.
+        with_leftovers: Whether to return histories that have nothing but unfinished files.
     """
-    store = open_store(url)
-    parent, _, last = store.url.rpartition("/")
-    if names.cluster_of(last) is not None:
-        store, found = open_store(parent), [last]
-    else:
-        found = sorted(name for name in store.folders() if names.cluster_of(name) is not None)
-        own = [name for name in found if not cluster_id or names.cluster_of(name) == cluster_id]
-        if found and not own:
-            urls = ", ".join(f"{store.url}/{name}" for name in found)
-            raise ArchiveError(f"the archive has no history of cluster {cluster_id:x}; name one of {urls}")
-        found = own
-    histories = [
-        ArchivedHistory(files, files.names()) for files in (HistoryFiles(store, name) for name in found)
-    ]
-    if not any(history.end for history in histories):
+    archive, only = split_url(url)
+    store = open_store(archive) if warn is None else RetryingStore(open_store(archive), warn)
+    found = [only] if only else sorted(name for name in store.folders() if names.cluster_of(name) is not None)
+    own = [name for name in found if only or not cluster_id or names.cluster_of(name) == cluster_id]
+    if found and not own:
+        urls = ", ".join(f"{store.url}/{name}" for name in found)
+        raise ArchiveError(f"the archive has no history of cluster {cluster_id:x}; name one of {urls}")
+    all_files = (HistoryFiles(store, name, identities=identities) for name in own)
+    listed = (ArchivedHistory(files, files.names()) for files in all_files)
+    histories = [history for history in listed if history.end or (with_leftovers and history.listed)]
+    if not histories:
         raise ArchiveError(f"there is no archive at {open_store(url).url}")
-    return [history for history in histories if history.end]
+    return histories
 
 
 def choose(histories: Sequence[ArchivedHistory], target: Target) -> tuple[ArchivedHistory, Span]:

@@ -8,7 +8,7 @@ class ArchiveError(Exception):
     """The archive cannot be reached, or does not have what was asked."""
 
 
-class UnavailableError(ArchiveError):
+class StoreUnavailableError(ArchiveError):
     """The store is unreachable or overloaded. The same request may succeed a little later."""
 
 

@@ -3,14 +3,15 @@
 import os
 import sys
 import tempfile
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing
 from itertools import chain, takewhile
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from kvorum.archive import snapshots
 from kvorum.archive.batches import AppliedBatch, batches_in
@@ -28,6 +29,8 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.v2.request import V2Request
 from kvorum.telemetry.logging import Logger
+
+T = TypeVar("T")
 
 _OF_MEMBERS: Final = (requests.RANGE, requests.CLUSTER_VERSION_SET, requests.CLUSTER_MEMBER_ATTR_SET)
 """Requests that members log for themselves, for example at each start."""
@@ -214,7 +217,7 @@ def _batches(
 ) -> Generator[AppliedBatch, None, None]:
     """Yield the batches of the files after a snapshot. A damaged file matters only if the target needs it."""
     reached = start
-    with closing(read_ahead(files, [each.name for each in changes])) as bodies:
+    with closing(read_ahead(files.read, [each.name for each in changes])) as bodies:
         for each, body in zip(changes, bodies, strict=True):
             try:
                 batches = list(batches_in(body.result()))
@@ -230,15 +233,22 @@ def _batches(
             reached = each.end
 
 
-def read_ahead(files: HistoryFiles, names: Sequence[str]) -> Generator[Future[bytes], None, None]:
-    """Yield the bodies of files in order, while threads read the next ones. Close the iterator."""
-    pool = ThreadPoolExecutor(_READ_AHEAD, "kvorum-archive")
-    reading: deque[Future[bytes]] = deque()
-    try:
-        for name in names:
-            reading.append(pool.submit(files.read, name))
-            if len(reading) >= _READ_AHEAD:
-                yield reading.popleft()
-        yield from reading
-    finally:
-        pool.shutdown(wait=False, cancel_futures=True)
+def read_ahead(read: Callable[[str], T], names: Sequence[str]) -> Generator[Future[T], None, None]:
+    """Yield the results of reading files in order, while threads read the next ones.
+
+    The threads are daemons, so that one that waits for the store does not delay the end of the program.
+    """
+
+    def run(name: str, result: Future[T]) -> None:
+        try:
+            result.set_result(read(name))
+        except BaseException as error:
+            result.set_exception(error)
+
+    reading: deque[Future[T]] = deque()
+    for name in names:
+        reading.append(Future())
+        threading.Thread(target=run, args=(name, reading[-1]), name="kvorum-archive", daemon=True).start()
+        if len(reading) >= _READ_AHEAD:
+            yield reading.popleft()
+    yield from reading

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar, final
 from urllib.parse import unquote, urlsplit
 
-from kvorum.archive.errors import ArchiveError, UnavailableError
+from kvorum.archive.errors import ArchiveError, StoreUnavailableError
 from kvorum.archive.s3_causes import Cause, cause_of
 from kvorum.base import limits
 from kvorum.base.golang import human_bytes
@@ -140,7 +140,7 @@ class FolderStore:
         with self._errors(), suppress(FileNotFoundError):
             return (self._root / name).read_bytes()
         if not self._root.is_dir():
-            raise UnavailableError(f"{self._root} is gone: mount its disk")
+            raise StoreUnavailableError(f"{self._root} is gone: mount its disk")
         return None
 
     def folders(self) -> list[str]:
@@ -184,7 +184,7 @@ class FolderStore:
                 reason += "; add the folder to ReadWritePaths= of the systemd unit"
             elif error.errno in (errno.EACCES, errno.EPERM):
                 reason += f"; the folder and all its files must be accessible to the user {os.geteuid()}"
-            kind = UnavailableError if error.errno in _NETWORK_DISK_ERRORS else ArchiveError
+            kind = StoreUnavailableError if error.errno in _NETWORK_DISK_ERRORS else ArchiveError
             raise kind(f"cannot use {self._root}: {reason}") from error
 
 
@@ -282,7 +282,9 @@ class ObjectStore:
             raise self._error(cause_of(str(error), permission)) from error
 
     def _error(self, cause: Cause) -> ArchiveError:
-        return (UnavailableError if cause.may_pass else ArchiveError)(f"cannot use {self.url}: {cause.text}")
+        return (StoreUnavailableError if cause.may_pass else ArchiveError)(
+            f"cannot use {self.url}: {cause.text}"
+        )
 
 
 def _client_options() -> "ClientConfig":
@@ -357,7 +359,7 @@ class RetryingStore:
         while True:
             try:
                 return request()
-            except UnavailableError as error:
+            except StoreUnavailableError as error:
                 now = time.monotonic()
                 end = min(end, now + self._seconds)
                 if now >= end:

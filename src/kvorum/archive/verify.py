@@ -1,6 +1,8 @@
 """Reads all files of a history, and finds those that are damaged or missing."""
 
+from collections import Counter
 from contextlib import closing
+from typing import NamedTuple
 
 from kvorum.archive import snapshots
 from kvorum.archive.catalogue import ArchivedHistory
@@ -8,8 +10,26 @@ from kvorum.archive.errors import DamagedError
 from kvorum.archive.replay import BeginStep, read_ahead
 
 
-def verify(history: ArchivedHistory, step: BeginStep) -> tuple[list[str], ArchivedHistory]:
-    """Return a sentence for each damaged file, and the history without these files. Raises ArchiveError."""
+class Verified(NamedTuple):
+    """What reading a history has shown."""
+
+    problems: list[str]
+    """A sentence for each damaged or missing file."""
+    intact: ArchivedHistory
+    """The history without these files."""
+    recipients: Counter[tuple[str, ...]]
+    """The number of intact files with data, by the public keys that they are encrypted for, if any."""
+
+    @property
+    def undecrypted(self) -> int:
+        """The number of files of which only the checksum could be checked."""
+        can_decrypt = self.intact.files.identities.can_decrypt
+        return sum(count for keys, count in self.recipients.items() if keys and not can_decrypt(keys))
+
+
+def verify(history: ArchivedHistory, step: BeginStep) -> Verified:
+    """Read all files. A missing secret key is not a problem of a file. Raises ArchiveError."""
+    recipients: Counter[tuple[str, ...]] = Counter()
     files = history.files
     problems: dict[str, str] = {}
     owners = {each.name: each.name for each in history.changes}
@@ -20,10 +40,13 @@ def verify(history: ArchivedHistory, step: BeginStep) -> tuple[list[str], Archiv
             problems[snapshot.name] = str(error)
         else:
             owners.update((snapshot.block(number), snapshot.name) for number in blocks)
-    with step("Reading files", len(owners), str) as progress, closing(read_ahead(files, [*owners])) as bodies:
-        for owner, body in zip(owners.values(), bodies, strict=True):
+    with (
+        step("Reading files", len(owners), str) as progress,
+        closing(read_ahead(files.check, [*owners])) as checks,
+    ):
+        for owner, check in zip(owners.values(), checks, strict=True):
             try:
-                body.result()
+                recipients[check.result()] += 1
             except DamagedError as error:
                 problems.setdefault(owner, str(error))
             progress.add()
@@ -33,4 +56,5 @@ def verify(history: ArchivedHistory, step: BeginStep) -> tuple[list[str], Archiv
     intact = ArchivedHistory(
         files, [name for name in history.listed if name in left and name not in problems]
     )
-    return [*history.missing, *(text for name, text in problems.items() if name in left)], intact
+    damage = [text for name, text in problems.items() if name in left]
+    return Verified([*history.missing, *damage], intact, recipients)

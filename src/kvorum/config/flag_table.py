@@ -241,6 +241,7 @@ def _archive() -> list[Flag]:
         Flag("archive-max-lag", DURATION, "5s", "Time within which a change is uploaded.", group),
         Flag("archive-snapshot-interval", DURATION, "6h", "Time between full snapshots.", group),
         Flag("archive-retention", DURATION, "168h", "How far back a restore can go (0: no end).", group),
+        Flag("archive-recipient", LIST, "", "Encrypt for these public keys of age.", group, adds=True),
     ]
 
 

@@ -58,6 +58,8 @@ class Flag(NamedTuple):
     """The default in ``--help`` and in the documentation, if it depends on another flag."""
     short: str = ""
     """The letter that stands for the name in etcdctl's syntax."""
+    adds: bool = False
+    """Whether a repeated list adds to the earlier ones. In Go's syntax, it replaces them."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -187,7 +189,7 @@ def parse_command_line(arguments: Sequence[str], table: Mapping[str, Flag]) -> C
                 raise FlagError(f"flag needs an argument: -{name}")
             text = words.pop(0)
         value, earlier = _parse(flag, text), values.get(name)
-        if flag.kind == GATES and isinstance(earlier, tuple) and isinstance(value, tuple):
+        if (flag.kind == GATES or flag.adds) and isinstance(earlier, tuple) and isinstance(value, tuple):
             value = tuple(map(str, (*earlier, *value)))
         values[name] = value
     return CommandLine(values, tuple(words))

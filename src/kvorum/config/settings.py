@@ -163,6 +163,7 @@ class Config:
     archive_max_lag: Duration
     archive_snapshot_interval: Duration
     archive_retention: Duration
+    archive_recipient: tuple[str, ...]
     audit_log: str
     audit_log_rotation_config_json: str
     enable_v2: bool

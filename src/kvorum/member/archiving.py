@@ -4,6 +4,7 @@ from contextlib import suppress
 from typing import Final, final
 
 from kvorum.archive.archiver import ArchiveOptions, Archiver
+from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import cluster_of
 from kvorum.archive.stores import open_store
@@ -28,6 +29,12 @@ class Archiving:
             self._store: Final = open_store(config.archive_url)
         except ArchiveError as error:
             raise FlagError(f"--archive-url: {error}") from None
+        try:
+            self._recipients: Final = (
+                Recipients(config.archive_recipient) if config.archive_recipient else None
+            )
+        except ArchiveError as error:
+            raise FlagError(f"--archive-recipient: {error}") from None
         if cluster_of(self._store.url.rpartition("/")[2]) is not None:
             raise FlagError("--archive-url names one history of an archive: leave out its last part")
         if config.archive_max_lag.seconds < _LEAST_LAG_SECONDS:
@@ -51,6 +58,7 @@ class Archiving:
             config.archive_snapshot_interval.seconds,
             config.archive_retention.seconds,
             config.member_path / _HISTORY_FILE,
+            recipients=self._recipients,
         )
         return Archiver(
             self._store, options, node, raft, source, clock, log, log_written_ms=self._log_written_ms

@@ -13,7 +13,7 @@ from typing import Final
 from kvorum.base.golang import json_text, quote
 from kvorum.client import KeyRange, KeyValue, prefix
 from kvorum.client.results import key_value
-from kvorum.config.flags import BOOL, INT, STRING, Flag
+from kvorum.config.flags import BOOL, INT, LIST, STRING, Flag
 from kvorum.diagnosis import times
 from kvorum.errors import ERR_COMPACTED, ERR_FUTURE_REV
 from kvorum.proto import rpc_pb2 as pb
@@ -57,6 +57,7 @@ def revert_options() -> list[Flag]:
         Flag("to-revision", INT, "0", "make the keys as they were at this revision"),
         Flag("to-time", STRING, "", "or at this time, such as 2026-12-29T10:15:00Z"),
         Flag("archive-url", STRING, "", "read the old keys from this archive, also past a compaction"),
+        Flag("archive-identity", LIST, "", "files with the secret keys of age, for an encrypted archive"),
         Flag("yes", BOOL, "false", "write the changes without a question", short="y"),
         Flag("dry-run", BOOL, "false", "only show what differs"),
         Flag("restore-expired", BOOL, "false", "also restore keys whose lease is gone; they never expire"),
@@ -175,6 +176,7 @@ def _from_archive(
                 revision=params["to_revision"],
                 time=params["to_time"],
                 cluster_id=_header(session, keys).cluster_id,
+                identity_files=params["archive_identity"],
             ) as past:
                 yield past.revision, map(key_value, past.keys)
         except ArchiveError as error:

@@ -13,10 +13,11 @@ from typing import Final, NamedTuple, final
 
 from kvorum.archive import replay
 from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
+from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import Position, cluster_of, time_text
 from kvorum.archive.state_hash import hash_state
-from kvorum.archive.verify import verify
+from kvorum.archive.verify import Verified, verify
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.steps import finish
 from kvorum.proto.kv_pb2 import KeyValue
@@ -30,43 +31,82 @@ from kvorum.tools.utl import old_members
 from kvorum.tools.utl.backup import warn
 
 
+def open_histories(
+    url: str, identity_files: Sequence[str] = (), cluster_id: int = 0
+) -> list[ArchivedHistory]:
+    """Return the histories as a tool reads them: with its secret keys, and with retries."""
+    return read_histories(url, cluster_id, identities=Identities(identity_files), warn=warn)
+
+
 def print_list(url: str, *, as_json: bool) -> None:
     """Print what each history can restore. Raises ArchiveError."""
-    _print([(history, history.missing) for history in read_histories(url)], as_json)
+    histories = open_histories(url)
+    if as_json:
+        print(json.dumps({"histories": [history_json(each, each.missing) for each in histories]}))
+        return
+    for history in histories:
+        _print(history, history.missing)
 
 
-def print_check(url: str, *, as_json: bool) -> bool:
+def print_check(url: str, identity_files: Sequence[str] = (), *, as_json: bool) -> bool:
     """Read all files, print what is damaged and what can be restored. Returns whether all is well."""
-    checked = [(history, *verify(history, ProgressLine)) for history in read_histories(url)]
-    for history, problems, intact in checked:
-        if not problems and not intact.is_complete:
-            problems.append(
+    histories = open_histories(url, identity_files)
+    checked = [verify(history, ProgressLine) for history in histories]
+    for history, each in zip(histories, checked, strict=True):
+        if not each.problems and not each.intact.is_complete:
+            each.problems.append(
                 f"no full snapshot leads to the last change, {history.end}; one may be on its way"
             )
-    _print([(intact, problems) for _, problems, intact in checked], as_json)
-    is_well = not any(problems for _, problems, _ in checked)
-    if is_well and not as_json:
-        print(f"all is well: {sum(len(history.listed) for history, _, _ in checked)} files")
+        if identity_files and each.undecrypted:
+            each.problems.append(
+                f"--archive-identity lacks the secret key for {each.undecrypted} intact files"
+            )
+    is_well = not any(each.problems for each in checked)
+    if as_json:
+        found = [history_json(each.intact, each.problems) | _encryption_json(each) for each in checked]
+        print(json.dumps({"histories": found}))
+        return is_well
+    for each in checked:
+        _print(each.intact, each.problems)
+        if any(each.recipients):
+            for keys, count in each.recipients.items():
+                print(
+                    f"  {count} files are {'encrypted for ' + ' or '.join(keys) if keys else 'not encrypted'}"
+                )
+    files, undecrypted = (
+        sum(len(each.listed) for each in histories),
+        sum(each.undecrypted for each in checked),
+    )
+    if is_well and undecrypted:
+        print(
+            f"all checksums are right: {files} files. Add --archive-identity to check that {undecrypted}"
+            " of them can be decrypted"
+        )
+    elif is_well:
+        print(f"all is well: {files} files")
     return is_well
 
 
-def _print(histories: Sequence[tuple[ArchivedHistory, list[str]]], as_json: bool) -> None:
-    if as_json:
-        print(json.dumps({"histories": [_as_json(*each) for each in histories]}))
-        return
-    for history, problems in histories:
-        print(history.files.url)
-        for number, span in enumerate(history.spans):
-            if number:
-                print("  gap")
-            print(f"  {span.start}  to  {span.end}  (full snapshots: {len(span.snapshots)})")
-        if history.end and not history.is_complete:
-            print(f"  gap, up to {history.end}")
-        for problem in problems:
-            print(f"  {coloured(problem, 'red', sys.stdout)}")
+def _encryption_json(checked: Verified) -> dict[str, object]:
+    groups = [{"recipients": keys, "files": count} for keys, count in checked.recipients.items()]
+    return {"encryption": groups, "undecrypted_files": checked.undecrypted}
 
 
-def _as_json(history: ArchivedHistory, problems: list[str]) -> dict[str, object]:
+def _print(history: ArchivedHistory, problems: list[str]) -> None:
+    print(history.files.url)
+    for number, span in enumerate(history.spans):
+        if number:
+            print("  gap")
+        print(f"  {span.start}  to  {span.end}  (full snapshots: {len(span.snapshots)})")
+    if history.end and not history.is_complete:
+        print(f"  gap, up to {history.end}")
+    for problem in problems:
+        print(f"  {coloured(problem, 'red', sys.stdout)}")
+
+
+def history_json(history: ArchivedHistory, problems: list[str]) -> dict[str, object]:
+    """Return what a history can restore, for the output in JSON."""
+
     def moment(position: Position) -> dict[str, object]:
         return {"revision": position.revision, "time": time_text(position.time_ms)}
 
@@ -81,11 +121,18 @@ def _as_json(history: ArchivedHistory, problems: list[str]) -> dict[str, object]
 class PastMoment:
     """A moment that an archive has. Its methods raise ArchiveError, and the errors of the disk."""
 
-    def __init__(self, url: str, revision: int, time_flag: str | None, cluster_id: int = 0) -> None:
+    def __init__(
+        self,
+        url: str,
+        revision: int,
+        time_flag: str | None,
+        cluster_id: int = 0,
+        identity_files: Sequence[str] = (),
+    ) -> None:
         if revision and time_flag is not None:
             raise ArchiveError("give either --to-revision or --to-time")
         self._target: Final = Target(revision, 0 if time_flag is None else parse_time(time_flag))
-        self._history, self._span = choose(read_histories(url, cluster_id), self._target)
+        self._history, self._span = choose(open_histories(url, identity_files, cluster_id), self._target)
         self.description = ""
         """What was restored."""
 
@@ -154,10 +201,17 @@ class PastKeys(NamedTuple):
 
 @contextmanager
 def keys_in_archive(
-    url: str, key: bytes, end: bytes, *, revision: int = 0, time: str = "", cluster_id: int = 0
+    url: str,
+    key: bytes,
+    end: bytes,
+    *,
+    revision: int = 0,
+    time: str = "",
+    cluster_id: int = 0,
+    identity_files: Sequence[str] = (),
 ) -> Iterator[PastKeys]:
     """Restore a moment into ``TMPDIR``, and give the keys of a range. Raises ArchiveError."""
-    moment = PastMoment(url, revision, time or None, cluster_id)
+    moment = PastMoment(url, revision, time or None, cluster_id, identity_files)
     with tempfile.TemporaryDirectory(prefix="kvorumctl-") as folder:
         try:
             store = _opened(moment, Path(folder, "db"))

@@ -11,7 +11,7 @@ from typing import Any, Final
 from kvorum import ETCD_VERSION, __version__
 from kvorum.archive.errors import ArchiveError
 from kvorum.base.golang import human_bytes, json_text
-from kvorum.config.flags import BOOL, DURATION, INT, STRING, UINT, Flag
+from kvorum.config.flags import BOOL, DURATION, INT, LIST, STRING, UINT, Flag
 from kvorum.member.migrate.member_folders import TakeoverError
 from kvorum.storage.mvcc.backend import BackendError
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
@@ -24,7 +24,7 @@ from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_E
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.cli.text_table import render
 from kvorum.tools.cli.tool import Command, Group, Tool, program_name
-from kvorum.tools.utl import archive
+from kvorum.tools.utl import archive, prune
 from kvorum.tools.utl.backup import BackupError, MakeDatabase, Restore, read_backup
 from kvorum.tools.utl.convert import convert_directory, convert_to_etcd
 from kvorum.tools.utl.datadir import DataDir, DataDirError, LogScan
@@ -430,8 +430,17 @@ def _archive_list(words: Words, params: Params) -> None:
     archive.print_list(_url(words), as_json=_only(params, "simple", "json"))
 
 
+def _identity_options() -> list[Flag]:
+    return [Flag("archive-identity", LIST, "", "files with the secret keys of age, for an encrypted archive")]
+
+
 def _archive_verify(words: Words, params: Params) -> int:
-    return 0 if archive.print_check(_url(words), as_json=_only(params, "simple", "json")) else 1
+    as_json = _only(params, "simple", "json")
+    return 0 if archive.print_check(_url(words), params["archive_identity"], as_json=as_json) else 1
+
+
+def _archive_prune(words: Words, params: Params) -> int:
+    return prune.run_prune(_url(words), params, as_json=_only(params, "simple", "json"))
 
 
 def _archive_restore_options() -> list[Flag]:
@@ -439,6 +448,7 @@ def _archive_restore_options() -> list[Flag]:
         Flag("to-revision", UINT, "", "restore the last state with this revision  [the last change]"),
         Flag("to-time", STRING, _LATEST, "stop at this time, with its zone: 2026-12-29T10:15:00Z"),
         Flag("snapshot-file", STRING, "", "write a file as snapshot save does, in place of a directory"),
+        *_identity_options(),
         *_restore_options(),
     ]
 
@@ -450,7 +460,13 @@ def _archive_restore(words: Words, params: Params) -> None:
         raise CtlError(EXIT_BAD_ARGUMENTS, "--to-revision must be at least 1")
     if file and (params["data_dir"] or params["bump_revision"]):
         raise CtlError(EXIT_BAD_ARGUMENTS, "give --data-dir and --bump-revision when you restore the file")
-    moment = archive.PastMoment(_url(words), params["to_revision"] or 0, None if time == _LATEST else time)
+    moment = archive.PastMoment(
+        _url(words),
+        params["to_revision"] or 0,
+        None if time == _LATEST else time,
+        0,
+        params["archive_identity"],
+    )
     if file:
         moment.write_backup(Path(file))
         print(f"wrote {moment.description} to {file}")
@@ -477,7 +493,7 @@ TOOL: Final = Tool(
     names=NAMES,
     help="Work on the files of a stopped member, and on backups.",
     groups={
-        "archive": Group("Inspect and restore the archive of --archive-url."),
+        "archive": Group("Inspect, restore and prune the archive of --archive-url."),
         "dump": Group("Print the content of the files."),
         "snapshot": Group("Inspect and restore backups."),
     },
@@ -502,7 +518,10 @@ TOOL: Final = Tool(
         _C("snapshot restore", "BACKUP|-", "Create a member's directory for a new cluster.", _restore,
            _restore_options),
         _C("archive list", "URL", "Print the revisions and times that can be restored.", _archive_list),
-        _C("archive verify", "URL", "Read all files, and name those that are damaged.", _archive_verify),
+        _C("archive verify", "URL", "Read all files, and name those that are damaged.", _archive_verify,
+           _identity_options),
+        _C("archive prune", "URL", "Show or delete expired files, or old histories.", _archive_prune,
+           prune.prune_options),
         _C("archive restore", "URL", "Create a member's directory, or a backup, of a past moment.",
            _archive_restore, _archive_restore_options),
         _C("version", "", "Print the version.", _version),

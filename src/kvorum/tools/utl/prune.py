@@ -1,0 +1,145 @@
+"""``archive prune``: a preview of what can be deleted, and the deletion."""
+
+import json
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from kvorum.archive import pruning
+from kvorum.archive.catalogue import ArchivedHistory, read_histories, split_url
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.pruning import Pruning
+from kvorum.base.duration import parse_duration
+from kvorum.config.flags import BOOL, DURATION, LIST, Flag
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
+from kvorum.tools.cli.terminal import ProgressLine, coloured
+from kvorum.tools.utl.archive import history_json
+from kvorum.tools.utl.backup import warn
+
+_USUAL_RETENTION: Final = "168h"
+
+
+def prune_options() -> list[Flag]:
+    """Return the flags of ``archive prune``."""
+    return [
+        Flag(
+            "retention", DURATION, "", f"keep this much of each history; --yes needs it  [{_USUAL_RETENTION}]"
+        ),
+        Flag("delete-history", LIST, "", "delete these whole histories, and nothing else"),
+        Flag("force", BOOL, "false", "also if such a history may be in use, or the only copy of its data"),
+        Flag("yes", BOOL, "false", "delete the files, instead of showing a preview", short="y"),
+    ]
+
+
+def run_prune(url: str, params: Mapping[str, Any], *, as_json: bool) -> int:
+    """Show what can be deleted, and delete it with ``--yes``. Returns the exit status."""
+    retention_ms, now_ms = _retention_ms(params), time.time_ns() // 1_000_000
+    archive, only = split_url(url)
+    histories = read_histories(archive, warn=warn, with_leftovers=True)
+    chosen = [each for each in histories if only in ("", each.files.name)]
+    if not chosen:
+        raise ArchiveError(f"there is no archive at {archive}/{only}")
+    if params["delete_history"]:
+        plans = _whole(_named(chosen, params["delete_history"]), histories, now_ms, retention_ms)
+    else:
+        plans = [pruning.expired(each, now_ms, retention_ms, ProgressLine) for each in chosen]
+    has_problems = any(plan.problems for plan in plans)
+    is_refused = bool(params["delete_history"]) and has_problems and not params["force"]
+    deletes = params["yes"] and not is_refused
+    if not as_json:
+        _print(plans)
+    if deletes:
+        _delete(plans)
+    if as_json:
+        print(json.dumps({"deleted": deletes, "histories": [_as_json(plan) for plan in plans]}))
+    if is_refused:
+        raise ArchiveError("nothing was deleted; add --force if you are sure that you do not need this data")
+    if not as_json:
+        _print_result(plans, params)
+    return int(has_problems and not params["delete_history"])
+
+
+def _retention_ms(params: Mapping[str, Any]) -> int:
+    """Return ``--retention``. Only a preview has a default, because the members may keep more."""
+    retention = params["retention"]
+    if retention == "":
+        if params["yes"] and not params["delete_history"]:
+            raise CtlError(
+                EXIT_BAD_ARGUMENTS, "--yes needs --retention, such as the members' --archive-retention"
+            )
+        retention = parse_duration(_USUAL_RETENTION)
+    if retention <= 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, "--retention must be above 0")
+    return max(1, round(1000 * float(retention.seconds)))
+
+
+def _named(histories: Sequence[ArchivedHistory], wanted: Sequence[str]) -> list[ArchivedHistory]:
+    known = {key: each for each in histories for key in (each.files.name, each.files.url)}
+    for name in wanted:
+        if name.rstrip("/") not in known:
+            listed = ", ".join(each.files.name for each in histories)
+            raise ArchiveError(f"there is no history {name!r} at this URL, only {listed}")
+    return list(dict.fromkeys(known[name.rstrip("/")] for name in wanted))
+
+
+def _whole(
+    named: Sequence[ArchivedHistory], histories: Sequence[ArchivedHistory], now_ms: int, retention_ms: int
+) -> list[Pruning]:
+    others = [each for each in histories if each not in named]
+    return [
+        Pruning(each, each.listed, pruning.objections(each, others, now_ms, retention_ms)) for each in named
+    ]
+
+
+def _print(plans: Sequence[Pruning]) -> None:
+    for plan in plans:
+        history, rest = plan.history, plan.rest
+        print(history.files.url)
+        if not rest.listed:
+            lost = f", with all moments up to {history.end}" if history.end else ""
+            print(f"  delete all {len(plan.unneeded)} files{lost}")
+        elif plan.unneeded:
+            print(
+                f"  delete {len(plan.unneeded)} files, with all moments before {rest.snapshots[0].position}"
+            )
+        for span in rest.spans:
+            print(f"  keep {span.start}  to  {span.end}")
+        if rest.listed and not rest.spans:
+            print(f"  keep {len(rest.listed)} files, which cannot be restored without a full snapshot")
+        for problem in plan.problems:
+            print(f"  {coloured(problem, 'red', sys.stdout)}")
+    sys.stdout.flush()
+
+
+def _as_json(plan: Pruning) -> dict[str, object]:
+    return {**history_json(plan.rest, plan.problems), "files_to_delete": len(plan.unneeded)}
+
+
+def _delete(plans: Sequence[Pruning]) -> None:
+    advice = "run the command again to delete the rest"
+    for plan in plans:
+        try:
+            pruning.delete(plan, ProgressLine)
+        except ArchiveError as error:
+            raise ArchiveError(f"{error}; {plan.history.files.name} is not fully pruned: {advice}") from None
+        except KeyboardInterrupt:
+            warn(f"interrupted; {plan.history.files.name} is not fully pruned: {advice}")
+            raise
+
+
+def _print_result(plans: Sequence[Pruning], params: Mapping[str, Any]) -> None:
+    count, is_whole = sum(len(plan.unneeded) for plan in plans), bool(params["delete_history"])
+    if not count:
+        print("No files have expired.")
+    elif params["yes"]:
+        print(f"Deleted {count} files.")
+        if plans[0].history.files.url.startswith("s3:"):
+            print("A bucket with versioning frees their space only when their noncurrent versions expire.")
+    else:
+        retention = "" if is_whole or params["retention"] else f"--retention {_USUAL_RETENTION} "
+        print(f"This is a preview. Add {retention}--yes to delete {count} files.")
+        if is_whole:
+            print("The archive cannot prove that a cluster has ended, or that another one has its data.")
+    if len(plans) > 1 and not is_whole:
+        print("A history never expires as a whole. To delete an old one, add --delete-history NAME.")
