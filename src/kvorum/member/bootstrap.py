@@ -21,7 +21,8 @@ from kvorum.config.settings import Config
 from kvorum.member.file_system import warn_if_on_nfs
 from kvorum.member.files import make_private
 from kvorum.member.join_check import expect_members
-from kvorum.member.migrate import force_new_cluster
+from kvorum.member.migrate import copied_backup, force_new_cluster
+from kvorum.member.migrate.member_folders import MemberFolders
 from kvorum.proto.etcdserver_pb2 import Metadata
 from kvorum.raft.codec import decode_conf_state
 from kvorum.raft.config import RaftConfig
@@ -147,7 +148,7 @@ class Bootstrap:
         """Open or create all files. ``joined`` is the cluster that a member without data joins.
 
         Raises:
-            BootstrapError, ConfigError, FlagError: the configuration or the files don't allow a start.
+            BootstrapError, TakeoverError, ConfigError, FlagError: the flags or the files don't allow a start.
             WalError, BackendError, OSError: a file is damaged, or the disk fails.
         """
         config = self._config
@@ -207,10 +208,8 @@ class Bootstrap:
     def _start_new(self, lock: DirectoryLock, joined: JoinedCluster | None) -> MemberParts:
         config = self._config
         if config.database_path.exists():
-            raise BootstrapError(
-                f"{config.database_path} exists but the log in {config.wal_path} is missing: check --wal-dir,"
-                " restore the member's directory as a whole, or start with an empty one"
-            )
+            self._restore_copied_backup(may_restore=joined is None)
+            return self._restart(lock)
         expect_members(config, () if joined is None else joined.remotes)
         members: list[MemberInfo] = []
         if joined is not None:
@@ -231,6 +230,27 @@ class Bootstrap:
         if joined is not None:
             parts.cluster.assume((local, *joined.remotes))
         return parts
+
+    def _restore_copied_backup(self, *, may_restore: bool) -> None:
+        """Create a log for a database that has none, if it is a backup and the flags ask for that."""
+        config = self._config
+        folders = MemberFolders(config.member_path, config.wal_path)
+        may_restore = may_restore and copied_backup.is_copied_backup(folders)
+        if not (may_restore and config.force_new_cluster):
+            hint = "; if the file is a backup, --force-new-cluster restores it" if may_restore else ""
+            raise BootstrapError(
+                f"{config.database_path} exists but the log in {config.wal_path} is missing: check --wal-dir,"
+                f" restore the member's directory as a whole, or start with an empty one{hint}"
+            )
+        _, local, members = self._initial_members()
+        if len(members) > 1:  # each of them would start a cluster of its own
+            raise BootstrapError(
+                f"--force-new-cluster restores the backup {config.database_path} as a cluster of one member,"
+                f" but --initial-cluster lists {len(members)}: list only this one and add the others later,"
+                " or run `kvorumutl snapshot restore` for each member"
+            )
+        expect_members(config, ())
+        copied_backup.restore_in_place(folders, local, self._log)
 
     def _initial_members(self) -> tuple[int, MemberInfo, list[MemberInfo]]:
         """Return the cluster's ID, this member, and all members, from the configuration."""

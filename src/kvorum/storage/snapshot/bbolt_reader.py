@@ -6,6 +6,7 @@ end with an error, as do truncated and damaged files. The error is always BboltE
 structure valid cannot be detected, because only the meta pages have checksums.
 """
 
+import hashlib
 import mmap
 import os
 from collections.abc import Iterator
@@ -36,6 +37,10 @@ MAX_BBOLT_DEPTH: Final = 32
 page numbers have bits; etcd's trees have three or four."""
 MAX_BBOLT_BUCKETS: Final = 1024
 """Top-level buckets accepted in a foreign bbolt file (etcd has 10)."""
+_SECTOR_BYTES: Final = 512
+"""Database sizes are multiples of this, so a file with 32 more bytes ends with a SHA-256."""
+_DIGEST_BYTES: Final = 32
+_READ_BYTES: Final = 1 << 20
 
 
 class _Page(NamedTuple):
@@ -260,3 +265,24 @@ def is_bbolt_file(path: str) -> bool:
     with open(path, "rb") as file:
         file.seek(PAGE_HEADER.size)
         return int.from_bytes(file.read(4), "little") == MAGIC
+
+
+def check_digest(path: str) -> bool:
+    """Check the SHA-256 that follows the database in a backup. Returns False if the file has none.
+
+    Raises:
+        BboltError: the checksum is wrong.
+        OSError: the file cannot be read.
+    """
+    with open(path, "rb") as file:
+        left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
+        if left < 0 or left % _SECTOR_BYTES:
+            return False
+        digest = hashlib.sha256()
+        while piece := file.read(min(left, _READ_BYTES)):
+            digest.update(piece)
+            left -= len(piece)
+        expected = file.read()
+    if digest.digest() != expected:
+        raise BboltError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
+    return True

@@ -20,6 +20,7 @@ from kvorum.archive.state_hash import hash_state
 from kvorum.archive.verify import Verified, verify
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.steps import finish
+from kvorum.member.migrate import old_members
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path
 from kvorum.storage.mvcc.backend import BackendError, lock_path
@@ -27,7 +28,6 @@ from kvorum.storage.mvcc.lmdb_files import CommittedReader
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.cli.terminal import ProgressLine, coloured
-from kvorum.tools.utl import old_members
 from kvorum.tools.utl.backup import warn
 
 

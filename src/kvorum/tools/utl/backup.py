@@ -5,12 +5,11 @@ SHA-256. A member's ``db`` file, of etcd or Kvorum, is accepted too, but has no 
 
 Restoring creates a new cluster. Its ID is new only if the
 peer URLs or ``--initial-cluster-token`` are. Every member is restored from the same file with the same flags.
-It starts with the keys, leases and users of the backup, and with the new members (``old_members.py``).
+It starts with the keys, leases and users of the backup, and with the new members (``new_cluster.py``).
 Source: etcd ``etcdutl/snapshot/v3_snapshot.go``.
 """
 
 import asyncio
-import hashlib
 import os
 import shutil
 import sys
@@ -27,14 +26,9 @@ from crc32c import crc32c
 from kvorum.base.golang import human_bytes
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.urls import parse_cluster, parse_urls
-from kvorum.cluster import request_ids
 from kvorum.cluster.conf_changes import MemberInfo
-from kvorum.cluster.membership import Cluster
-from kvorum.cluster.v2 import V2Members
 from kvorum.member.joining import JoinError, initial_members
-from kvorum.proto.etcdserver_pb2 import Metadata
-from kvorum.raft.codec import encode_conf_state
-from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
+from kvorum.member.migrate import new_cluster
 from kvorum.runtime.system.file_sync import sync_path
 from kvorum.storage import layout
 from kvorum.storage.mvcc.backend import lock_path
@@ -44,23 +38,13 @@ from kvorum.storage.mvcc.revision import MAX_MAIN, from_etcd_key, is_tombstone, 
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot import process
 from kvorum.storage.snapshot.bbolt_format import BboltError
-from kvorum.storage.snapshot.bbolt_reader import BboltReader
+from kvorum.storage.snapshot.bbolt_reader import BboltReader, check_digest
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.schema import KEY, META, STORAGE_VERSION, SchemaError
-from kvorum.storage.snapshot.snap_file import Snapshotter
-from kvorum.storage.v2.store import V2Store
 from kvorum.storage.wal.disk import OsDisk
-from kvorum.storage.wal.record import WalSnapshot
-from kvorum.storage.wal.wal import Wal
 from kvorum.tools.cli.terminal import ProgressLine
-from kvorum.tools.utl import old_members
 from kvorum.tools.utl.datadir import DataDir
 
-_SECTOR_BYTES: Final = 512
-"""Database sizes are multiples of this, so a file with 32 more bytes ends with a SHA-256."""
-_DIGEST_BYTES: Final = 32
-_READ_BYTES: Final = 1 << 20
-_TERM: Final = 1
 _MAX_BUMPED_REVISION: Final = MAX_MAIN // 2
 """The other half of the revisions remains for later writes."""
 _DAMAGE: Final = (BboltError, SchemaError, ValueError, IndexError)
@@ -206,7 +190,7 @@ class Restore:
                 OsDisk().make_dirs(str(folder))
             members, local = self._members(self._make_database(snap / layout.DATABASE_FILE))
             self._make_new_cluster(str(snap / layout.DATABASE_FILE), members)
-            _make_log(wal, snap, members, local)
+            new_cluster.make_log(wal, snap, members, local)
             unfinished.rename(data.member)
             sync_path(data.root)
             if not is_inside:  # without its log, a member does not start on the database
@@ -251,21 +235,11 @@ class Restore:
     def _make_new_cluster(self, path: str, members: Sequence[MemberInfo]) -> None:
         store = Store.open(path, clock=time.monotonic, with_keys=False)
         try:
-            old_members.remove_members(store)
-            if len(members) == 1:
-                old_members.remove_conditions(store, warn)
-            else:  # etcd's tool may restore the others
-                old_members.report_conditions(store, warn)
-            cluster = Cluster(request_ids.cluster_id(member.id for member in members), 0, store)
-            cluster.mirror = V2Members(V2Store(store, time.time_ns))
-            for member in members:
-                cluster.add(member)
+            new_cluster.replace_members(store, members, warn)
             if self.bump_revision and store.revision + self.bump_revision > _MAX_BUMPED_REVISION:
                 raise BackupError(f"revision {store.revision} cannot grow by {self.bump_revision}")
             if self.bump_revision:
                 store.skip_revisions(self.bump_revision)
-            store.consistent_index, store.term = len(members), _TERM
-            store.conf_state = encode_conf_state(_conf_state(members))
         finally:
             store.close()
         os.unlink(lock_path(path))
@@ -273,43 +247,14 @@ class Restore:
 
 def _check_digest(backup: Path) -> None:
     """Check the SHA-256 after the database."""
-    with backup.open("rb") as file:
-        left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
-        if left < 0 or left % _SECTOR_BYTES:
-            raise BackupError("snapshot missing hash but --skip-hash-check=false")
-        digest = hashlib.sha256()
-        while left:
-            piece = file.read(min(left, _READ_BYTES))
-            digest.update(piece)
-            left -= len(piece)
-        expected = file.read()
-    if digest.digest() != expected:
-        raise BackupError(f"expected sha256 {expected.hex()}, got {digest.hexdigest()}")
-
-
-def _conf_state(members: Sequence[MemberInfo]) -> ConfState:
-    return ConfState(tuple(member.id for member in members))
+    try:
+        has_digest = check_digest(str(backup))
+    except BboltError as error:
+        raise BackupError(str(error)) from error
+    if not has_digest:
+        raise BackupError("snapshot missing hash but --skip-hash-check=false")
 
 
 def _remove(*folders: Path) -> None:
     for folder in folders:
         shutil.rmtree(folder, ignore_errors=True)
-
-
-def _make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: MemberInfo) -> None:
-    """Create a snapshot and a log that begins after it.
-
-    etcd also writes entries that add the members. If the snapshot file is lost, a leader sends these entries
-    to new members, which then lack the backup's data. Without them, the member does not start.
-    """
-    cluster_id = request_ids.cluster_id(member.id for member in members)
-    metadata = Metadata(NodeID=local.id, ClusterID=cluster_id)
-    last = len(members)
-    wal = Wal.create(str(folder), metadata.SerializeToString())
-    try:
-        state = _conf_state(members)
-        Snapshotter(str(snap)).save(Snapshot(metadata=SnapshotMetadata(state, last, _TERM)))
-        wal.save_snapshot(WalSnapshot(last, _TERM, state))
-        wal.flush(wal.prepare(HardState(_TERM, members[0].id, last), []))
-    finally:
-        wal.close()

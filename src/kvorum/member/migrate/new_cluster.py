@@ -1,0 +1,60 @@
+"""Makes the database of a backup that of a new cluster, and creates the log that belongs to it."""
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from kvorum.cluster import request_ids
+from kvorum.cluster.conf_changes import MemberInfo
+from kvorum.cluster.membership import Cluster
+from kvorum.cluster.v2 import V2Members
+from kvorum.member.migrate import old_members
+from kvorum.proto.etcdserver_pb2 import Metadata
+from kvorum.raft.codec import encode_conf_state
+from kvorum.raft.types import ConfState, HardState, Snapshot, SnapshotMetadata
+from kvorum.storage.mvcc.store import Store
+from kvorum.storage.snapshot.snap_file import Snapshotter
+from kvorum.storage.v2.store import V2Store
+from kvorum.storage.wal.record import WalSnapshot
+from kvorum.storage.wal.wal import Wal
+
+TERM: Final = 1
+
+
+def replace_members(store: Store, members: Sequence[MemberInfo], warn: old_members.Warn) -> None:
+    """Give a restored store the members of the new cluster, and the position at which its log begins."""
+    old_members.remove_members(store)
+    if len(members) == 1:
+        old_members.remove_conditions(store, warn)
+    else:  # etcd's tool may restore the others
+        old_members.report_conditions(store, warn)
+    cluster = Cluster(request_ids.cluster_id(member.id for member in members), 0, store)
+    cluster.mirror = V2Members(V2Store(store, time.time_ns))
+    for member in members:
+        cluster.add(member)
+    store.consistent_index, store.term = len(members), TERM
+    store.conf_state = encode_conf_state(_conf_state(members))
+
+
+def make_log(folder: Path, snap: Path, members: Sequence[MemberInfo], local: MemberInfo) -> None:
+    """Create a snapshot and a log that begins after it.
+
+    etcd also writes entries that add the members. If the snapshot file is lost, a leader sends these entries
+    to new members, which then lack the backup's data. Without them, the member does not start.
+    """
+    cluster_id = request_ids.cluster_id(member.id for member in members)
+    metadata = Metadata(NodeID=local.id, ClusterID=cluster_id)
+    last = len(members)
+    wal = Wal.create(str(folder), metadata.SerializeToString())
+    try:
+        state = _conf_state(members)
+        Snapshotter(str(snap)).save(Snapshot(metadata=SnapshotMetadata(state, last, TERM)))
+        wal.save_snapshot(WalSnapshot(last, TERM, state))
+        wal.flush(wal.prepare(HardState(TERM, members[0].id, last), []))
+    finally:
+        wal.close()
+
+
+def _conf_state(members: Sequence[MemberInfo]) -> ConfState:
+    return ConfState(tuple(member.id for member in members))
