@@ -1,6 +1,7 @@
 """The names in an archive. They tell what can be restored, so a listing replaces an index.
 
     HISTORY/blocks/SNAPSHOT/000000    the data of a snapshot
+    HISTORY/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
     HISTORY/changes/HOUR/CHANGES      log entries
     HISTORY/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
 
@@ -33,6 +34,7 @@ _MARK: Final = r"(\d+)-([0-9a-f]{16})"
 _POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
 _CHANGES: Final = re.compile(rf"{CHANGES}/[-0-9T]+/{_POSITION}-after-{_MARK}-from-(\d+)")
 _SNAPSHOT: Final = re.compile(rf"{SNAPSHOTS}/{_POSITION}-([0-9a-f]{{8}})")
+_HASH: Final = re.compile(rf"{BLOCKS}/{_POSITION}-hash-([0-9a-f]{{8}})")
 _ANY_FILE: Final = re.compile(rf"(?:{BLOCKS}|{CHANGES}/[-0-9T]+|{SNAPSHOTS})/{_POSITION}-")
 
 
@@ -91,6 +93,19 @@ class FullSnapshot(NamedTuple):
         return f"{self.position.time_ms:013}-{_rest(self.position)}-{self.tag}"
 
 
+class HashFile(NamedTuple):
+    """The hash of a state. It lies among the blocks, which earlier releases remove but do not list."""
+
+    position: Position
+    tag: str
+    """A random part of the name, because two members may hash the same state."""
+
+    @property
+    def name(self) -> str:
+        """The name within the history."""
+        return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-hash-{self.tag}"
+
+
 def _rest(position: Position) -> str:
     return f"r{position.revision}-{position.mark.entry}-{position.mark.digest}"
 
@@ -118,6 +133,12 @@ def snapshots_in(names: list[str]) -> list[FullSnapshot]:
         FullSnapshot(_position(each), each[5]) for each in filter(None, map(_SNAPSHOT.fullmatch, names))
     )
     return sorted(snapshots, key=lambda each: each.position.mark.entry)
+
+
+def hashes_in(names: list[str]) -> list[HashFile]:
+    """Return the hashes among some names, in the order of the log."""
+    hashes = (HashFile(_position(each), each[5]) for each in filter(None, map(_HASH.fullmatch, names)))
+    return sorted(hashes, key=lambda each: each.position.mark.entry)
 
 
 def ending_before(names: list[str], index: int) -> list[str]:

@@ -31,7 +31,7 @@ StateHash: TypeAlias = dict[str, str]
 """The hash of each part, by its name."""
 V2_KEYS: Final = "v2 keys"
 
-_STEP_RECORDS: Final = 250
+_CHUNK_RECORDS: Final = 250
 _LARGEST_MINIMUM_TTL: Final = minimum_ttl(MAX_ELECTION_MS, 1)
 _SUM_BITS: Final = 128
 
@@ -39,8 +39,8 @@ _SUM_BITS: Final = 128
 def hash_state(store: Store) -> Steps[StateHash]:
     """Hash the state that the store has at the first step. Writes may continue between the steps.
 
-    The first step commits, so the store must not be paused then. The steps must be closed before the store
-    is, and are of no use after a snapshot has replaced its contents.
+    Many steps take only one record. The first step commits, so the store must not be paused then. The steps
+    must be closed before the store is, and are useless after a snapshot has replaced its contents.
 
     Raises:
         SnapshotExpiredError: the database had to grow meanwhile.
@@ -63,18 +63,16 @@ def hash_state(store: Store) -> Steps[StateHash]:
 def _sum(items: Iterable[bytes]) -> Steps[str]:
     """Return a hash that does not depend on the order of the items. Empty items do not count."""
     total = 0
-    for count, item in enumerate(items, 1):
+    for item in items:
         if item:
             total += int.from_bytes(sha256(item).digest(), "big")
-        if not count % _STEP_RECORDS:
-            yield
-    yield
+        yield
     return f"{total % (1 << _SUM_BITS):032x}"
 
 
 def _records(view: BackendSnapshot, table: bytes) -> Iterator[tuple[bytes, bytes]]:
     after = b""
-    while table in view.tables and (chunk := view.chunk(table, after, _STEP_RECORDS)):
+    while table in view.tables and (chunk := view.chunk(table, after, _CHUNK_RECORDS)):
         yield from chunk
         after = chunk[-1][0]
 

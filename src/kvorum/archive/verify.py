@@ -4,7 +4,7 @@ from collections import Counter
 from contextlib import closing
 from typing import NamedTuple
 
-from kvorum.archive import snapshots
+from kvorum.archive import names, snapshots
 from kvorum.archive.catalogue import ArchivedHistory
 from kvorum.archive.errors import DamagedError
 from kvorum.archive.replay import BeginStep, read_ahead
@@ -33,6 +33,7 @@ def verify(history: ArchivedHistory, step: BeginStep) -> Verified:
     files = history.files
     problems: dict[str, str] = {}
     owners = {each.name: each.name for each in history.changes}
+    owners.update((each.name, each.name) for each in names.hashes_in(history.listed))
     for snapshot in history.snapshots:
         try:
             blocks = range(snapshots.describe(files, snapshot).blocks)

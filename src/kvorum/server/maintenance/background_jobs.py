@@ -114,10 +114,14 @@ class Hashes:
         """Hash the whole backend, after the running compactions. Raises EtcdError: ERR_STOPPED."""
         return await self._run(self._store.hash_job, self.backend_seconds, client, after_compactions=True)
 
+    async def run(self, begin: Callable[[], Job[R]]) -> R:
+        """Compute another kind of hash, which etcd's metrics do not count. Raises EtcdError: ERR_STOPPED."""
+        return await self._run(begin, None, None)
+
     async def _run(
         self,
         begin: Callable[[], Job[R]],
-        seconds: Histogram,
+        seconds: Histogram | None,
         client: object,
         *,
         after_compactions: bool = False,
@@ -135,7 +139,8 @@ class Hashes:
             try:
                 while not self._step(job):
                     await checkpoint(scheduler_of(self._timers).long, self)
-                seconds.observe(self._timers.time() - began)
+                if seconds is not None:
+                    seconds.observe(self._timers.time() - began)
                 return job.result
             finally:
                 job.close()

@@ -29,6 +29,7 @@ from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.export_bbolt import export
 from kvorum.tools.cli.terminal import ProgressLine, coloured
 from kvorum.tools.utl.backup import warn
+from kvorum.tools.utl.drill import run_drill
 
 
 def open_histories(
@@ -48,8 +49,13 @@ def print_list(url: str, *, as_json: bool) -> None:
         _print(history, history.missing)
 
 
-def print_check(url: str, identity_files: Sequence[str] = (), *, as_json: bool) -> bool:
-    """Read all files, print what is damaged and what can be restored. Returns whether all is well."""
+def print_check(
+    url: str, identity_files: Sequence[str] = (), *, as_json: bool, restores: bool = False
+) -> bool:
+    """Read all files, print what is damaged and what can be restored. Returns whether all is well.
+
+    With ``restores``, also restore each history, and compare the result with the cluster's hash.
+    """
     histories = open_histories(url, identity_files)
     checked = [verify(history, ProgressLine) for history in histories]
     for history, each in zip(histories, checked, strict=True):
@@ -61,13 +67,18 @@ def print_check(url: str, identity_files: Sequence[str] = (), *, as_json: bool) 
             each.problems.append(
                 f"--archive-identity lacks the secret key for {each.undecrypted} intact files"
             )
+    drills = {each.intact: run_drill(each.intact) for each in checked if restores}
+    for each in checked:
+        each.problems.extend(drills[each.intact].problems if restores else ())
     is_well = not any(each.problems for each in checked)
     if as_json:
         found = [history_json(each.intact, each.problems) | _encryption_json(each) for each in checked]
+        for fields, drill in zip(found, drills.values(), strict=False):
+            fields["restore"] = drill.as_json
         print(json.dumps({"histories": found}))
         return is_well
     for each in checked:
-        _print(each.intact, each.problems)
+        _print(each.intact, each.problems, drills[each.intact].lines if restores else ())
         if any(each.recipients):
             for keys, count in each.recipients.items():
                 print(
@@ -92,7 +103,7 @@ def _encryption_json(checked: Verified) -> dict[str, object]:
     return {"encryption": groups, "undecrypted_files": checked.undecrypted}
 
 
-def _print(history: ArchivedHistory, problems: list[str]) -> None:
+def _print(history: ArchivedHistory, problems: list[str], notes: Sequence[str] = ()) -> None:
     print(history.files.url)
     for number, span in enumerate(history.spans):
         if number:
@@ -100,6 +111,8 @@ def _print(history: ArchivedHistory, problems: list[str]) -> None:
         print(f"  {span.start}  to  {span.end}  (full snapshots: {len(span.snapshots)})")
     if history.end and not history.is_complete:
         print(f"  gap, up to {history.end}")
+    for note in notes:
+        print(f"  {note}")
     for problem in problems:
         print(f"  {coloured(problem, 'red', sys.stdout)}")
 

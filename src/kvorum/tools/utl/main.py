@@ -434,9 +434,14 @@ def _identity_options() -> list[Flag]:
     return [Flag("archive-identity", LIST, "", "files with the secret keys of age, for an encrypted archive")]
 
 
+def _archive_verify_options() -> list[Flag]:
+    drill = "also restore into TMPDIR, and compare the result with a hash that the cluster recorded"
+    return [Flag("restore", BOOL, "false", drill), *_identity_options()]
+
+
 def _archive_verify(words: Words, params: Params) -> int:
-    as_json = _only(params, "simple", "json")
-    return 0 if archive.print_check(_url(words), params["archive_identity"], as_json=as_json) else 1
+    as_json, keys = _only(params, "simple", "json"), params["archive_identity"]
+    return 0 if archive.print_check(_url(words), keys, as_json=as_json, restores=params["restore"]) else 1
 
 
 def _archive_prune(words: Words, params: Params) -> int:
@@ -519,7 +524,7 @@ TOOL: Final = Tool(
            _restore_options),
         _C("archive list", "URL", "Print the revisions and times that can be restored.", _archive_list),
         _C("archive verify", "URL", "Read all files, and name those that are damaged.", _archive_verify,
-           _identity_options),
+           _archive_verify_options),
         _C("archive prune", "URL", "Show or delete expired files, or old histories.", _archive_prune,
            prune.prune_options),
         _C("archive restore", "URL", "Create a member's directory, or a backup, of a past moment.",
