@@ -6,6 +6,7 @@ The wheel has the source of these modules, too, for tracebacks. Python prefers t
 written into the source tree: compiled modules there would hide later changes of the source.
 """
 
+import ast
 import os
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +20,12 @@ from setuptools import Distribution
 from setuptools.command.build_ext import build_ext
 
 LIMITS = "src/kvorum/base/limits.py"
+LOGS = re.compile(
+    r"(.*\b_?(log|logger)|.*\.named\(.*\))\.(debug|info|warn|warning|error|exception|panic|fatal|log)"
+    r"|self\._(trace|warn)|report",
+    re.IGNORECASE,
+)
+"""The functions that write a log line. The last three are Raft's callbacks. To match others does no harm."""
 
 
 class CompileHook(BuildHookInterface):  # type: ignore[type-arg]
@@ -58,6 +65,8 @@ class ParallelBuild(build_ext):  # type: ignore[misc]
 def compile_modules(sources: list[str], directory: Path) -> Path:
     """Compile modules below ``directory``. Returns the folder that corresponds to ``src``."""
     options = ["--config-file", "pyproject.toml", "--shadow-file", LIMITS, str(_variable_limits(directory))]
+    for source in sources:
+        options += ["--shadow-file", source, str(_with_call_sites(source, directory))]
     extensions = mypycify(
         [*options, *sources],
         opt_level="1",
@@ -82,6 +91,25 @@ def _variable_limits(directory: Path) -> Path:
     """
     copy = directory / "limits.py"
     copy.write_text(re.sub(r": Final\b.*? =", " =", Path(LIMITS).read_text()))
+    return copy
+
+
+def _with_call_sites(source: str, directory: Path) -> Path:
+    """Write a copy of a module whose log lines name their place (base/call_site.py). No line moves."""
+    text = Path(source).read_bytes()
+    lines = text.splitlines(keepends=True)
+    insertions = []
+    for call in ast.walk(ast.parse(text)):
+        if isinstance(call, ast.Call) and LOGS.fullmatch(ast.unparse(function := call.func)):
+            opening = f"called_at({source!r}, {call.lineno}, ".encode()
+            insertions.append((function.lineno, function.col_offset, opening))
+            insertions.append((function.end_lineno or 0, function.end_col_offset or 0, b")"))
+    for line, column, inserted in sorted(insertions, reverse=True):
+        lines[line - 1] = lines[line - 1][:column] + inserted + lines[line - 1][column:]
+    if insertions:
+        lines.append(b"from kvorum.base.call_site import called_at\n")
+    copy = directory / source.replace("/", ".")
+    copy.write_bytes(b"".join(lines))
     return copy
 
 
