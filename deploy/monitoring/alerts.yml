@@ -58,8 +58,9 @@ groups:
           summary: "{{ $labels.instance }} applies entries too slowly."
 
       - alert: KvorumDatabaseAlmostFull
+        # Members of earlier releases have only the second metric.
         expr: |
-          etcd_mvcc_db_total_size_in_use_in_bytes{job=~"kvorum.*"}
+          (kvorum_quota_used_bytes{job=~"kvorum.*"} or etcd_mvcc_db_total_size_in_use_in_bytes{job=~"kvorum.*"})
           / (etcd_server_quota_backend_bytes{job=~"kvorum.*"} > 0) > 0.8
         for: 5m
         labels: {severity: critical}

@@ -551,6 +551,7 @@ _METRICS: Final = (
     Metric("kvorum_care_actions_total", COUNTER, "Completed actions of routine care.", ("action",), since=""),
     Metric("kvorum_care_failures_total", COUNTER, "Failed actions of routine care.", ("action",), since=""),
     Metric("kvorum_problem", GAUGE, "1 while a job of the member fails; see doctor.", ("kind",), since=""),
+    Metric("kvorum_quota_used_bytes", GAUGE, "Bytes of data that count towards the quota.", since=""),
     Metric(
         "kvorum_rate_limited_requests_total",
         COUNTER,
