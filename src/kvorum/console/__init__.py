@@ -36,7 +36,6 @@ Keys:
 Search, Deleted keys, Watch:
     search.py            the search in keys and values
     deleted.py           the deleted keys in the history
-    replay.py            the deletions between two revisions
     events.py            the stream of the watch page
 
 Transaction, v2 keys:

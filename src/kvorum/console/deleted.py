@@ -16,11 +16,12 @@ from contextlib import aclosing
 from itertools import chain
 from typing import Final, NamedTuple, final
 
-from kvorum.client import AsyncClient, CompactedError, EtcdError
-from kvorum.console import limits, replay
+from kvorum.client import AsyncClient, CompactedError, EtcdError, prefix
+from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.console.revisions import current_revision, oldest_revision
+from kvorum.diagnosis import replay
 from kvorum.errors import RESOURCE_EXHAUSTED
 from kvorum.proto import kv_pb2
 
@@ -66,12 +67,12 @@ async def list_deleted(call: PageCall) -> AsyncGenerator[Answer, None]:
 async def _read_period(client: AsyncClient, branch: bytes, first: int, last: int) -> list[_Deletion]:
     """Return the newest deletions from ``first`` to ``last``: all of them, or enough to fill a page."""
     found: list[_Deletion] = []
+    patient = client.with_timeout(2 * limits.PERIOD_SECONDS)  # the limit of the period comes first
+    answers = replay.changes(
+        patient, prefix(branch), first, last, only_deletions=True, max_bytes=limits.DELETION_BYTES
+    )
     try:
-        async with (
-            _READERS,
-            asyncio.timeout(limits.PERIOD_SECONDS),
-            aclosing(replay.deletions(client, branch, first, last)) as answers,
-        ):
+        async with _READERS, asyncio.timeout(limits.PERIOD_SECONDS), aclosing(answers):
             async for events in answers:
                 found = _first_page(chain(_newest_first(events, last), found))
     except EtcdError as error:

@@ -123,8 +123,6 @@ DELETION_BYTES: Final = 96 * 1024 * 1024
 """The largest answer with deletions: a million keys of 85 bytes. Fragments would take etcd many minutes."""
 HISTORY_READERS: Final = 2
 """Periods that are read at the same time. Each may take four times DELETION_BYTES of memory."""
-PROBE_SECONDS: Final = 0.05
-"""The pause between two requests for progress. etcd drops such a request while a watch is behind."""
 
 # --- the watch page -----------------------------------------------------------------------------------------
 EVENTS_PER_SECOND: Final = 200

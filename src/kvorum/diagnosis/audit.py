@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.diagnosis.inspect import NeedsKvorumError, ask
-from kvorum.diagnosis.members import LocatedMember, problem_of
+from kvorum.diagnosis.members import LocatedMember, problem_of, with_unlisted
 from kvorum.errors import INVALID_ARGUMENT, PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 
@@ -27,6 +27,8 @@ class AuditTrail(NamedTuple):
 
     lines: list[dict[str, Any]]
     members: list[MemberAudit]
+    reached_limit: bool
+    """Whether the search ended at its limit, so that older lines may match, too."""
 
 
 async def search(
@@ -43,6 +45,7 @@ async def search(
     request = AuditSearchRequest(
         key=key, prefix=prefix, limit=limit, since_ms=since_ms, only_deletions=only_deletions
     )
+    located = with_unlisted(located)
     answers = await asyncio.gather(*(_ask(client, one, request) for one in located))
     lines: list[dict[str, Any]] = []
     members = []
@@ -54,7 +57,7 @@ async def search(
             members.append(MemberAudit(name, True, _gaps(answer)))
             lines += ({**json.loads(line), "logged_by": name} for line in answer.lines)
     lines.sort(key=lambda line: line["time"], reverse=True)
-    return AuditTrail(lines[:limit], members)
+    return AuditTrail(lines[:limit], members, len(lines) >= limit)
 
 
 async def _ask(

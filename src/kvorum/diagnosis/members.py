@@ -16,6 +16,7 @@ ALARM: Final = re.compile(r"(?:memberID:(\d{1,20})\s+)?alarm:(NOSPACE|CORRUPT)")
 """An alarm among the errors of a status. The call that lists alarms would add an entry to the Raft log."""
 _NO_CERTIFICATE: Final = "the console needs certificates to ask it; use kvorum console --cacert --cert --key"
 _NO_URL: Final = "it advertises no URL that the console can use"
+_UNLISTED: Final = "a learner does not list the other members; add the endpoint of a voting member"
 
 
 @final
@@ -48,6 +49,17 @@ async def locate(client: AsyncClient, endpoints: Sequence[Address], *, has_tls: 
     members.sort(key=lambda member: (member.name, member.id))
     needs_tls = has_tls or any(address.secured for address in endpoints)
     return await asyncio.gather(*(_find(member, quick, answers, needs_tls) for member in members))
+
+
+def with_unlisted(located: Sequence[LocatedMember]) -> list[LocatedMember]:
+    """Return the members, and one more with a problem if only learners have answered.
+
+    So an answer that is gathered from all members says that it lacks those that are unknown.
+    """
+    if not located or any(one.member.peer_urls for one in located):
+        return list(located)
+    others = ListedMember(0, "(others)", (), (), is_learner=False)
+    return [*located, LocatedMember(others, problem=_UNLISTED)]
 
 
 async def _ask(client: AsyncClient, endpoint: str) -> Status | str:

@@ -6,6 +6,7 @@ from typing import Final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.client import AsyncClient, EtcdError, FutureRevisionError, KeyRange, PermissionDeniedError
+from kvorum.errors import ERR_ROLE_NOT_FOUND
 
 NO_END: Final = b"\0"
 
@@ -14,10 +15,14 @@ async def permitted_ranges(client: AsyncClient, user: str) -> list[KeyRange]:
     """Return the ranges that the roles of the client's user may read, in order."""
     ranges: dict[KeyRange, None] = {}
     for role in await client.users.roles(user) if user else ():
-        with suppress(EtcdError):  # the role may have been deleted
-            for permission in await client.roles.permissions(role):
-                if permission.access != "write":
-                    ranges[KeyRange(permission.start, permission.end)] = None
+        try:
+            permissions = await client.roles.permissions(role)
+        except EtcdError as error:
+            # Either the role was deleted meanwhile, or the user has lost it.
+            if isinstance(error, PermissionDeniedError) or error.message == ERR_ROLE_NOT_FOUND.message:
+                continue
+            raise
+        ranges |= {KeyRange(one.start, one.end): None for one in permissions if one.access != "write"}
     return sorted(ranges)
 
 

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.diagnosis import inspect, limits
-from kvorum.diagnosis.members import LocatedMember, problem_of
+from kvorum.diagnosis.members import LocatedMember, problem_of, with_unlisted
 from kvorum.errors import PERMISSION_DENIED, UNAUTHENTICATED
 from kvorum.proto import timing_pb2 as pb
 
@@ -53,7 +53,7 @@ class SlowRequests(NamedTuple):
 async def slow_requests(client: AsyncClient, located: Sequence[LocatedMember]) -> SlowRequests:
     """Ask all members. Raises EtcdError if the user is not root."""
     quick = client.with_timeout(limits.STATUS_SECONDS)
-    answers = await asyncio.gather(*(_ask(quick, one) for one in located))
+    answers = await asyncio.gather(*(_ask(quick, one) for one in with_unlisted(located)))
     requests = [request for _, found in answers for request in found]
     requests.sort(key=lambda request: -request.time_ms)
     return SlowRequests(requests, [member for member, _ in answers])

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, AuthenticationError, EtcdError, PermissionDeniedError
 from kvorum.diagnosis import inspect, limits
-from kvorum.diagnosis.members import LocatedMember, problem_of
+from kvorum.diagnosis.members import LocatedMember, problem_of, with_unlisted
 from kvorum.proto import load_pb2 as pb
 
 COLUMNS: Final = ("client", "address", "method", "prefix")
@@ -63,6 +63,7 @@ class Reports(NamedTuple):
 
 async def ask_members(client: AsyncClient, located: Sequence[LocatedMember]) -> Reports:
     """Return what all members have counted. Raises EtcdError if the user lacks the role root."""
+    located = with_unlisted(located)
     found = await asyncio.gather(*(_ask(client, one) for one in located), return_exceptions=True)
     reports = Reports([], [])
     for one, answer in zip(located, found, strict=True):

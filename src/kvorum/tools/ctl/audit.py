@@ -58,7 +58,8 @@ def run_audit(session: Session, words: Words, params: Params) -> None:
     )
     if form == "json":
         members = [member._asdict() for member in trail.members]
-        session.printer.line(json.dumps({"lines": trail.lines, "members": members}, separators=(",", ":")))
+        answer = {"lines": trail.lines, "members": members, "reached_limit": trail.reached_limit}
+        session.printer.line(json.dumps(answer, separators=(",", ":")))
     else:
         _print(session, trail)
     if not any(member.is_searched for member in trail.members):
@@ -71,6 +72,8 @@ def _print(session: Session, trail: audit.AuditTrail) -> None:
     for member in trail.members:
         if member.problem:
             session.streams.error(f"Member {quote(member.name)}: {quote(member.problem)[1:-1]}.\n")
+    if trail.reached_limit:
+        session.streams.error(f"Older lines may match, too: --limit is {len(trail.lines)}.\n")
     if not trail.lines and any(member.is_searched for member in trail.members):
         session.streams.error("No line matches.\n")
 

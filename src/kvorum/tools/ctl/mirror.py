@@ -6,6 +6,7 @@ etcdctl ``command/make_mirror_command.go``, ``client/v3/mirror``.
 """
 
 import dataclasses
+import math
 import os
 import threading
 import time
@@ -92,11 +93,21 @@ def run_mirror(session: Session, words: Words, params: Params) -> None:
 
 @final
 class Copy:
-    """Reads from the session's cluster and writes to ``destination``, with another prefix."""
+    """Reads from the session's cluster and writes to ``destination``, with another prefix.
+
+    A call to a cluster that is unavailable is retried for ``patience_seconds``.
+    """
 
     def __init__(
-        self, session: Session, destination: Client, prefix: bytes, new_prefix: bytes, most_operations: int
+        self,
+        session: Session,
+        destination: Client,
+        prefix: bytes,
+        new_prefix: bytes,
+        most_operations: int,
+        patience_seconds: float = math.inf,
     ) -> None:
+        self._patience_seconds: Final = patience_seconds
         self._session: Final = session
         self._destination: Final = destination
         self._prefix: Final = prefix
@@ -163,12 +174,12 @@ class Copy:
 
     def _patiently(self, call: Callable[[Q], R], request: Q) -> R:
         """Make a call that can be repeated. While the cluster is away, try again."""
-        told = False
+        told, deadline = False, time.monotonic() + self._patience_seconds
         while True:
             try:
                 return call(request)
             except CallError as error:
-                if error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED):
+                if error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED) or time.monotonic() > deadline:
                     raise
                 if not told:
                     self._session.streams.error(f"trying again: {error.message}\n")

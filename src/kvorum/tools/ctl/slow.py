@@ -6,7 +6,7 @@ from kvorum.base.golang import json_text, quote
 from kvorum.config.flags import INT, Flag
 from kvorum.diagnosis.slow import STEPS, SlowRequest, SlowRequests, slow_requests
 from kvorum.diagnosis.times import time_text
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
 
@@ -35,14 +35,20 @@ def run_slow(session: Session, words: Words, params: Params) -> None:
         session.printer.line(
             json_text({"requests": requests, "members": [m._asdict() for m in found.members]})
         )
-        return
+    else:
+        _print_table(session, shown)
+        _print_summary(session, found, len(shown))
+    if all(member.problem for member in found.members):
+        raise CtlError(EXIT_ERROR, "no member has answered with its slow requests")
+
+
+def _print_table(session: Session, shown: list[SlowRequest]) -> None:
     if shown:
         titles = ["time", "member", "method", "total", *STEPS, "cause", "result", "caller", "key"]
         rows = [[title.upper() for title in titles], *map(_row, shown)]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         for row in rows:
             session.printer.line("  ".join(map(str.ljust, row, widths)).rstrip())
-    _print_summary(session, found, len(shown))
 
 
 def _row(request: SlowRequest) -> list[str]:

@@ -6,28 +6,32 @@ imported, too.
 
 import os
 from base64 import b64encode
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import count, islice
 from typing import Final, final
 
 from kvorum.base.golang import MAX_INT64, json_text, quote
-from kvorum.base.key_range import prefix_end
+from kvorum.client import CompactedError, KeyRange, prefix
 from kvorum.config.flags import BOOL, INT, Flag
+from kvorum.diagnosis import replay
 from kvorum.diagnosis.times import TimeRange, spans_of
-from kvorum.errors import ERR_COMPACTED
+from kvorum.errors import DEADLINE_EXCEEDED, UNAVAILABLE
 from kvorum.proto import kv_pb2 as mvccpb
 from kvorum.proto import rpc_pb2 as pb
-from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
+from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.exported_keys import ExportedKeys, exported_line
 from kvorum.tools.ctl.keys import Params, Words, key_pages
 from kvorum.tools.ctl.mirror import MOST_OPERATIONS, Copy
 from kvorum.tools.ctl.session import Session
-from kvorum.tools.ctl.watching import LastingWatch
 
 _AT_ONCE: Final = 1000
+_IMPORT_TIMEOUTS: Final = 6
+"""``import`` retries a write for this multiple of ``--command-timeout``, which outlasts an election."""
+_RESUMPTIONS: Final = 3
+"""How often ``history`` continues after its watch has broken."""
 
 
 def export_options() -> list[Flag]:
@@ -61,7 +65,7 @@ def diff_options() -> list[Flag]:
 
 def run_export(session: Session, words: Words, params: Params) -> None:
     """Print the keys with a prefix, all at one revision."""
-    for page in key_pages(session.range, _prefix(words), params["rev"]):
+    for page in key_pages(session.range, _prefix(words), _revision(params, "rev")):
         for pair in page.kvs:
             session.printer.line(exported_line(pair, is_text=params["text"]))
 
@@ -73,7 +77,8 @@ def run_import(session: Session, words: Words, params: Params) -> None:
     keys = ExportedKeys(session.streams.read(), is_text=params["text"])
     for warning, place in keys.warnings.items():
         session.streams.error(f"Warning: {place} {warning}\n")
-    copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS)
+    patience_seconds = _IMPORT_TIMEOUTS * session.settings.command_timeout.seconds
+    copy = Copy(session, session.client, b"", b"", MOST_OPERATIONS, patience_seconds)
     events = (mvccpb.Event(kv=mvccpb.KeyValue(key=key, value=value)) for key, value in keys.values.items())
     try:
         with ProgressLine("Importing keys") as progress:
@@ -82,7 +87,8 @@ def run_import(session: Session, words: Words, params: Params) -> None:
                 copy.copy(batch)
                 progress.add(len(batch))
     except (CtlError, KeyboardInterrupt) as error:
-        unsure = "" if isinstance(error, CtlError) else f", and perhaps up to {MOST_OPERATIONS} more"
+        is_refused = isinstance(error, CallError) and error.status not in (UNAVAILABLE, DEADLINE_EXCEEDED)
+        unsure = "" if is_refused else f", and perhaps up to {MOST_OPERATIONS} more"
         session.streams.error(f"the first {copy.copied} of {len(keys.values)} keys were written{unsure}\n")
         raise
     session.printer.line(f"imported keys: {copy.copied}")
@@ -92,39 +98,60 @@ def run_history(session: Session, words: Words, params: Params) -> None:
     """Print the changes of a key that are not compacted, oldest first."""
     if len(words) != 1:
         raise CtlError(EXIT_BAD_ARGUMENTS, "history takes one key")
-    key, end = words[0], b""
-    if params["prefix"]:
-        key, end = key or b"\0", prefix_end(key) or b"\0"
+    keys = prefix(words[0]) if params["prefix"] else KeyRange(words[0] or b"\0", b"")
     changes = _ChangePrinter(session, has_times=params["times"] or session.streams.columns() > 0)
-    start: int | None = 1
-    while start is not None:
-        request = pb.WatchCreateRequest(key=key, range_end=end, start_revision=start)
-        start = _print_changes(session, request, changes)
+    for failures in count():
+        try:
+            _print_changes(session, keys, changes)
+            return
+        except CallError as error:  # after the loss of a member, another one continues
+            if error.status == UNAVAILABLE and failures < _RESUMPTIONS:
+                continue
+            if changes.revision:
+                session.streams.error(f"the changes after revision {changes.revision} are missing\n")
+            raise
 
 
-def _print_changes(session: Session, request: pb.WatchCreateRequest, changes: "_ChangePrinter") -> int | None:
-    """Print the changes up to now. If the first ones are compacted, return the revision to continue at."""
-    start = request.start_revision
-    watch = LastingWatch(session, request)
-    for response in watch:
-        if response.compact_revision:
-            if not start <= response.compact_revision < MAX_INT64:  # a broken member
-                raise CtlError(EXIT_ERROR, ERR_COMPACTED.message)
-            compacted = pb.RangeRequest(
-                key=request.key,
-                range_end=request.range_end,
-                revision=response.compact_revision,
-                sort_target=pb.RangeRequest.MOD,
-                sort_order=pb.RangeRequest.ASCEND,
-            )
-            changes.show([mvccpb.Event(kv=pair) for pair in session.range(compacted).kvs])
-            return response.compact_revision + 1
-        changes.show(response.events)
-        if response.created:
-            watch.ask_progress()
-        elif not response.events:
-            return None  # this is the progress: there are no more changes
-    return None
+def _print_changes(session: Session, keys: KeyRange, changes: "_ChangePrinter") -> None:
+    """Print the changes that follow the printed ones, up to the present revision of the cluster."""
+    # This read is linearizable, so a member that lags or has no quorum cannot give a shorter history.
+    last = session.range(pb.RangeRequest(key=keys.start, count_only=True)).header.revision
+    client = session.client.for_recipes()
+
+    async def following(answers: AsyncIterator[Sequence[mvccpb.Event]]) -> Sequence[mvccpb.Event] | int:
+        """Return the next events, none at the end, or the revision at which the history begins."""
+        try:
+            return await anext(answers, None) or ()
+        except CompactedError as error:
+            if changes.revision or not 0 < error.compact_revision < MAX_INT64:  # the list would have a gap
+                raise
+            return error.compact_revision
+
+    answers = replay.changes(client, keys, changes.revision + 1, last)
+    while found := session.client.run(following(answers)):
+        if isinstance(found, int):
+            _print_compacted(session, keys, found, changes)
+            answers = replay.changes(client, keys, found + 1, last)
+        else:
+            changes.show(found)
+
+
+def _print_compacted(session: Session, keys: KeyRange, revision: int, changes: "_ChangePrinter") -> None:
+    """Print the versions that a compaction has kept, and say that the older ones are gone."""
+    request = pb.RangeRequest(
+        key=keys.start,
+        range_end=keys.end,
+        revision=revision,
+        sort_target=pb.RangeRequest.MOD,
+        sort_order=pb.RangeRequest.ASCEND,
+    )
+    kept = session.range(request).kvs
+    session.streams.error(
+        f"The history is compacted: up to revision {revision}, only the last value of each existing key"
+        " is left.\n"
+    )
+    changes.show([mvccpb.Event(kv=pair) for pair in kept])
+    changes.revision = revision
 
 
 @final
@@ -135,6 +162,8 @@ class _ChangePrinter:
         self._session: Final = session
         self._is_json: Final = session.printer.format == "json"
         self._has_times: Final = has_times or self._is_json
+        self.revision = 0
+        """The revision up to which all changes are printed."""
         self._endpoints: list[str] = []
         if self._has_times:
             with suppress(CallError):  # the times are unknown then
@@ -147,6 +176,7 @@ class _ChangePrinter:
             spans = client.run(spans_of(client.for_recipes(), self._endpoints, revisions))
         for event in events:
             self._session.printer.line(self._line(event, spans.get(event.kv.mod_revision, TimeRange())))
+            self.revision = event.kv.mod_revision
 
     def _line(self, event: mvccpb.Event, span: TimeRange) -> str:
         pair, is_put = event.kv, event.type == mvccpb.Event.PUT
@@ -169,12 +199,20 @@ def run_diff(session: Session, words: Words, params: Params) -> None:
             for page in key_pages(session.range, _prefix(words), revision, keys_only=True)
             for pair in page.kvs
         }
-        for revision in (params["rev"], params["to_rev"])
+        for revision in (_revision(params, "rev"), _revision(params, "to_rev"))
     )
     for key in sorted(old.keys() | new.keys()):
         if old.get(key) != new.get(key):
             what = "created" if key not in old else "deleted" if key not in new else "changed"
             session.printer.line(f"{what}\t{quote(key)}")
+
+
+def _revision(params: Params, name: str) -> int:
+    """Return a revision. Members take a negative one for the present, which moves between two pages."""
+    revision: int = params[name]
+    if revision < 0:
+        raise CtlError(EXIT_BAD_ARGUMENTS, f"--{name.replace('_', '-')} must not be negative")
+    return revision
 
 
 def _prefix(words: Words) -> bytes:
