@@ -13,7 +13,10 @@ from kvorum.diagnosis import times
 async def revision_at(call: PageCall) -> Answer:
     """Return the newest recorded ``revision`` at or before ``time``, and its time. Both are ms since 1970."""
     time_ms = call.number("time", -MAX_INT64, MAX_INT64)
-    found = await times.revision_at(call.client, await _endpoints(call), time_ms)
+    try:
+        found = await times.revision_at(call.client, await _endpoints(call), time_ms)
+    except times.UncertainTimeError as error:
+        raise ConsoleError("invalid", str(error)) from None
     if not found.revision:
         first = datetime.fromtimestamp(found.time_ms // 1000 + 1, UTC)
         raise ConsoleError("invalid", f"the record of times begins at {first:%Y-%m-%d %H:%M:%S} UTC")

@@ -76,31 +76,69 @@ def _length(span: TimeRange) -> int:
     return span.latest_ms - span.earliest_ms if span.earliest_ms else limits.LAST_TIME_MS
 
 
+class UncertainTimeError(Exception):
+    """Several revisions may be the one at a time. The message names them."""
+
+    def __init__(self, first: int, last: int, reason: str) -> None:
+        super().__init__(f"the candidates are revision {max(first, 1)} to {last}, because {reason}")
+
+
 async def revision_at(client: AsyncClient, endpoints: Sequence[str], time_ms: int) -> RevisionAtResponse:
     """Return the newest revision that a member had at a time, or 0 and the beginning of the records.
 
     Raises:
         EtcdError: No member answers.
+        UncertainTimeError: The members' clocks contradict each other, or themselves.
     """
-    request = RevisionAtRequest(time_ms=time_ms)
-    answers = []
+    answers = await _answers(client, endpoints, time_ms)
+    newest = max(answers.values(), key=lambda answer: (answer.revision, -answer.time_ms))
+    oldest = min(answer.revision for answer in answers.values())
+    if rival := max(answer.rival_revision for answer in answers.values()):
+        raise UncertainTimeError(oldest, max(rival, newest.revision), "a member's clock has gone back")
+    for endpoint, answer in answers.items():
+        if endpoint is not None and answer.revision < newest.revision:
+            span = (await spans_of(client, [endpoint], [newest.revision]))[newest.revision]
+            if span.earliest_ms > time_ms + limits.SHORT_SPAN_MS:
+                raise UncertainTimeError(oldest, newest.revision, "the members' clocks disagree")
+    return newest
+
+
+async def _answers(
+    client: AsyncClient, endpoints: Sequence[str], time_ms: int
+) -> dict[str | None, RevisionAtResponse]:
+    async def ask(endpoint: str | None) -> None:
+        request = RevisionAtRequest(time_ms=time_ms)
+        answers[endpoint] = await inspect.ask(
+            client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse
+        )
+
+    answers: dict[str | None, RevisionAtResponse] = {}
     for endpoint in endpoints:
         with suppress(EtcdError):
-            answers.append(
-                await inspect.ask(client, endpoint, "Inspect/RevisionAt", request, RevisionAtResponse)
-            )
+            await ask(endpoint)
     if not answers:  # this call raises the reason
-        answers.append(await inspect.ask(client, None, "Inspect/RevisionAt", request, RevisionAtResponse))
-    return max(answers, key=lambda answer: (answer.revision, -answer.time_ms))
+        await ask(None)
+    return answers
 
 
 async def certain_revision_at(client: AsyncClient, endpoints: list[str], time_ms: int) -> int:
-    """Return a revision from before a time, if it lacks only changes of the last moments. Otherwise 0."""
+    """Return a revision from before a time, if it lacks only changes of the last moments.
+
+    Returns 0 if no member has recorded that time. Raises as ``revision_at`` does.
+    """
+
+    async def newest_at(at_ms: int) -> int:
+        return max(answer.revision for answer in (await _answers(client, endpoints, at_ms)).values())
+
     try:
         revision = (await revision_at(client, endpoints, time_ms)).revision
     except inspect.NeedsKvorumError:
         return 0
-    spans = await spans_of(client, endpoints, [revision + 1])
-    if spans[revision + 1].earliest_ms >= time_ms - limits.SHORT_SPAN_MS:
+    following = (await spans_of(client, endpoints, [revision + 1]))[revision + 1]
+    if not revision or following.earliest_ms >= time_ms - limits.SHORT_SPAN_MS:
         return revision
-    return revision if revision == (await revision_at(client, endpoints, MAX_INT64)).revision else 0
+    last = await newest_at(MAX_INT64)
+    if last != revision:
+        reason = "the members were down or behind, or their clocks had just stepped"
+        raise UncertainTimeError(revision, last, reason)
+    return revision

@@ -61,12 +61,14 @@ class RevisionAtRequest(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ...) -> None: ...
 
 class RevisionAtResponse(_message.Message):
-    __slots__ = ("revision", "time_ms")
+    __slots__ = ("revision", "time_ms", "rival_revision")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    RIVAL_REVISION_FIELD_NUMBER: _ClassVar[int]
     revision: int
     time_ms: int
-    def __init__(self, revision: _Optional[int] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    rival_revision: int
+    def __init__(self, revision: _Optional[int] = ..., time_ms: _Optional[int] = ..., rival_revision: _Optional[int] = ...) -> None: ...
 
 class TraceRaftRequest(_message.Message):
     __slots__ = ()

@@ -37,8 +37,11 @@ class InspectService:
         call.reply(self._recent.samples(request.run, request.after_ms))
 
     def _revision_at(self, call: UnaryCall, body: bytes) -> None:
-        time_ms, revision = self._revisions.revision_at(parse_small(pb.RevisionAtRequest, body).time_ms)
-        call.reply(pb.RevisionAtResponse(revision=revision, time_ms=time_ms).SerializeToString())
+        asked_ms = parse_small(pb.RevisionAtRequest, body).time_ms
+        time_ms, revision = self._revisions.revision_at(asked_ms)
+        rival = self._revisions.rival_of(asked_ms)
+        found = pb.RevisionAtResponse(revision=revision, time_ms=time_ms, rival_revision=rival)
+        call.reply(found.SerializeToString())
 
     async def _trace_raft(self, call: StreamCall) -> None:
         with self._streams.track(call):

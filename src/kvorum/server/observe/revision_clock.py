@@ -6,7 +6,6 @@ see is made after the read began. So a member that was down or cut off has a lon
 """
 
 import asyncio
-import time
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,6 +17,7 @@ from kvorum.errors import EtcdError
 from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
 from kvorum.server.observe.revision_times import RevisionTimes, TimeRow, TimesFile
+from kvorum.server.observe.wall_clock import ClockReading, WallClock
 from kvorum.server.reads.linearizable import RoutineRead
 from kvorum.telemetry.logging import Logger
 
@@ -31,16 +31,15 @@ _RETRY_SECONDS: Final = 30.0
 _THREAD: Final = "kvorum-times"
 
 
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
-
-
 @final
 class RevisionClock:
     """The times of one member's revisions. A thread writes the file, so a stalled disk delays only that."""
 
     def __init__(self, node: Node, path: Path, log: Logger) -> None:
         self._node: Final = node
+        self.wall: Final = WallClock(log)
+        self._noted = self.wall.read()
+        """When the last row was added."""
         self._file: Final = TimesFile(path, node.cluster.id, node.member_id)
         self._log: Final = log
         self._times = RevisionTimes()
@@ -48,7 +47,7 @@ class RevisionClock:
         """The revision of the last row."""
         self._current_ms = 0
         """Newer revisions than that are made after this time."""
-        self.confirmed_ms = 0
+        self.confirmed: ClockReading | None = None
         """When the last confirmed read began. The member has applied all that was committed by then."""
         self._saved = 0
         """The rows that the file has. With 0, it is written anew."""
@@ -78,14 +77,19 @@ class RevisionClock:
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
         if self._revision < revision <= self._node.revision:
-            now_ms = _now_ms()
-            return self._current_ms if self._current_ms <= now_ms else 0, now_ms
+            now = self.wall.read(self._noted)
+            return min(self._current_ms, now.earliest_ms), now.latest_ms
         return self._times.span_of(revision)
 
     def revision_at(self, time_ms: int) -> tuple[int, int]:
         """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
-        now_ms = _now_ms()
-        return (now_ms, self._node.revision) if time_ms >= now_ms else self._times.find(time_ms)
+        now_ms, found = self.wall.read().latest_ms, self._times.find(time_ms)
+        is_present = time_ms >= now_ms and found[1] == self._revision
+        return (now_ms, self._node.revision) if is_present else found
+
+    def rival_of(self, time_ms: int) -> int:
+        """Return what ``RevisionTimes.rival_of`` does."""
+        return self._times.rival_of(time_ms)
 
     def _is_of_store(self, times: RevisionTimes) -> bool:
         """Return whether the rows are about the store's history, and not from before a restore."""
@@ -105,23 +109,23 @@ class RevisionClock:
         self._node.timers.call_later(_PERIOD_SECONDS, self._tick)
         if self._node.leader and not self._is_reading:
             self._is_reading = True
-            self._node.reads.wait(RoutineRead(partial(self._confirmed, _now_ms())))
+            self._node.reads.wait(RoutineRead(partial(self._confirmed, self.wall.read())))
         else:
             self._note()
 
-    def _confirmed(self, asked_ms: int, error: EtcdError | None) -> None:
+    def _confirmed(self, asked: ClockReading, error: EtcdError | None) -> None:
         self._is_reading = False
         if self._is_running:
             self._note()
             if error is None:
-                self._current_ms = self.confirmed_ms = asked_ms
+                self._current_ms, self.confirmed = asked.earliest_ms, asked
 
     def _note(self) -> None:
         """Add a row if there are new revisions."""
         revision = self._node.revision
         if revision > self._revision:
             self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
-            self._revision = revision
+            self._revision, self._noted = revision, self.wall.read()
             if self._times.thin_out(self._node.store.compact_revision):
                 self._saved = 0
         self._save()

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, final
 
 from kvorum.base import limits
+from kvorum.base.time_search import candidates_at
 from kvorum.runtime.system.file_sync import sync_file
 from kvorum.runtime.system.regular_files import check_regular
 
@@ -46,6 +47,8 @@ class RevisionTimes:
         self._most_rows: Final = most_rows
         self._columns: Final = tuple(array("q") for _ in TimeRow._fields)
         self._earliest, self._latest, self._revisions, _ = self._columns
+        self._is_ordered = True
+        """Whether the latest times never go back, so that a binary search finds a time."""
 
     def __len__(self) -> int:
         return len(self._revisions)
@@ -55,6 +58,7 @@ class RevisionTimes:
 
     def add(self, row: tuple[int, ...]) -> None:
         """Append a row with a newer revision."""
+        self._is_ordered &= not self or row[1] >= self._latest[-1]
         for column, value in zip(self._columns, row, strict=True):
             column.append(value)
 
@@ -75,13 +79,22 @@ class RevisionTimes:
         return (self._earliest[at], self._latest[at]) if at < len(self) and revision > 0 else (0, 0)
 
     def find(self, time_ms: int) -> tuple[int, int]:
-        """Return the latest time and the revision of the newest row up to a time.
+        """Return the latest time and the revision of the newest row that is certainly not after a time.
 
         Without such a row, return the time of the first row and 0.
         """
-        if after := bisect_right(self._latest, time_ms):
-            return self._latest[after - 1], self._revisions[after - 1]
-        return self._latest[0] if self else 0, 0
+        if self._is_ordered:
+            at = bisect_right(self._latest, time_ms) - 1
+        else:
+            at = candidates_at(self._earliest, self._latest, time_ms).first
+        return (self._latest[at], self._revisions[at]) if at >= 0 else (self._latest[0] if self else 0, 0)
+
+    def rival_of(self, time_ms: int) -> int:
+        """Return the newest revision that may also be the one at a time because a clock went back, or 0."""
+        if self._is_ordered:
+            return 0
+        first, last = candidates_at(self._earliest, self._latest, time_ms, limits.CLOCK_TOLERANCE_MS)
+        return self._revisions[last] if last > first else 0
 
     def thin_out(self, compact_revision: int) -> bool:
         """Merge old rows in pairs if there are too many. Returns whether it did."""

@@ -120,10 +120,14 @@ def _revision_at(session: Session, text: str) -> int:
         raise CtlError(EXIT_BAD_ARGUMENTS, str(error)) from None
     client = session.client
     endpoints = [one.endpoint for one in client.locate() if one.endpoint]
-    if revision := client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms)):
-        return revision
+    candidates = ""
+    try:
+        if revision := client.run(times.certain_revision_at(client.for_recipes(), endpoints, time_ms)):
+            return revision
+    except times.UncertainTimeError as error:
+        candidates = f"{error}; "
     advice = "use --to-revision (history --times shows the known times), or --archive-url"
-    raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {advice}")
+    raise CtlError(EXIT_ERROR, f"no member knows the revision at that time; {candidates}{advice}")
 
 
 def _compare(session: Session, revert: Revert, keys: KeyRange, params: Params) -> tuple[int, int]:
