@@ -11,7 +11,7 @@ from kvorum.archive.catalogue import ArchivedHistory, Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position, mark_of
-from kvorum.archive.snapshots import oldest_needed
+from kvorum.archive.retention import Retention
 from kvorum.archive.stores import open_store
 from kvorum.raft.types import Entry
 from kvorum.runtime.memory import Pool
@@ -38,7 +38,10 @@ def test_racing_uploads_and_retention_keep_each_retained_moment(seed):
     listed += [snapshot.name for snapshot in snapshots]
     draw.shuffle(listed)
     cutoff = draw.randint(1, 200)
-    if kept := oldest_needed(names.snapshots_in(listed), 1000 * cutoff):
+    retention = Retention(retention_seconds=1000 - cutoff, snapshot_seconds=1)
+    for now in (0, 1000):
+        retention.listed(names.snapshots_in(listed), now, 1000 * now)
+    if kept := retention.due(1000):
         listed = list({*listed} - {*names.ending_before(listed, kept.position.mark.entry)})
 
     history = history_of(listed)
@@ -67,7 +70,7 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
         AppliedBatch([Entry(0, 4)], 30, 30, 3),
     ]
     for now, batch in enumerate(batches):
-        backlog.add(batch, now)
+        backlog.add(batch, now, batch.time_ms)
     pieces, end = backlog.take(1, 1 << 20)
     assert (list(batches_in(b"".join(pieces))), end) == (batches[:2], Position(20, 3, state(3).mark))
     assert backlog.has(state(1).mark)
@@ -75,7 +78,7 @@ def test_a_backlog_gives_whole_requests_and_stays_within_its_pool():
     backlog.release(3)
     assert (backlog.waiting_since, backlog.take(3, 1 << 20)) == (None, None), "an election is no change"
     for index in range(5, 50):
-        backlog.add(AppliedBatch([Entry(0, index, 0, bytes(100))], 40, 40, index), index)
+        backlog.add(AppliedBatch([Entry(0, index, 0, bytes(100))], 40, 40, index), index, 40)
     assert pool.used <= pool.limit
     assert (backlog.first > 40, backlog.waiting_since) == (True, 5)
 
@@ -84,7 +87,7 @@ def test_the_log_of_a_restarted_member_is_uploaded_from_the_end_of_the_archive()
     pool = Pool()
     backlog = Backlog(pool)
     entries = [Entry(0, index, 0, b"%d" % index * 5000) for index in range(1, 1000)]
-    backlog.add(AppliedBatch(entries, 0, 10, 1000), 0)
+    backlog.add(AppliedBatch(entries, 0, 10, 1000), 0, 10)
     backlog.release(990)
     pieces, _ = backlog.take(990, 1)
     assert list(batches_in(b"".join(pieces))) == [AppliedBatch(entries[-10:], 0, 10, 1000)]

@@ -1,6 +1,7 @@
 """``kvorumutl archive prune`` on made-up histories with chosen times, and on a real one."""
 
 import json
+import secrets
 import signal
 import subprocess
 import sys
@@ -29,7 +30,7 @@ def write_history(folder, days, *, cluster=1, first=1):
     """Write a revision for each day, which counts from now. Each odd one has a snapshot."""
     folder.mkdir(exist_ok=True)
     times = [NOW_MS + round(day * DAY_MS) for day in days]
-    files = HistoryFiles(open_store(str(folder)), names.new_history(cluster, times[0]))
+    files = HistoryFiles(open_store(str(folder)), names.new_history(cluster, times[0], secrets.token_hex(2)))
     after = Mark(0, names.NO_DIGEST)
     for entry, time_ms in enumerate(times, 1):
         position = Position(time_ms, first + entry - 1, names.mark_of(entry, b"%d" % entry))

@@ -1,4 +1,4 @@
-"""Recorded times stay true when the wall clock steps, and a search among them is right or lists candidates."""
+"""Recorded times stay true when the wall clock steps, and a search is right or lists candidates."""
 
 import random
 from itertools import product

@@ -45,15 +45,15 @@ class Backlog:
         """The index of the first entry that is kept, or of the next one."""
         return self._kept[0].first if self._kept else self.last + 1
 
-    def add(self, batch: AppliedBatch, now: float) -> None:
-        """Keep a batch. If it does not follow the last one, all others are dropped."""
+    def add(self, batch: AppliedBatch, now: float, name_ms: int) -> None:
+        """Keep a batch, and its time for names. If it does not follow the last one, drop all others."""
         first = batch.entries[0].index
         if first != self.last + 1:
             self.newest = None
             self._drop_through(self.last)
         self.last = batch.entries[-1].index
         if (mark := batch.last_mark()) is not None:
-            self.newest = Position(batch.time_ms, batch.revision, mark)
+            self.newest = Position(name_ms, batch.revision, mark)
             if self.waiting_since is None:
                 self.waiting_since = now
         kept = Kept(first, self.last, self.newest, batch.encode(), now)

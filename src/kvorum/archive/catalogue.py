@@ -20,6 +20,8 @@ class Target(NamedTuple):
 
     revision: int = 0
     time_ms: int = 0
+    entry: int = 0
+    """The index of the last log entry at that time, once ``moments.find`` has looked for it."""
 
     def __str__(self) -> str:
         if self.revision:
@@ -30,6 +32,8 @@ class Target(NamedTuple):
         """Return a number above 0 if the target is after a position, below 0 if it is before, or else 0."""
         if self.revision:
             return self.revision - position.revision
+        if self.entry:
+            return self.entry - position.mark.entry
         return self.time_ms - position.time_ms if self.time_ms else 1
 
 

@@ -15,8 +15,8 @@ from kvorum.archive.backlog import Backlog
 from kvorum.archive.errors import DamagedError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import HashFile, Position
-from kvorum.archive.snapshots import beside_loop
 from kvorum.archive.state_hash import V2_KEYS, StateHash, hash_state
+from kvorum.archive.surroundings import beside_loop
 from kvorum.server.node import Node
 from kvorum.storage.mvcc.backend import BackendError, SnapshotExpiredError
 from kvorum.storage.mvcc.store import Store

@@ -13,11 +13,11 @@ digest of a request, and each request has a unique ID. Index and term would not 
 uses them again. Each file of changes names the mark after which it begins, and the mark at which it ends.
 
 Changes sort by time, and before the snapshots. So one listing from the newest known name on has all news.
+If a clock has gone back, a member raises the time in a name to a millisecond after that of the file before.
 """
 
 import hashlib
 import re
-import secrets
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
@@ -150,9 +150,9 @@ def _position(found: re.Match[str]) -> Position:
     return Position(int(found[1]), int(found[2]), Mark(int(found[3]), found[4]))
 
 
-def new_history(cluster_id: int, time_ms: int) -> str:
-    """Return the name of a history that begins now."""
-    return f"{_utc(time_ms):%Y%m%dT%H%M%SZ}-{cluster_id:x}-{secrets.token_hex(2)}"
+def new_history(cluster_id: int, time_ms: int, tag: str) -> str:
+    """Return the name of a history that begins now. ``tag`` has four random hexadecimal digits."""
+    return f"{_utc(time_ms):%Y%m%dT%H%M%SZ}-{cluster_id:x}-{tag}"
 
 
 def cluster_of(history: str) -> int | None:

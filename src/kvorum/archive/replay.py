@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing
-from itertools import chain, takewhile
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypeVar
 
@@ -18,22 +17,18 @@ from kvorum.archive.batches import AppliedBatch, batches_in
 from kvorum.archive.catalogue import Span, Target, changes_after
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import HistoryFiles
-from kvorum.archive.names import ChangesFile, FullSnapshot, Position, time_text
+from kvorum.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.base.golang import human_bytes
-from kvorum.raft.types import ENTRY_NORMAL, Entry
+from kvorum.raft.types import Entry
 from kvorum.runtime.system.file_sync import sync_path
-from kvorum.server import requests
 from kvorum.server.checks.replay import Replica
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.snapshot.import_bbolt import import_database
-from kvorum.storage.v2.request import V2Request
 from kvorum.telemetry.logging import Logger
 
 T = TypeVar("T")
 
-_OF_MEMBERS: Final = (requests.RANGE, requests.CLUSTER_VERSION_SET, requests.CLUSTER_MEMBER_ATTR_SET)
-"""Requests that members log for themselves, for example at each start."""
 _READ_AHEAD: Final = 8
 """Files that are requested at once. A day has tens of thousands, and an object store answers in 20 ms."""
 
@@ -85,6 +80,7 @@ def restore(
         ArchiveError: the moment cannot be restored.
         BackendError, OSError: the disk failed. After any error, the caller removes the file.
     """
+    assert target.entry or not target.time_ms, "the time has been looked for"
     usable = [each for each in span.snapshots if target.compare(each.position) >= 0] or span.snapshots[:1]
     while True:
         snapshot = usable.pop()
@@ -141,9 +137,7 @@ def _replay(
             continue  # the snapshot or the file before has it
         if known < 0:
             raise ArchiveError(f"the changes lack the log entry {store.consistent_index + 1}")
-        if 0 < target.time_ms < batch.time_ms:
-            if target.time_ms > time_ms:
-                _check_later(chain([batch], batches), target, store)
+        if 0 < target.entry <= store.consistent_index:
             break
         entries = batch.entries[known:]
         if 0 < target.revision < batch.revision:
@@ -185,31 +179,6 @@ def _apply_to_end_of(revision: int, replica: Replica, entries: Sequence[Entry]) 
             return entry.index - 1
         store.commit_if_due(time.monotonic())
     raise ArchiveError(f"the changes lead to revision {store.revision}, although the cluster had a later one")
-
-
-def _check_later(batches: Iterator[AppliedBatch], target: Target, store: Store) -> None:
-    """Raise ArchiveError if the next batches have changes that may be older than the target."""
-    unsure = None
-    for batch in takewhile(lambda batch: batch.earliest_ms < target.time_ms, batches):
-        if any(entry.index > store.consistent_index and _is_change(entry) for entry in batch.entries):
-            unsure = batch
-    if unsure is not None:
-        raise ArchiveError(
-            f"the state at {target} is one from revision {store.revision} to {unsure.revision}: the member"
-            " that stored these changes had restarted or was behind, and lacked their times. Use"
-            f" --to-revision, or --to-time {time_text(unsure.time_ms)} for all of them"
-        )
-
-
-def _is_change(entry: Entry) -> bool:
-    if entry.type != ENTRY_NORMAL or not entry.data:
-        return False
-    _, number, body, _ = requests.decode(entry.data)
-    return (
-        not V2Request.decode(body).path.startswith("/0/")
-        if number == requests.V2
-        else number not in _OF_MEMBERS
-    )
 
 
 def _batches(

@@ -2,23 +2,20 @@
 
 import asyncio
 import json
-import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
-from typing import IO, Final, NamedTuple, TypeVar
+from typing import IO, Final, NamedTuple
 
 from kvorum.archive import names
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
-from kvorum.archive.names import FullSnapshot, Position
+from kvorum.archive.names import FullSnapshot
+from kvorum.archive.surroundings import BesideLoop
 from kvorum.base import limits
 from kvorum.raft.codec import decode_conf_state, encode_conf_state
-from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.snapshots.transfer import ExportedSnapshot
 from kvorum.storage.snapshot.schema import SnapshotPosition
-
-T = TypeVar("T")
 
 _BLOCK_ATTEMPTS: Final = 3
 _RETRY_SECONDS: Final = 2.0
@@ -40,19 +37,15 @@ class Description(NamedTuple):
         return SnapshotPosition(self.entry, self.term, decode_conf_state(bytes.fromhex(self.conf_state)))
 
 
-async def beside_loop(call: Callable[[], T]) -> T:
-    """Run a call to the store. A store that hangs holds only this thread, and not the end of the program."""
-    return await in_own_thread(call, "kvorum-archive", daemon=True)
-
-
-async def upload(files: HistoryFiles, exported: ExportedSnapshot, position: Position) -> int:
+async def upload(
+    files: HistoryFiles, exported: ExportedSnapshot, snapshot: FullSnapshot, beside_loop: BesideLoop
+) -> int:
     """Write a snapshot, one block at a time. Returns the size of its files. Raises ArchiveError."""
-    snapshot = FullSnapshot(position, secrets.token_hex(4))
     count = size = 0
     try:
         async for pieces in _blocks(exported):
             count += 1
-            size += await _write_block(partial(files.write, snapshot.block(count - 1), pieces))
+            size += await _write_block(beside_loop, partial(files.write, snapshot.block(count - 1), pieces))
     except ArchiveError:
         with suppress(ArchiveError):  # otherwise each attempt would leave less room in a full store
             await beside_loop(partial(files.delete, [snapshot.block(number) for number in range(count)]))
@@ -63,7 +56,7 @@ async def upload(files: HistoryFiles, exported: ExportedSnapshot, position: Posi
         count, v2_bytes + exported.size, v2_bytes, metadata.index, metadata.term, conf_state
     )
     body = json.dumps(described._asdict()).encode()
-    return size + await _write_block(partial(files.write, snapshot.name, [body]))
+    return size + await _write_block(beside_loop, partial(files.write, snapshot.name, [body]))
 
 
 async def _blocks(exported: ExportedSnapshot) -> AsyncIterator[list[bytes]]:
@@ -82,7 +75,7 @@ async def _blocks(exported: ExportedSnapshot) -> AsyncIterator[list[bytes]]:
         yield pieces
 
 
-async def _write_block(write: Callable[[], int]) -> int:
+async def _write_block(beside_loop: BesideLoop, write: Callable[[], int]) -> int:
     for _ in range(_BLOCK_ATTEMPTS - 1):
         with suppress(ArchiveError):
             return await beside_loop(write)
@@ -110,13 +103,6 @@ def download(
         count(len(block))
     out.flush()
     return bytes(v2)
-
-
-def oldest_needed(snapshots: Sequence[FullSnapshot], cutoff_ms: int) -> FullSnapshot | None:
-    """Return the snapshot that the moment ``cutoff_ms`` needs, if there are older ones to remove."""
-    before = [snapshot for snapshot in snapshots if snapshot.position.time_ms <= cutoff_ms]
-    is_last = before and before[-1].position.mark.entry > before[0].position.mark.entry
-    return before[-1] if is_last else None
 
 
 def remove_before(files: HistoryFiles, kept: FullSnapshot) -> int:

@@ -99,17 +99,17 @@ class FolderStore:
 
     def __init__(self, root: Path) -> None:
         self.url = root.as_uri()
-        self._root: Final = root
+        self.root: Final = root
 
     def create(self) -> None:
         """Create the folder, but not its parents."""
         with self._errors():
-            self._root.mkdir(0o700, exist_ok=True)
-            sync_path(self._root.parent)
+            self.root.mkdir(0o700, exist_ok=True)
+            sync_path(self.root.parent)
 
     def put(self, name: str, data: bytes) -> None:
         """Write a file durably, for its owner only. Some room stays free, because members may need it."""
-        path = self._root / name
+        path = self.root / name
         with self._errors():
             self._make_folder(path.parent)
             if shutil.disk_usage(path.parent).free < len(data) + limits.ARCHIVE_SPARE_BYTES:
@@ -129,7 +129,7 @@ class FolderStore:
 
     def _make_folder(self, folder: Path) -> None:
         if not folder.is_dir():
-            if folder == self._root:
+            if folder == self.root:
                 raise ArchiveError(f"{folder} is gone: mount its disk, or create it for a new archive")
             self._make_folder(folder.parent)
             folder.mkdir(0o700, exist_ok=True)
@@ -138,22 +138,22 @@ class FolderStore:
     def get(self, name: str) -> bytes | None:
         """Return a file; None if it does not exist."""
         with self._errors(), suppress(FileNotFoundError):
-            return (self._root / name).read_bytes()
-        if not self._root.is_dir():
-            raise StoreUnavailableError(f"{self._root} is gone: mount its disk")
+            return (self.root / name).read_bytes()
+        if not self.root.is_dir():
+            raise StoreUnavailableError(f"{self.root} is gone: mount its disk")
         return None
 
     def folders(self) -> list[str]:
         """Return the folders at the top."""
         with self._errors():
-            self._root.parent.stat()
-            return [entry.name for entry in _entries(self._root) if entry.is_dir()]
+            self.root.parent.stat()
+            return [entry.name for entry in _entries(self.root) if entry.is_dir()]
 
     def names(self, folder: str, start: str) -> list[str]:
         """Return the files below a folder, by their names within it, if these sort after ``start``."""
 
         def below(prefix: str) -> Iterator[str]:
-            for entry in _entries(self._root / folder / prefix):
+            for entry in _entries(self.root / folder / prefix):
                 name = prefix + entry.name
                 if not entry.is_dir():
                     if name > start:
@@ -168,11 +168,11 @@ class FolderStore:
         """Delete files, and the folders that this leaves empty."""
         with self._errors():
             for name in names:
-                (self._root / name).unlink(missing_ok=True)
+                (self.root / name).unlink(missing_ok=True)
         folders = {folder for name in names for folder in Path(name).parents[:-1]}
         for folder in sorted(folders, reverse=True):  # a folder sorts before those within it
             with suppress(OSError):
-                (self._root / folder).rmdir()
+                (self.root / folder).rmdir()
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -185,7 +185,7 @@ class FolderStore:
             elif error.errno in (errno.EACCES, errno.EPERM):
                 reason += f"; the folder and all its files must be accessible to the user {os.geteuid()}"
             kind = StoreUnavailableError if error.errno in _NETWORK_DISK_ERRORS else ArchiveError
-            raise kind(f"cannot use {self._root}: {reason}") from error
+            raise kind(f"cannot use {self.root}: {reason}") from error
 
 
 def _entries(folder: Path) -> list[os.DirEntry[str]]:

@@ -7,7 +7,10 @@ from kvorum.archive.archiver import ArchiveOptions, Archiver
 from kvorum.archive.encryption import Recipients
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.names import cluster_of
+from kvorum.archive.planner import Schedule
+from kvorum.archive.precautions import Precautions
 from kvorum.archive.stores import open_store
+from kvorum.archive.surroundings import Surroundings
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.raft.rawnode import RawNode
@@ -17,6 +20,7 @@ from kvorum.server.snapshots.transfer import SnapshotSource
 from kvorum.telemetry.logging import Logger
 
 _HISTORY_FILE: Final = "archive-history"
+_EMPTY_START_FILE: Final = "archive-empty-start"
 _LEAST_LAG_SECONDS: Final = 0.1
 
 
@@ -47,19 +51,32 @@ class Archiving:
             self._log_written_ms = (
                 max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
             )
+        self._starts_empty: Final = not self._log_written_ms and config.initial_cluster_state == "new"
 
     def archiver(
         self, node: Node, raft: RawNode, source: SnapshotSource, clock: RevisionClock, log: Logger
     ) -> Archiver:
         """Return the archiver of a node that has not started yet."""
         config = self._config
-        options = ArchiveOptions(
+        schedule = Schedule(
             config.archive_max_lag.seconds,
             config.archive_snapshot_interval.seconds,
             config.archive_retention.seconds,
-            config.member_path / _HISTORY_FILE,
-            recipients=self._recipients,
         )
+        marker = config.member_path / _EMPTY_START_FILE
+        if self._starts_empty:
+            marker.touch()
         return Archiver(
-            self._store, options, node, raft, source, clock, log, log_written_ms=self._log_written_ms
+            self._store,
+            ArchiveOptions(
+                schedule, config.member_path / _HISTORY_FILE, self._log_written_ms, self._recipients
+            ),
+            log,
+            node=node,
+            raft=raft,
+            source=source,
+            clock=clock.wall,
+            confirmed=lambda: clock.confirmed,
+            surroundings=Surroundings(),
+            precautions=Precautions(self._store, (config.member_path, config.wal_path), marker),
         )

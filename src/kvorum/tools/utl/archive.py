@@ -9,9 +9,9 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Final, NamedTuple, final
+from typing import NamedTuple, final
 
-from kvorum.archive import replay
+from kvorum.archive import moments, replay
 from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
 from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
@@ -144,8 +144,10 @@ class PastMoment:
     ) -> None:
         if revision and time_flag is not None:
             raise ArchiveError("give either --to-revision or --to-time")
-        self._target: Final = Target(revision, 0 if time_flag is None else parse_time(time_flag))
+        self._target = Target(revision, 0 if time_flag is None else parse_time(time_flag))
         self._history, self._span = choose(open_histories(url, identity_files, cluster_id), self._target)
+        if self._target.time_ms:
+            self._span, self._target = moments.find(self._history, self._target)
         self.description = ""
         """What was restored."""
 

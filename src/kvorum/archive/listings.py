@@ -1,0 +1,19 @@
+"""How a member finds the tip of a history, without listing all of its files."""
+
+from kvorum.archive import names
+from kvorum.archive.files import HistoryFiles
+from kvorum.archive.names import ChangesFile
+from kvorum.archive.planner import Listing
+
+
+def list_from(files: HistoryFiles, known: ChangesFile | None) -> Listing:
+    """List a history from its known tip on, or from its last snapshot on if that tip is gone. It blocks."""
+    listed = files.names(names.changes_from(known.end.time_ms) if known else names.SNAPSHOTS)
+    if known is None or known.name not in listed:
+        for snapshot in [*names.snapshots_in(listed)[-1:], None]:
+            listed = files.names(names.changes_from(snapshot.position.time_ms) if snapshot else names.CHANGES)
+            if any(name.startswith(names.CHANGES) for name in listed):
+                break
+    changes = names.changes_in(listed)
+    tip = max(changes, key=lambda each: (each.end.mark.entry, each == known), default=None)
+    return Listing(files.name, tip, names.snapshots_in(listed))

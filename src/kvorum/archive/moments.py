@@ -1,0 +1,152 @@
+"""Finds the log entry that a cluster had reached at a time, or refuses with the candidates.
+
+The times in names only say where to look, because members raise them so that they never go back. The times
+of the batches decide (``base/time_search.py``). The search reads the files around the time, and all files
+whose names were raised, because only those can show that a clock has gone back.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from typing import Final, NamedTuple, final
+
+from kvorum.archive.batches import batches_in
+from kvorum.archive.catalogue import ArchivedHistory, Span, Target
+from kvorum.archive.errors import ArchiveError, DamagedError
+from kvorum.archive.names import ChangesFile, time_text
+from kvorum.archive.replay import read_ahead
+from kvorum.base import limits
+from kvorum.base.time_search import candidates_at
+from kvorum.raft.types import ENTRY_NORMAL, Entry
+from kvorum.server import requests
+from kvorum.storage.v2.request import V2Request
+
+_OF_MEMBERS: Final = (requests.RANGE, requests.CLUSTER_VERSION_SET, requests.CLUSTER_MEMBER_ATTR_SET)
+"""Requests that members log for themselves, for example at each start."""
+_FILES_BEFORE: Final = 8
+"""Files that are read before one that the search needs. It usually needs only the last of them."""
+
+
+class _State(NamedTuple):
+    """The state after a batch, after a file that was not read, or at the first snapshot of a span."""
+
+    earliest_ms: int
+    latest_ms: int
+    entry: int
+    revision: int
+    is_change: bool = True
+    file: int = -1
+    """The number of its file in the search; -1 for a snapshot."""
+
+    def __str__(self) -> str:
+        return f"revision {self.revision} at {time_text(self.latest_ms)}"
+
+
+def find(history: ArchivedHistory, target: Target) -> tuple[Span, Target]:
+    """Return the span that has a time, and the target with its entry. Raises ArchiveError."""
+    search = _Search(history)
+    states, first, last = search.around(target.time_ms)
+    later = [state for state in states[first + 1 : last + 1] if state.is_change]
+    refusal = f"cannot restore {target} from {history.files.url}"
+    if first < 0:
+        raise ArchiveError(f"{refusal}: the first moment that is certain to follow it is {states[0]}")
+    found = states[first]
+    for state in (found, *later[:1]):
+        if damage := search.damaged.get(state.file):
+            before = next(one for one in reversed(states[: first + 1]) if one.file not in search.damaged)
+            raise ArchiveError(f"{damage}; the last moment before it that can be restored is {before}")
+    if later:
+        raise ArchiveError(
+            f"the state at {target} is one from revision {found.revision} to {later[-1].revision}: the member"
+            " that stored these changes had restarted or was behind, or a clock has stepped. Use"
+            f" --to-revision, or --to-time {time_text(later[-1].latest_ms)} for all of them"
+        )
+    if last == len(states) - 1 and target.time_ms > states[last].latest_ms:
+        raise ArchiveError(f"{refusal}: its last change is {found}; without a target, that is restored")
+    span = next(span for span in reversed(history.spans) if span.start.mark.entry <= found.entry)
+    return span, target._replace(entry=found.entry)
+
+
+@final
+class _Search:
+    """The files of all spans in the order of the log, and the states of those that were read."""
+
+    def __init__(self, history: ArchivedHistory) -> None:
+        self._history: Final = history
+        self._files: Final[list[ChangesFile]] = []
+        self._numbers: Final[list[range]] = []
+        """The files of each span. The first may end at the snapshot, and then only gives its time."""
+        ends = {each.end.mark: each for each in history.changes}
+        for span in history.spans:
+            start = len(self._files)
+            self._files.extend([*filter(None, [ends.get(span.start.mark)]), *span.changes])
+            self._numbers.append(range(start, len(self._files)))
+        self._read: Final[dict[int, list[_State]]] = {}
+        self.damaged: Final[dict[int, str]] = {}
+
+    def around(self, time_ms: int) -> tuple[list[_State], int, int]:
+        """Return all states, and the first and the last candidate, whose files have been read."""
+        times = [each.end.time_ms for each in self._files]
+        raised = [at for at in range(1, len(times)) if times[at] <= times[at - 1] + 1]
+        self._load({*raised, *(at - 1 for at in raised)})
+        while True:
+            states = list(self._states())
+            earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
+            first, last = candidates_at(earliest, latest, time_ms)
+            needed = {state.file for state in states[max(first, 0) : first + 2]}
+            needed |= {self._numbers[at].start for at in self._spans_at(states[max(first, 0)])}
+            unread = [at for at in needed if 0 <= at < len(times) and at not in self._read]
+            if not unread:
+                return states, first, last
+            # If a member has seen its clock step, the batches say so until the clock has settled.
+            end, limit = max(unread), times[max(unread)] + 1000 * limits.CLOCK_SETTLE_SECONDS
+            while end + 1 < len(times) and times[end] <= limit:
+                end += 1
+            self._load(range(max(0, min(unread) - _FILES_BEFORE), end + 1))
+
+    def _spans_at(self, state: _State) -> list[int]:
+        """Return the number of the span that begins with a state, if there is one."""
+        spans = enumerate(self._history.spans)
+        return [at for at, span in spans if state.file < 0 and span.start.mark.entry == state.entry]
+
+    def _load(self, numbers: Iterable[int]) -> None:
+        wanted = sorted({*numbers} - self._read.keys())
+        with closing(read_ahead(self._history.files.read, [self._files[at].name for at in wanted])) as bodies:
+            for at, body in zip(wanted, bodies, strict=True):
+                try:
+                    self._read[at] = list(_states_in(body.result(), at))
+                except DamagedError as error:
+                    self.damaged[at] = str(error)
+                    self._read[at] = [self._named(at)._replace(earliest_ms=0)]
+
+    def _named(self, at: int) -> _State:
+        end = self._files[at].end
+        return _State(end.time_ms, end.time_ms, end.mark.entry, end.revision, file=at)
+
+    def _states(self) -> Iterator[_State]:
+        for span, numbers in zip(self._history.spans, self._numbers, strict=True):
+            time_ms, revision, (entry, _) = span.start
+            own = [one for at in numbers[:1] for one in self._read.get(at, ()) if one.entry == entry]
+            yield _State(0, max([time_ms, *(one.latest_ms for one in own)]), entry, revision)
+            for at in numbers:
+                for state in self._read.get(at) or [self._named(at)]:
+                    if state.entry > entry:  # two files may have the same entries
+                        entry = state.entry
+                        yield state
+
+
+def _states_in(body: bytes, file: int) -> Iterator[_State]:
+    for batch in batches_in(body):
+        if mark := batch.last_mark():
+            is_change = any(map(_is_change, batch.entries))
+            yield _State(batch.earliest_ms, batch.time_ms, mark.entry, batch.revision, is_change, file)
+
+
+def _is_change(entry: Entry) -> bool:
+    if entry.type != ENTRY_NORMAL or not entry.data:
+        return False
+    _, number, body, _ = requests.decode(entry.data)
+    return (
+        not V2Request.decode(body).path.startswith("/0/")
+        if number == requests.V2
+        else number not in _OF_MEMBERS
+    )

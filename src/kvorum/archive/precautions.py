@@ -1,0 +1,99 @@
+"""Two setups in which the archive works, but the operator is about to lose data."""
+
+import asyncio
+import os
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, final
+
+from kvorum.archive import names
+from kvorum.archive.errors import ArchiveError
+from kvorum.archive.stores import ArchiveStore, FolderStore
+from kvorum.archive.surroundings import beside_loop, replace_text
+from kvorum.telemetry.problems import Problems
+
+_SHORTEST_SECONDS: Final = 0.25
+_LONGEST_SECONDS: Final = 60.0
+"""The pause between two checks doubles from the shortest to the longest one."""
+_UNDECIDED_SECONDS: Final = 2.0
+"""The longest pause while the member has no history of its own."""
+
+
+@final
+class Precautions:
+    """Warns of an archive on the member's own disk, and of an empty start beside an archive with history.
+
+    The empty start is recorded in the file ``marker``, so the warning outlasts restarts. The file is empty
+    until the first listing, then has the histories that were there, and is removed when they are gone.
+    """
+
+    def __init__(self, store: ArchiveStore, data_folders: Sequence[Path], marker: Path) -> None:
+        self._store: Final = store
+        self._data_folders: Final = data_folders
+        self._marker: Final = marker
+
+    async def watch(self, problems: Problems, cluster_id: int, own: Callable[[], str | None]) -> None:
+        """Check again and again. ``own`` gives the member's history, once it has one."""
+        pause = _SHORTEST_SECONDS
+        while True:
+            with suppress(ArchiveError, OSError):  # the archiver reports a store that fails
+                found = await beside_loop(partial(self._earlier_histories, history := own()))
+                if history is None:  # one of them may be the history that another founding member has begun
+                    pause = min(pause, _UNDECIDED_SECONDS)
+                else:
+                    self._show_empty_start(problems, found, cluster_id)
+            with suppress(OSError):
+                self._show_disk(problems, await beside_loop(self._shared_folder))
+            await asyncio.sleep(pause)
+            pause = min(2 * pause, _LONGEST_SECONDS)
+
+    def _shared_folder(self) -> Path | None:
+        """Return the member's folder that is on the archive's file system."""
+        if not isinstance(self._store, FolderStore):
+            return None
+        device = os.stat(self._store.root).st_dev
+        return next((folder for folder in self._data_folders if os.stat(folder).st_dev == device), None)
+
+    def _show_disk(self, problems: Problems, folder: Path | None) -> None:
+        if folder is None:
+            problems.clear("archive-disk")
+            return
+        problems.report(
+            "archive-disk",
+            "The archive is on the member's own disk",
+            f"{self._store.url} is on the same file system as {folder}",
+            "The loss of that disk would take the archive too. Mount another disk there, or use an object"
+            " store in --archive-url.",
+        )
+
+    def _earlier_histories(self, own: str | None) -> list[str]:
+        """Return the other histories that were there at an empty start, and still have a snapshot."""
+        try:
+            recorded = self._marker.read_text(errors="replace").split()
+        except FileNotFoundError:
+            return []
+        found = [
+            name
+            for name in recorded or self._store.folders()
+            if name != own and names.cluster_of(name) and self._store.names(name, names.SNAPSHOTS)
+        ]
+        if not found:
+            self._marker.unlink()
+        elif found != recorded:
+            replace_text(self._marker, "".join(f"{name}\n" for name in found))
+        return found
+
+    def _show_empty_start(self, problems: Problems, histories: list[str], cluster_id: int) -> None:
+        if not histories:
+            problems.clear("archive-empty-start")
+            return
+        problems.report(
+            "archive-empty-start",
+            "The cluster has started empty, beside an archive with earlier data",
+            f"{self._store.url} has the history {max(histories)}; {self._marker} records that",
+            "If the cluster has lost its disks, stop it and use kvorumutl archive restore. If the empty start"
+            f" was intended, delete the file {self._marker.name} in each member's data directory.",
+            is_urgent=any(names.cluster_of(name) == cluster_id for name in histories),
+        )

@@ -1,0 +1,89 @@
+"""What the log, the metrics and ``doctor`` say when the archive fails."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple, final
+
+from kvorum.archive.names import Position
+from kvorum.archive.planner import Job
+from kvorum.telemetry.problems import Problems
+
+_LOSS_SECONDS: Final = 3600.0
+"""How long a gap or a new history counts as a problem. Neither can be undone, but each deserves an alert."""
+_RETRIES: Final = "The member retries by itself."
+
+
+class _Text(NamedTuple):
+    work: str
+    summary: str
+    advice: str
+
+
+_TEXTS: Final = {
+    Job.LISTING: _Text(
+        "changes", "The archive cannot be reached", f"Check the store, its address and its keys. {_RETRIES}"
+    ),
+    Job.CHANGES: _Text(
+        "changes",
+        "Changes cannot be written to the archive",
+        "If the store is full, enlarge it, shorten --archive-retention, or use kvorumutl archive prune."
+        f" {_RETRIES}",
+    ),
+    Job.SNAPSHOT: _Text(
+        "snapshot",
+        "Full snapshots do not reach the archive",
+        "Until one does, nothing expires and a restore takes longer each day. A snapshot needs room in the"
+        f" store, and for a copy of the database on the member's disk. {_RETRIES}",
+    ),
+    Job.RETENTION: _Text(
+        "retention",
+        "Expired files cannot be removed from the archive",
+        f"Let the member delete files, or set --archive-retention to 0 to keep them all. {_RETRIES}",
+    ),
+}
+
+
+@final
+class Reports:
+    """Turns the planner's failures into problems of the member."""
+
+    def __init__(self, problems: Problems) -> None:
+        self._problems: Final = problems
+        self._ends: Final[dict[str, float]] = {}
+
+    def show(self, failures: Mapping[Job, str], now: float) -> None:
+        """Report these failures, and clear all others."""
+        for job, (work, summary, advice) in _TEXTS.items():
+            kind = f"archive-{job.value}"
+            if job in failures:
+                line = "cannot write the archive; retrying"
+                self._problems.report(kind, summary, failures[job], advice, line=line, work=work)
+            else:
+                self._problems.clear(kind, line="the archive works again", work=work)
+        for kind, end in self._ends.items():
+            if now >= end:
+                self._problems.clear(kind)
+
+    def gap(self, after: Position, now: float) -> None:
+        """Report that the member has continued its history after a gap."""
+        self._ends["archive-gap"] = now + _LOSS_SECONDS
+        self._problems.report(
+            "archive-gap",
+            "The archive has a gap",
+            f"no member has kept the changes after {after}",
+            "The moments up to the next full snapshot cannot be restored; kvorumutl archive list shows them."
+            " A larger --memory-budget-bytes lets members outlast a longer outage of the store.",
+            line="the archive has a gap: no member has kept the entries",
+            after=str(after),
+        )
+
+    def new_history(self, former: str, now: float) -> None:
+        """Report that the member could not continue the history that it had written to."""
+        self._ends["archive-history"] = now + _LOSS_SECONDS
+        self._problems.report(
+            "archive-history",
+            "The archive has begun a new history",
+            f"{former} is gone, or does not end with this cluster's entries",
+            "Check with kvorumutl archive list that no files were deleted, and that no member was started"
+            " from an old copy of its disk.",
+            line="began a new history: the last one is gone, or does not end with this cluster's entries",
+        )

@@ -1,0 +1,54 @@
+"""Decides which snapshots have expired, so that no wrong clock removes history. It does no input or output.
+
+A snapshot has expired when two measures of its age agree. One is the wall clock. The other is a lower bound
+that no single wrong time can raise by much: the time for which the member has seen the snapshot, by its
+monotonic clock, plus at most one snapshot interval for each snapshot that had followed it by then.
+"""
+
+from collections.abc import Sequence
+from math import inf
+from typing import Final, final
+
+from kvorum.archive.names import FullSnapshot
+
+
+@final
+class Retention:
+    """The snapshots of one history, with the monotonic times at which they expire."""
+
+    def __init__(self, retention_seconds: float, snapshot_seconds: float) -> None:
+        self._seconds: Final = retention_seconds or inf
+        self._interval: Final = snapshot_seconds
+        self._made_by: dict[FullSnapshot, float] = {}
+        """For each snapshot, a monotonic time by which it had been made."""
+        self._expiries: list[tuple[FullSnapshot, float]] = []
+        self._oldest_kept: FullSnapshot | None = None
+        """The snapshot before which this member has removed everything."""
+
+    def listed(self, snapshots: Sequence[FullSnapshot], now: float, wall_ms: int) -> None:
+        """Take the history's snapshots, in the order of the log."""
+        made_by: dict[FullSnapshot, float] = {}
+        bound, later_ms = now, None
+        for snapshot in reversed(snapshots):
+            time_ms = snapshot.position.time_ms
+            if later_ms is not None:
+                bound -= min(max(0, later_ms - time_ms) / 1000, self._interval)
+            made_by[snapshot] = bound = min(bound, self._made_by.get(snapshot, inf))
+            later_ms = time_ms
+        self._made_by = made_by
+        self._expiries = [
+            (each, max(made, now - (wall_ms - each.position.time_ms) / 1000) + self._seconds)
+            for each, made in made_by.items()
+        ]
+
+    def due(self, now: float) -> FullSnapshot | None:
+        """Return the snapshot that the oldest retained moment needs, if files before it may be left."""
+        kept = next((snapshot for snapshot, expiry in self._expiries if expiry <= now), None)
+        if kept is None:
+            return None
+        has_older = self._expiries[-1][0].position.mark.entry < kept.position.mark.entry
+        return kept if has_older or kept != self._oldest_kept else None
+
+    def removed_before(self, kept: FullSnapshot) -> None:
+        """Record that a removal has ended."""
+        self._oldest_kept = kept

@@ -1,0 +1,36 @@
+"""What the archiver needs from its process, and what the simulator replaces."""
+
+import secrets
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import NamedTuple, Protocol, TypeVar
+
+from kvorum.runtime.system.own_thread import in_own_thread
+
+T = TypeVar("T")
+
+
+class BesideLoop(Protocol):
+    """Runs a blocking call without holding the event loop."""
+
+    def __call__(self, call: Callable[[], T], /) -> Awaitable[T]:
+        """Return the call's result, or raise its error."""
+
+
+async def beside_loop(call: Callable[[], T]) -> T:
+    """Run a call to the store. A store that hangs holds only this thread, and not the end of the program."""
+    return await in_own_thread(call, "kvorum-archive", daemon=True)
+
+
+def replace_text(path: Path, text: str) -> None:
+    """Write a small file of the member, so that a kill leaves the old or the new text. It blocks."""
+    unfinished = path.with_suffix(".tmp")
+    unfinished.write_text(text)
+    unfinished.replace(path)
+
+
+class Surroundings(NamedTuple):
+    """Threads, and the random part of names, which has the given number of bytes."""
+
+    beside_loop: BesideLoop = beside_loop
+    random_hex: Callable[[int], str] = secrets.token_hex
