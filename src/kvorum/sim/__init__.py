@@ -26,6 +26,7 @@ links fail. The same seed always gives the same trace.
 | ``maintaining.py``, ``users.py``, ``v2.py`` | operators, administrators, and clients of the v2 API |
 | ``v2_watching.py`` | streams of v2 events |
 | ``access.py`` | clients that lose their access while their calls wait |
+| ``archiving.py``, ``archive_store.py`` | the archiver, with a store that fails and clocks that step |
 | ``unusual.py`` | requests that no usual client sends |
 | ``entries.py`` | reads log entries as a member of etcd does |
 | ``model.py``, ``model_auth.py`` | a simple model of etcd: the effect of each entry, and the response |

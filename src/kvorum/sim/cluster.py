@@ -12,6 +12,7 @@ from kvorum.config.settings import Config
 from kvorum.config.sources import load
 from kvorum.member.bootstrap import JoinedCluster
 from kvorum.raft.types import ENTRY_NORMAL, Entry, Message, Snapshot
+from kvorum.sim.archiving import SimulatedArchive
 from kvorum.sim.handshakes import SimulatedTls
 from kvorum.sim.history_checker import Oracle
 from kvorum.sim.loop import SimulatedLoop
@@ -62,6 +63,9 @@ class SimulatedCluster:
         )
         self.wires: Final = Wires(self.network, random.Random(dice.random()), self._at_host)
         self.tls: Final = SimulatedTls()
+        self.archive: Final = (
+            SimulatedArchive(self, random.Random(dice.random())) if profile.archive else None
+        )
         self.snapshots = 0
         """How many snapshots members have installed."""
         self.network.loss = profile.loss
@@ -254,6 +258,8 @@ class SimulatedCluster:
             return
         revoked = len(self.oracle.revocations)
         operation = self.oracle.applied(entry)
+        if self.archive is not None:
+            self.archive.applied(entry.index)
         kind = "" if entry.type == ENTRY_NORMAL else " conf change"
         self.trace.note(f"{member.name} applies {entry.term}/{entry.index}{kind} {operation or ''}")
         for lease, number in self.oracle.revocations[revoked:]:

@@ -188,6 +188,8 @@ class SimulatedMember:
         hub.queue_bytes = cluster.profile.watch_queue_bytes
         hub.max_response_bytes = FRAGMENT_BYTES
         process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
+        if cluster.archive is not None:
+            cluster.archive.attach(self, self.running)
         self.running.node.start()
         self.running.peers.begin()
         if isinstance(self.running.peers, StreamPeers):
@@ -449,6 +451,8 @@ class SimulatedMember:
 
     async def _end(self, running: Running) -> None:
         """Stop in the order of ``stop`` in ``member/member.py``."""
+        if self._cluster.archive is not None:
+            await self._cluster.archive.stop(self)
         self.end_care()
         running.services.stop()
         await asyncio.sleep(CLOSE_SECONDS)
@@ -498,6 +502,8 @@ class SimulatedMember:
 
     def _release_resources(self, running: Running, *, power: bool) -> None:
         """Release what the kernel would release for a dead process: its connections and its databases."""
+        if self._cluster.archive is not None:
+            self._cluster.archive.wrote_log(self)
         self._cluster.wires.process_ended(self, power=power)
         for store in running.databases:
             store.backend.abandon()

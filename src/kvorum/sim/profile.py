@@ -102,6 +102,8 @@ class Profile:
     """Whether the connections of ``streams`` begin with a handshake. Not with ``colliding_ids``."""
     care: bool = False
     """Whether members do routine care, the later ones with higher priorities. Only with ``streams``."""
+    archive: bool = False
+    """Whether members keep an archive, while its store fails and their wall clocks step."""
 
 
 USUAL_SIZES: Final = 3 * ((limits.MAX_REQUEST_BYTES, 0.0),)
@@ -159,6 +161,7 @@ def draw(seed: int) -> Profile:
         small_limits=dice.random() < 0.25,
         tls=dice.random() < 0.5,
         care=dice.random() < 0.3,
+        archive=dice.random() < 0.15,
     )
 
 

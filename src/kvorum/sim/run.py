@@ -25,6 +25,7 @@ from kvorum.runtime import garbage
 from kvorum.sim import catching_up, linearizability, replaying, unusual
 from kvorum.sim import profile as profiles
 from kvorum.sim.access import AccessClient
+from kvorum.sim.archiving import SimulatedArchive
 from kvorum.sim.client import SimulatedClient
 from kvorum.sim.cluster import SimulatedCluster
 from kvorum.sim.leasing import Holder, Inspector
@@ -199,6 +200,8 @@ class Run:
         cluster.create()
         self._start_workload()
         self._nemesis.start()
+        if cluster.archive is not None:
+            cluster.spawn(cluster.archive.cause_faults())
         await asyncio.sleep(profile.seconds)
         if profile.loses_majority:
             await self._lose_majority()
@@ -210,6 +213,8 @@ class Run:
         await self._settle()
         await self._final_requests()
         self._check_all()
+        if cluster.archive is not None:
+            await self._check_archive(cluster.archive)
         if profile.keeps_log:  # without that, a member may need one snapshot after another
             await catching_up.check(cluster, random.Random(self._dice.random()))
             await self._settle()
@@ -388,6 +393,16 @@ class Run:
             self._v2_steps
         )
         cluster.trace.note(f"registers: {undecided} undecided")
+
+    async def _check_archive(self, archive: SimulatedArchive) -> None:
+        dice = random.Random(self._dice.random())
+        client = SimulatedClient(self.cluster, "archived", dice, patience_seconds=LAST_PATIENCE_SECONDS)
+        member = next(one for one in self._current_members() if not one.require().node.is_learner)
+        if self.cluster.oracle.model.users.enabled:
+            await client.log_in(member)
+        await archive.check(lambda: client.do("put", PutRequest(key=b"k00", value=b"archived"), member))
+        await self._settle()
+        await archive.check_restores(self.directory)
 
     def _check_stores(self, there: Sequence[SimulatedMember]) -> None:
         """Check that every store holds the model's keys and that all stores have the same hash."""
