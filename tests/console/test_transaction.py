@@ -13,7 +13,6 @@ from kvorum.client import EVERYTHING, Client
 from kvorum.console import limits
 from tests.support import process
 from tests.support.console import Console, RefusedCallError
-from tests.support.process import Member
 
 pytestmark = pytest.mark.long
 
@@ -52,23 +51,23 @@ def prepare(client: Client, lease: int) -> dict[str, Any]:
     }
 
 
-def run(way: str, fields: dict[str, Any], console: Console, member: Member) -> None:
+def run(way: str, fields: dict[str, Any], console: Console) -> None:
     code = console.call("transaction_code", **fields)
     if way == "console":
         console.call("transaction", **fields)
     elif way == "python":
-        exec(code["python"].replace("localhost:2379", member.endpoint), {})
+        exec(code["python"], {})
     else:
         folders = [
             str(Path(program).parent) for program in (process.distro_binary("etcdctl"), sys.executable)
         ]
-        variables = {"PATH": os.pathsep.join(folders), "ETCDCTL_ENDPOINTS": member.endpoint}
+        variables = {"PATH": os.pathsep.join(folders)}
         subprocess.run(["/bin/sh", "-c", code["etcdctl"]], env=variables, check=True, timeout=60)
 
 
 @pytest.mark.parametrize("way", ["console", "etcdctl", "kvorumctl", "python"])
 def test_the_code_does_the_same_as_the_console(
-    way: str, console: Console, client: Client, member: Member, lease: int
+    way: str, console: Console, client: Client, lease: int
 ) -> None:
     fields = prepare(client, lease)
     if way != "etcdctl":
@@ -77,10 +76,10 @@ def test_the_code_does_the_same_as_the_console(
         exists = {"target": "version", "is_prefix": True, "relation": ">", "number": "0"}
         fields["when"] += [exists | {"key": "old/"}, exists | {"key": ""}]
         assert console.call("transaction_code", **fields)["etcdctl"] is None
-    run(way, fields, console, member)
+    run(way, fields, console)
     stored = {kv.key: (kv.value, kv.lease) for kv in client.range(EVERYTHING)}
     assert stored == {NASTY: (NASTY[::-1], lease), b"kept": (b"-1", lease), b"kept2": (b"", 0)}
-    run(way, fields, console, member)  # now a comparison is false
+    run(way, fields, console)  # now a comparison is false
     assert client.count(EVERYTHING) == 0
 
 

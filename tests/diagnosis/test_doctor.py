@@ -6,9 +6,11 @@ from dataclasses import replace
 import pytest
 
 from kvorum.client import ListedMember, Status
-from kvorum.diagnosis.doctor import Shell, judge
+from kvorum.diagnosis.doctor import judge
 from kvorum.diagnosis.facts import Facts, MemberFacts, RecentSyncs, add_metrics
 from kvorum.diagnosis.metric_lines import MetricLines
+from kvorum.diagnosis.reach import Reach
+from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.ends import CertificateEnd, ends_in
 from kvorum.server.observe.slow_syncs import SlowSyncs
 from tests.support.certificates import DAY, Authority
@@ -18,14 +20,17 @@ STATUS = Status(0, 0xA1, "3.7.1", 500_000, 2, 9, 9, 100, 100, False, ())
 
 
 def member(number, *, name="", learner=False, status=STATUS, **facts):
-    listed = ListedMember(0xA0 + number, name or f"m{number}", [f"http://m{number}:2380"], [], learner)
+    listed = ListedMember(
+        0xA0 + number, name or f"m{number}", [f"http://m{number}:2380"], [f"http://m{number}:2379"], learner
+    )
     own = status and replace(status, member_id=listed.id, is_learner=learner)
     return MemberFacts(listed, f"http://m{number}:2379", own, **facts)
 
 
-def report(*members):
+def report(*members, reach=None):
     """Judge three members. Those that are not given are healthy, and m1 leads."""
-    return judge(Facts(NOW, [*members, *(member(n) for n in range(len(members) + 1, 4))]), Shell())
+    members = [*members, *(member(n) for n in range(len(members) + 1, 4))]
+    return judge(Facts(NOW, members, reach=reach or Reach()), Shell())
 
 
 def found(*members):
@@ -61,7 +66,9 @@ def ending(days):
         ({"archive_lag_seconds": 20, "archive_max_lag_seconds": 5}, "warning", "archive"),
         ({"archive_lag_seconds": 60, "archive_max_lag_seconds": 5}, "action", "archive"),
         ({"status": replace(STATUS, leader_id=0)}, "action", "member"),
-        ({"status": replace(STATUS, errors=["memberID:161 alarm:CORRUPT "])}, "action", "alarm"),
+        ({"is_v2_open": True}, "warning", "access"),
+        ({"lost_audit_lines": 1, "audit_loss_age_seconds": 80_000}, "warning", "audit-log"),
+        ({"lost_audit_lines": 1, "audit_loss_age_seconds": 90_000}, "", ""),
     ],
 )
 def test_the_level_of_a_fact(facts, level, check):
@@ -72,11 +79,53 @@ def test_the_quorum_counts_only_voters_and_blames_no_hidden_member():
     assert report().can_lose == 1
     learner = report(member(1), member(2), member(3), member(4, learner=True, status=None))
     assert (learner.can_lose, learner.needs_action, len(learner.findings)) == (1, False, 1)
-    hidden = report(member(1), *(member(n, status=None, is_hidden=True) for n in (2, 3)))
+    hidden = report(member(1), *(member(n, status=None, is_hidden=True) for n in (2, 3)), reach=Reach(True))
     assert (hidden.can_lose, hidden.findings) == (None, [])
     lost = report(member(1), member(2, status=None), member(3, status=None))
     assert [one.check for one in lost.findings] == ["quorum", "member", "member"]
     assert "member remove" not in str(lost.findings)
+
+
+@pytest.mark.parametrize(
+    ("connections", "level", "can_lose", "replaces"),
+    [
+        ({}, "action", None, False),
+        ({0xA1: {0xA3}, 0xA2: {0xA3}}, "warning", 1, False),
+        ({0xA1: {0xA3}, 0xA2: set()}, "action", 0, False),
+        ({0xA1: set(), 0xA2: set()}, "action", 0, True),
+    ],
+)
+def test_a_member_is_replaced_only_if_no_other_reaches_it(connections, level, can_lose, replaces):
+    judged = report(member(1), member(2), member(3, status=None), reach=Reach(True, connections))
+    (finding,) = judged.findings
+    assert (finding.level, judged.can_lose, bool(finding.commands)) == (level, can_lose, replaces)
+
+
+def test_the_loss_of_the_quorum_is_stated_only_if_the_silent_members_cannot_have_one():
+    alone = replace(STATUS, leader_id=0)
+    unproven = report(member(1, status=alone), member(2, status=None), member(3, status=None))
+    proven = report(member(1, status=alone), member(2, status=alone), member(3, status=None))
+    assert unproven.findings[0].summary == "The members that answer have no quorum"
+    assert proven.findings[0].summary == "The cluster has no quorum"
+    assert "force-new-cluster" not in str([unproven, proven])
+
+
+def test_a_learner_is_a_finding_only_if_its_vote_would_help():
+    assert found(member(1), member(2), member(3, learner=True)) == [("action", "voters", "m3")]
+    assert found(member(1), member(2), member(3), member(4, learner=True)) == []
+
+
+@pytest.mark.parametrize(
+    ("hashes", "blamed"),
+    [([(0, 1), (0, 1), (0, 2)], "m3"), ([(0, 1), (0, 2), (0, 3)], ""), ([(0, 1), (0, 1), (5, 2)], "")],
+)
+def test_the_hashes_decide_who_is_corrupt_and_not_the_alarm(hashes, blamed):
+    status = replace(STATUS, errors=["memberID:161 alarm:CORRUPT "])
+    (finding,) = report(
+        *(member(n, status=status, data_hash=one) for n, one in enumerate(hashes, 1))
+    ).findings
+    assert (finding.level, finding.check, finding.member) == ("action", "alarm", blamed)
+    assert ("member remove" in str(finding.commands)) == bool(blamed)
 
 
 def test_the_lowest_lag_of_the_archive_counts():
@@ -98,7 +147,7 @@ def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():
     slow = RecentSyncs(60, 9, 9)
     first = report(member(1, disk=slow), member(2, disk=slow)).findings[0]
     assert first.commands == ["kvorumctl --endpoints=http://m1:2379 move-leader a3"]
-    with_variable = Shell(has_variable=True).ctl("defrag", endpoint="m1:1")
+    with_variable = Shell(variables=frozenset({"endpoints"})).ctl("defrag", endpoint="m1:1")
     assert with_variable == "ETCDCTL_ENDPOINTS=m1:1 kvorumctl defrag"
 
 
@@ -106,9 +155,13 @@ def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():
     ("name", "word"), [("a b;'$(x)", "a b;'$(x)"), ("\x1b[31m\n", "a2"), ("--help", "a2")]
 )
 def test_names_stay_text(name, word):
-    (finding,) = report(member(1), member(2, name=name, status=None, problem="\x1b[2J")).findings
-    assert finding.commands[0] == "kvorumctl member remove a2"
-    assert shlex.split(finding.commands[1])[1:4] == ["member", "add", word]
+    (finding,) = report(
+        member(1),
+        member(2, name=name, status=None, problem="\x1b[2J"),
+        reach=Reach(True, {0xA1: frozenset({0xA3})}),
+    ).findings
+    assert finding.commands[0] == "kvorumctl --endpoints=http://m1:2379,http://m3:2379 member remove a2"
+    assert shlex.split(finding.commands[1])[2:5] == ["member", "add", word]
     assert (finding.member + finding.summary + finding.evidence).isprintable()
 
 

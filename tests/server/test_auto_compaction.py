@@ -14,6 +14,7 @@ from kvorum.server import requests
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
 from kvorum.state.apply.applier import Result
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
 from tests.support.client import Client, refused_with
 from tests.support.process import Member, Program, etcd, kvorum
 from tests.support.waiting import wait_until
@@ -56,9 +57,15 @@ class Years:
         self.now = end - 1
 
 
-def start(member: Years, rule: Periodic | ByRevision) -> AutoCompaction:
+def start(member: Years, rule: Periodic | ByRevision, problems: Problems | None = None) -> AutoCompaction:
     compaction = AutoCompaction(
-        member, lambda: member.revision, member.propose_as_leader, rule, member, Logger([])
+        member,
+        lambda: member.revision,
+        member.propose_as_leader,
+        rule,
+        member,
+        Logger([]),
+        problems or Problems(Logger([])),
     )
     compaction.start()
     return compaction

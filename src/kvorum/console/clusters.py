@@ -6,6 +6,7 @@ from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
 from kvorum.console.calls import Answer, CallArguments
 from kvorum.console.logins import Logins, UserClient
+from kvorum.diagnosis.shell import Shell, tls_flags, with_variable
 
 
 @final
@@ -18,6 +19,15 @@ class KeptAnswer(NamedTuple):
 
 
 @final
+class MemberPort(NamedTuple):
+    """How clients reach the member that serves this console. The console itself uses a private socket."""
+
+    grpc_url: str
+    """An advertised URL if the browser's port has no gRPC, otherwise ""."""
+    asks_for_certificates: bool
+
+
+@final
 class ShownCluster:
     """The endpoints and TLS settings of a cluster, and the sessions of its users.
 
@@ -26,13 +36,23 @@ class ShownCluster:
         arguments: Endpoints with schemes, certificates and timeout.
         read_only: Whether the console refuses all changes.
         v2_guest: Whether a call without a user of the v2 API has the role guest. False needs Kvorum.
+        port: Set if a member serves this console.
 
     Raises:
         ValueError: An endpoint is malformed.
         OSError: A certificate cannot be read.
     """
 
-    def __init__(self, name: str, arguments: Arguments, *, read_only: bool, v2_guest: bool = True) -> None:
+    def __init__(
+        self,
+        name: str,
+        arguments: Arguments,
+        *,
+        read_only: bool,
+        v2_guest: bool = True,
+        port: MemberPort | None = None,
+    ) -> None:
+        self._port: Final = port
         self.name: Final = name
         self.read_only: Final = read_only
         self.v2_guest: Final = v2_guest
@@ -41,6 +61,22 @@ class ShownCluster:
         self.logins: Final = Logins(arguments)
         self.surveys: Final[dict[object, KeptAnswer]] = {}
         """The last results of ``space.py``, by their question and the ranges that their user may read."""
+
+    def shell(self, user: str, origin: str) -> Shell:
+        """Return the flags for the commands on a page. ``origin`` is the address of that page.
+
+        A member's console names that address, because an advertised URL such as localhost may lead to another
+        cluster from the browser's machine. It does not know the user's files, so it has examples of names.
+        """
+        endpoints = ",".join(address.endpoint for address in self.endpoints)
+        if self._port is None:
+            flags = {"endpoints": endpoints, **tls_flags(self.tls), "user": user}
+            return Shell(flags, with_variable(flags))
+        public = self._port.grpc_url or origin
+        flags = {"endpoints": endpoints, "cacert": "ca.crt"}
+        if self._port.asks_for_certificates:
+            flags |= {"cert": "client.crt", "key": "client.key"}
+        return Shell(flags | {"user": user}, public={endpoints: public})
 
     async def close(self) -> None:
         """Close all connections."""
@@ -52,10 +88,16 @@ class PageCall(CallArguments):
     """The fields of a call, its cluster, and the client that has the permissions of its user."""
 
     def __init__(
-        self, fields: object, cluster: ShownCluster, user: UserClient, *, has_access_key: bool
+        self, fields: object, cluster: ShownCluster, user: UserClient, *, has_access_key: bool, origin: str
     ) -> None:
         super().__init__(fields)
         self.has_access_key: Final = has_access_key
         self.cluster: Final = cluster
         self.user: Final = user
         self.client: Final = user.client
+        self._origin: Final = origin
+
+    @property
+    def shell(self) -> Shell:
+        """The flags for commands that the answer contains."""
+        return self.cluster.shell(self.user.name, self._origin)

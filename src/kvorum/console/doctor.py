@@ -2,7 +2,7 @@
 
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
-from kvorum.diagnosis.doctor import Shell, judge
+from kvorum.diagnosis.doctor import judge
 from kvorum.diagnosis.facts import gather
 
 
@@ -13,10 +13,12 @@ async def examine(call: PageCall) -> Answer:
     findings: ``level`` ("action" or "warning"), ``check``, ``member`` (a name or ""), ``summary``,
         ``evidence``, ``advice`` and a list of ``commands``. The urgent ones come first.
     unchecked: the lists ``checks`` and ``members``, and the ``reason``.
-    members: ``id``, ``name``, ``role`` (leader, follower, learner), ``state`` (up, down, unknown),
-        ``used_bytes`` and ``quota_bytes``. The list is empty if no member answers.
+    members: ``id``, ``name``, ``role`` (leader, follower, learner), ``state`` (up, down, unknown,
+        or unreachable from the console only), ``used_bytes`` and ``quota_bytes``.
+        The list is empty if no member answers.
     leader: a name, or "".
     can_lose: how many more voters may fail, or null if that is not known.
+    other_data: ``kind``, ``records`` and ``size_bytes`` of what takes much space besides the keys.
     quota: ``member``, ``used_bytes`` and ``bytes`` of the fullest member, or null.
     """
     facts = await gather(call.client, call.cluster.endpoints, call.cluster.tls)
@@ -26,4 +28,4 @@ async def examine(call: PageCall) -> Answer:
         for one in facts.own_certificates
         if facts.members
     ]
-    return judge(facts._replace(own_certificates=own), Shell()).as_json()
+    return judge(facts._replace(own_certificates=own), call.shell).as_json()

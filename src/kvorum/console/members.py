@@ -8,6 +8,7 @@ from kvorum.console.clusters import PageCall
 from kvorum.console.polling import changed_fields
 from kvorum.diagnosis import members
 from kvorum.diagnosis.members import ALARM, LocatedMember, alarms_of, is_barred, leader_of
+from kvorum.diagnosis.reach import Reach, reach_of
 
 
 async def locate(call: PageCall) -> list[LocatedMember]:
@@ -21,15 +22,20 @@ def voters_of(listed: Iterable[ListedMember]) -> str:
 
 
 def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
-    """Follow the members and alarms. Each member has its ``status``, or the ``problem`` that hides it."""
+    """Follow the members and alarms. Each member has its ``status``, or the ``problem`` that hides it.
+
+    With a problem, ``is_connected`` says whether the other members reach it, or is null if that is not known.
+    """
     only_endpoint = call.cluster.endpoints[0].endpoint if len(call.cluster.endpoints) == 1 else None
 
     async def look() -> Answer:
         located = await locate(call)
+        reach = await reach_of(call.client, located, call.cluster.tls)
         alarms = alarms_of(one.status for one in located if one.status)
         return {
             "members": [
-                _described(one) | {"is_only_endpoint": one.endpoint == only_endpoint} for one in located
+                _described(one, reach) | {"is_only_endpoint": one.endpoint == only_endpoint}
+                for one in located
             ],
             "leader": f"{leader_of(located):x}",
             "voters": voters_of(one.member for one in located),
@@ -39,7 +45,7 @@ def list_members(call: PageCall) -> AsyncGenerator[Answer, None]:
     return changed_fields(look)
 
 
-def _described(found: LocatedMember) -> Answer:
+def _described(found: LocatedMember, reach: Reach) -> Answer:
     member, status = found.member, found.status
     described = {
         "id": f"{member.id:x}",
@@ -49,7 +55,11 @@ def _described(found: LocatedMember) -> Answer:
         "peer_urls": member.peer_urls,
     }
     if status is None:
-        return described | {"problem": found.problem, "is_barred": is_barred(found.problem)}
+        return described | {
+            "problem": found.problem,
+            "is_barred": is_barred(found.problem),
+            "is_connected": reach.is_connected(member.id),
+        }
     return described | {
         "status": {
             "is_leader": status.is_leader,

@@ -21,6 +21,7 @@ from kvorum.console import (
     HOST_HEADER,
     LOGIN_HEADER,
     ROOT,
+    SCHEME_HEADER,
     TICKET_HEADER,
     limits,
     streams,
@@ -147,7 +148,13 @@ class ConsoleServer:
         cluster = self._cluster(request)
         user = cluster.logins.find(request.header(LOGIN_HEADER))
         body, request.body = request.body, b""  # a stream would keep it for hours
-        return PageCall(decode(body), cluster, user, has_access_key=self.access_key is not None)
+        return PageCall(
+            decode(body),
+            cluster,
+            user,
+            has_access_key=self.access_key is not None,
+            origin=_origin_of(request),
+        )
 
     async def _issue_ticket(self, request: HttpRequest) -> Answer:
         return {"ticket": self._tickets.issue()}
@@ -160,10 +167,12 @@ class ConsoleServer:
 
     async def _about(self, request: HttpRequest) -> Answer:
         cluster = self._cluster(request)
+        user = cluster.logins.find(request.header(LOGIN_HEADER)).name
         return {
             "cluster": cluster.name,
             "read_only": cluster.read_only,
-            "user": cluster.logins.find(request.header(LOGIN_HEADER)).name,
+            "user": user,
+            "kvorumctl": cluster.shell(user, _origin_of(request)).ctl(),
         }
 
     async def _log_in(self, request: HttpRequest) -> Answer:
@@ -211,6 +220,11 @@ class _Stderr:
     def write(self, level: int, line: bytes) -> None:
         with suppress(OSError):
             os.write(2, line)
+
+
+def _origin_of(request: HttpRequest) -> str:
+    """Return the address at which the caller reaches a member's console."""
+    return request.header("Origin") or f"{request.header(SCHEME_HEADER)}://{request.header(HOST_HEADER)}"
 
 
 def _static_files() -> Iterator[tuple[str, HttpResponse]]:

@@ -8,6 +8,7 @@ from kvorum.client import KeyRange, prefix
 from kvorum.console import limits
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import KeptAnswer, PageCall
+from kvorum.diagnosis import other_data
 from kvorum.diagnosis.listing import branch_of
 from kvorum.diagnosis.readable import NO_END, readable_parts
 from kvorum.diagnosis.space import Survey, Usage, described, end_of_branch, measure
@@ -24,14 +25,18 @@ async def survey(call: PageCall) -> AsyncGenerator[Answer, None]:
     - ``has_history``: false for etcd. Then ``history_bytes`` and ``deleted_keys`` are null.
     - ``is_partial``: whether the user may read only some of the keys.
     - ``crowded``: the prefixes with very many keys, as the ``rows`` of ``sizes``.
+    - ``other_data``: without a prefix, the ``kind``, ``records`` and ``size_bytes`` of what is not a key.
     - ``age_seconds``: a result is used again for a multiple of its time, unless ``fresh`` is set.
     """
     branch, separator = call.data("prefix", b""), call.data("separator", b"/")
     parts = await readable_parts(call.client, call.user.name, prefix(branch))
+    others = {
+        "other_data": [] if branch else [one._asdict() for one in await other_data.measure(call.client)]
+    }
     surveys, question = call.cluster.surveys, (branch, separator, *parts)
     kept, began = surveys.get(question), time.monotonic()
     if kept and began < kept.until and not call.flag("fresh"):
-        yield kept.answer | {"age_seconds": round(began - kept.made)}
+        yield kept.answer | others | {"age_seconds": round(began - kept.made)}
         return
     total = sum([await call.client.count(part, serializable=True) for part in parts])
     found, reported = Survey(branch, separator, limits.SURVEY_ROWS), began
@@ -53,7 +58,7 @@ async def survey(call: PageCall) -> AsyncGenerator[Answer, None]:
         surveys[question] = KeptAnswer(answer, now, now + keep_seconds)
         if len(surveys) > limits.SURVEYS:
             del surveys[next(iter(surveys))]
-    yield answer | {"age_seconds": 0}
+    yield answer | others | {"age_seconds": 0}
 
 
 async def sizes(call: PageCall) -> AsyncGenerator[Answer, None]:

@@ -1,11 +1,14 @@
 """Writes a transaction of the builder as a command of etcdctl, as Python and as Go."""
 
+import json
 import re
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.transaction import Draft, DraftComparison, DraftStep
+from kvorum.diagnosis.shell import Shell
 
 
 class _Names(NamedTuple):
@@ -30,9 +33,9 @@ _ESCAPES: Final = {byte: f"\\x{byte:02x}" for byte in (*range(32), *range(127, 2
     ord("\\"): "\\\\",
 }
 _PYTHON: Final = """\
-from kvorum.client import {names}
+{imports}from kvorum.client import {names}
 
-with Client("localhost:2379") as etcd:
+with Client({connection}) as etcd:
     result = etcd.txn({arguments}
     )
     # result.succeeded says which branch has run. result.results has its results.
@@ -43,14 +46,14 @@ package main
 import (
 \t"context"
 \t"fmt"
-\t"log"
+\t"log"{standard}
 \t"time"
-
+{others}
 \tclientv3 "go.etcd.io/etcd/client/v3"
 )
 
-func main() {{
-\tetcd, err := clientv3.NewFromURL("localhost:2379")
+func main() {{{tls}
+\tetcd, err := clientv3.New(clientv3.Config{{{config}}})
 \tif err != nil {{
 \t\tlog.Fatal(err)
 \t}}
@@ -65,12 +68,39 @@ func main() {{
 \tfmt.Println(result.Succeeded, result.Responses)
 }}
 """
+_GO_TLS: Final = """
+\ttls, err := transport.TLSInfo{{{fields}}}.ClientConfig()
+\tif err != nil {{
+\t\tlog.Fatal(err)
+\t}}"""
+_TLS_FIELDS: Final = {
+    "cacert": _Names("", "ca={}", "TrustedCAFile: {}"),
+    "cert": _Names("", "cert={}", "CertFile: {}"),
+    "key": _Names("", "key={}", "KeyFile: {}"),
+    "insecure-skip-tls-verify": _Names("", "verify=False", "InsecureSkipVerify: true"),
+}
 
 
 async def write_code(call: PageCall) -> Answer:
     """Return the code in each language. ``etcdctl`` is None if a prefix is compared, which it cannot do."""
-    draft = Draft(call)
-    return {"etcdctl": _etcdctl(draft), "python": _python(draft), "go": _go(draft)}
+    draft, shell = Draft(call), call.shell
+    flags = shell.flags_for()
+    return {
+        "etcdctl": _etcdctl(draft, shell),
+        "needs_kvorumctl": _needs_kvorumctl(draft),
+        "python": _python(draft, flags),
+        "go": _go(draft, flags),
+    }
+
+
+def _needs_kvorumctl(draft: Draft) -> bool:
+    """Return whether etcdctl would panic, because it passes the ID of a compared lease on as a string."""
+    return any(one.target == "lease" for one in draft.when)
+
+
+def _string(text: str) -> str:
+    """Return a literal that Python and Go read as this text."""
+    return json.dumps(text, ensure_ascii=False)
 
 
 def _quoted(data: bytes) -> str:
@@ -78,12 +108,11 @@ def _quoted(data: bytes) -> str:
     return f'"{data.decode("latin-1").translate(_ESCAPES)}"'
 
 
-def _etcdctl(draft: Draft) -> str | None:
+def _etcdctl(draft: Draft, shell: Shell) -> str | None:
     if any(one.is_prefix for one in draft.when):
         return None
-    # etcdctl panics at the comparison of a lease, because it passes the ID on as a string.
-    program = "kvorumctl" if any(one.target == "lease" for one in draft.when) else "etcdctl"
-    lines = [f"{program} txn <<'END'", *map(_etcdctl_comparison, draft.when), ""]
+    program = "kvorumctl" if _needs_kvorumctl(draft) else "etcdctl"
+    lines = [shell.ctl("txn", program=program) + " <<'END'", *map(_etcdctl_comparison, draft.when), ""]
     lines += [*map(_etcdctl_step, draft.then), "", *map(_etcdctl_step, draft.otherwise), "", "END", ""]
     return "\n".join(lines)
 
@@ -108,7 +137,7 @@ def _etcdctl_step(step: DraftStep) -> str:
     return " ".join([_NAMES[step.action].etcdctl, *words])
 
 
-def _python(draft: Draft) -> str:
+def _python(draft: Draft, flags: Mapping[str, str]) -> str:
     blocks = {
         "when": [*map(_python_comparison, draft.when)],
         "then": [*map(_python_step, draft.then)],
@@ -120,7 +149,17 @@ def _python(draft: Draft) -> str:
         names.update(called for line in lines for called in re.findall(r"(\w+)\(", line.partition('"')[0]))
         items = "".join(f"\n            {line}," for line in lines)
         arguments += f"\n        {name}=[{items}\n        ]," if lines else ""
-    return _PYTHON.format(names=", ".join(sorted(names)), arguments=arguments)
+    connection, imports = _string(flags["endpoints"]), ""
+    if tls := [
+        field.python.format(_string(flags[name])) for name, field in _TLS_FIELDS.items() if name in flags
+    ]:
+        names.add("Tls")
+        connection += f", tls=Tls({', '.join(tls)})"
+    if "user" in flags:
+        imports = "from getpass import getpass\n\n"
+        connection += f", user={_string(flags['user'])}, password=getpass()"
+    imported = ", ".join(sorted(names))
+    return _PYTHON.format(imports=imports, names=imported, connection=connection, arguments=arguments)
 
 
 def _python_text(data: bytes, *, is_prefix: bool = False) -> str:
@@ -145,7 +184,7 @@ def _python_step(step: DraftStep) -> str:
     return f"{_NAMES[step.action].python}({', '.join(arguments)})"
 
 
-def _go(draft: Draft) -> str:
+def _go(draft: Draft, flags: Mapping[str, str]) -> str:
     blocks = {
         "If": map(_go_comparison, draft.when),
         "Then": map(_go_step, draft.then),
@@ -155,7 +194,20 @@ def _go(draft: Draft) -> str:
     for name, lines in blocks.items():
         items = "".join(f"\n\t\t{line}," for line in lines)
         calls += f".{name}({items}\n\t)" if items else ""
-    return _GO.format(calls=calls)
+    config = f"Endpoints: []string{{{', '.join(map(_string, flags['endpoints'].split(',')))}}}"
+    standard = others = tls = ""
+    if fields := [
+        field.go.format(_string(flags[name])) for name, field in _TLS_FIELDS.items() if name in flags
+    ]:
+        others, tls = (
+            '\n\t"go.etcd.io/etcd/client/pkg/v3/transport"',
+            _GO_TLS.format(fields=", ".join(fields)),
+        )
+        config += ", TLS: tls"
+    if "user" in flags:
+        standard = '\n\t"os"'
+        config += f', Username: {_string(flags["user"])}, Password: os.Getenv("ETCDCTL_PASSWORD")'
+    return _GO.format(standard=standard, others=others, tls=tls, config=config, calls=calls)
 
 
 def _go_comparison(one: DraftComparison) -> str:

@@ -3,34 +3,22 @@
 All texts of a report are printable, although names, URLs and errors come from others.
 """
 
-import re
 import shlex
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, Literal, NamedTuple, TypeAlias, final
+from typing import Any, Final, NamedTuple, final
 
-from kvorum.base.golang import human_bytes
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, SLOW_SYNC_SECONDS
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.facts import Facts, MemberFacts
-from kvorum.diagnosis.members import LocatedMember, alarms_of, leader_of
+from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of, names_of, printable
+from kvorum.diagnosis.membership import Membership
+from kvorum.diagnosis.other_data import OtherData
+from kvorum.diagnosis.quota import history_findings, large_other_data, lease_findings, quota_findings
+from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.ends import CertificateEnd
 
-Level: TypeAlias = Literal["action", "warning"]
 _DAY_SECONDS: Final = 24 * 3600
-
-
-@final
-class Trouble(NamedTuple):
-    """Something that is wrong. ``member`` is a name, or "" for the cluster and the caller."""
-
-    level: Level
-    check: str
-    member: str
-    summary: str
-    evidence: str
-    advice: str
-    commands: Sequence[str]
 
 
 @final
@@ -44,7 +32,7 @@ class Unchecked(NamedTuple):
 
 @final
 class MemberSummary(NamedTuple):
-    """A member. ``role`` is leader, follower or learner, and ``state`` is up, down or unknown."""
+    """A member. ``role`` is leader, follower or learner. ``Membership.state_of`` returns ``state``."""
 
     id: str
     name: str
@@ -64,6 +52,8 @@ class Diagnosis(NamedTuple):
     members: Sequence[MemberSummary] = ()
     leader: str = ""
     can_lose: int | None = None
+    other_data: Sequence[OtherData] = ()
+    """What takes much space besides the keys."""
 
     @property
     def needs_action(self) -> bool:
@@ -86,161 +76,96 @@ class Diagnosis(NamedTuple):
             "members": [one._asdict() for one in self.members],
             "leader": self.leader,
             "can_lose": self.can_lose,
+            "other_data": [one._asdict() for one in self.other_data],
             "quota": full and {"member": full.name, "used_bytes": full.used_bytes, "bytes": full.quota_bytes},
         }
 
 
-@final
-class Shell(NamedTuple):
-    """Writes commands with the caller's ``flags`` and ``endpoints``."""
-
-    flags: Sequence[str] = ()
-    endpoints: str = ""
-    has_variable: bool = False
-    """Whether ``ETCDCTL_ENDPOINTS`` is set. ``kvorumctl`` then refuses the flag."""
-
-    def ctl(self, *words: str, endpoint: str = "") -> str:
-        """Return a command of ``kvorumctl``, for one endpoint if that is given."""
-        endpoints = endpoint or self.endpoints
-        if endpoints and self.has_variable:
-            return (
-                f"ETCDCTL_ENDPOINTS={shlex.quote(endpoints)} {shlex.join(['kvorumctl', *self.flags, *words])}"
-            )
-        return shlex.join(
-            ["kvorumctl", *([f"--endpoints={endpoints}"] if endpoints else []), *self.flags, *words]
-        )
-
-
 def judge(facts: Facts, shell: Shell) -> Diagnosis:
     """Return the report about a cluster."""
-    cluster = _Cluster(facts, shell)
-    findings = [*cluster.findings(), *_certificates(facts.own_certificates, "", facts.now)]
+    membership = Membership(facts, shell)
+    findings = [
+        *membership.findings(),
+        *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
+        *_certificates(facts.own_certificates, "", facts.now),
+    ]
     findings.sort(key=lambda finding: finding.level != "action")
+    unchecked = _unchecked(facts.members, membership)
     return Diagnosis(
         [_printable_finding(finding) for finding in findings],
-        _unchecked(facts.members),
-        [cluster.summary(one) for one in facts.members],
-        _name(cluster.leader) if cluster.leader else "",
-        cluster.can_lose,
+        unchecked,
+        [_summary(one, membership) for one in facts.members],
+        name_of(membership.leader) if membership.leader else "",
+        membership.can_lose,
+        max(map(large_other_data, facts.members), key=len, default=[]),
     )
+
+
+def _summary(one: MemberFacts, membership: Membership) -> MemberSummary:
+    role = "learner" if one.member.is_learner else "leader" if one is membership.leader else "follower"
+    state = membership.state_of(one)
+    return MemberSummary(f"{one.member.id:x}", name_of(one), role, state, one.used_bytes, one.quota_bytes)
 
 
 @final
 class _Cluster:
     """The checks that compare members, or whose commands need the cluster."""
 
-    def __init__(self, facts: Facts, shell: Shell) -> None:
+    def __init__(self, facts: Facts, shell: Shell, membership: Membership) -> None:
         self._facts: Final = facts
+        self._shell: Final = shell
         self._ctl: Final = shell.ctl
-        self._statuses: Final = [one.status for one in facts.members if one.status]
-        self._revision: Final = max((status.revision for status in self._statuses), default=0)
-        self._voters: Final = [one for one in facts.members if not one.member.is_learner]
-        self._quorum: Final = len(self._voters) // 2 + 1
-        leader_id = leader_of(LocatedMember(one.member, status=one.status) for one in facts.members)
-        self.leader: Final = next((one for one in facts.members if one.member.id == leader_id), None)
-        self._working: Final = sum(one.is_hidden or _follows(one) for one in self._voters)
-        is_known = any(one.status for one in self._voters) and not any(one.is_hidden for one in self._voters)
-        self.can_lose: Final = max(0, self._working - self._quorum) if is_known else None
-        self._has_quorum: Final = self._working >= self._quorum
-
-    def summary(self, one: MemberFacts) -> MemberSummary:
-        role = "learner" if one.member.is_learner else "leader" if one is self.leader else "follower"
-        state = "up" if one.status else "unknown" if one.is_hidden else "down"
-        return MemberSummary(f"{one.member.id:x}", _name(one), role, state, one.used_bytes, one.quota_bytes)
+        self._membership: Final = membership
+        self._revision: Final = max((one.status.revision for one in facts.members if one.status), default=0)
 
     def findings(self) -> Iterator[Trouble]:
-        if not self._facts.members:
-            yield self._silence()
-            return
-        if self._voters and not self._has_quorum:
-            yield self._no_quorum()
-        yield from self._space()
-        yield from self._corruption()
-        for one in self._facts.members:
-            yield from self._absence(one)
+        members = self._facts.members
+        yield from quota_findings(members, self._shell)
+        for one in members:
             yield from self._disk(one)
             yield from self._lag(one)
             yield from _problems(one)
-            yield from _certificates(one.certificates, _name(one), self._facts.now)
+            yield from _lost_audit_lines(one)
+            yield from _certificates(one.certificates, name_of(one), self._facts.now)
         yield from self._elections()
-        yield from self._history()
+        yield from history_findings(members, self._shell)
+        yield from lease_findings(members, self._shell)
         yield from self._archive()
         yield from self._access()
+        yield from self._open_v2()
 
     # --- members ------------------------------------------------------------------------------------------
 
-    def _silence(self) -> Trouble:
-        if leaderless := self._facts.leaderless:
-            evidence = f"The metrics of {', '.join(leaderless)} show no leader. A login needs one."
-            advice = "Start the members that are down, or repair the network between them."
-            return Trouble("action", "quorum", "", "The cluster has no quorum", evidence, advice, [])
-        advice = "Start the members. If they run, check the endpoints, certificates and disks."
-        commands = [self._ctl("endpoint", "health")]
-        return Trouble("action", "quorum", "", "No member answers", self._facts.problem, advice, commands)
-
-    def _no_quorum(self) -> Trouble:
-        evidence = (
-            f"Voters that answer and have a leader: {self._working} of {len(self._voters)}."
-            f" Writes need {self._quorum}."
-        )
-        advice = (
-            "Start the members that are down, or repair the network between them. If most are lost for good,"
-            " restart one member with --force-new-cluster, or restore a backup."
-        )
-        commands = [self._ctl("endpoint", "status")]
-        return Trouble("action", "quorum", "", "The cluster has no quorum", evidence, advice, commands)
-
-    def _absence(self, one: MemberFacts) -> Iterator[Trouble]:
-        member, name = one.member, _name(one)
-        level: Level = "warning" if member.is_learner else "action"
-        if one.status and not one.status.leader_id and self._has_quorum:
-            advice = (
-                f"Check that its peers reach it at {', '.join(member.peer_urls)}, and that it reaches them."
-            )
-            commands = [self._ctl("endpoint", "status", "--cluster")]
-            evidence = "It answers, but it has no leader."
-            yield Trouble(level, "member", name, f"{name} is cut off", evidence, advice, commands)
-        elif not one.status and not one.is_hidden:
-            advice, commands = "Start it, or repair the network to it.", []
-            if self._has_quorum:
-                advice += " Only if its data is lost, replace it:"
-                is_plain = member.name == name and not name.startswith("-")
-                add = ["member", "add", name if is_plain else f"{member.id:x}", "--learner"]
-                commands = [
-                    self._ctl("member", "remove", f"{member.id:x}"),
-                    self._ctl(*add, f"--peer-urls={','.join(member.peer_urls)}"),
-                ]
-            yield Trouble(level, "member", name, f"{name} does not answer", one.problem, advice, commands)
-
     def _lag(self, one: MemberFacts) -> Iterator[Trouble]:
-        if one.behind_entries and _follows(one):
+        if one.behind_entries and one.status and one.status.leader_id:
             is_far = one.behind_entries >= limits.FAR_BEHIND_ENTRIES and not one.member.is_learner
             yield Trouble(
                 "action" if is_far else "warning",
                 "lag",
-                _name(one),
-                f"{_name(one)} lags behind",
+                name_of(one),
+                f"{name_of(one)} lags behind",
                 f"It has not applied {one.behind_entries:,} of the entries that were committed"
                 f" {limits.CATCH_UP_SECONDS:g} s before.",
-                "Check its disk, processor and network. After a start, it catches up by itself. To watch it:",
-                [self._ctl("endpoint", "status", "--cluster")],
+                "Check its disk, CPU and network. After a start, it catches up by itself. To watch it:",
+                [self._ctl("endpoint", "status", endpoint=endpoints_of(self._facts.members))],
             )
 
     def _disk(self, one: MemberFacts) -> Iterator[Trouble]:
         if not (trouble := _disk_trouble(one)):
             return
         advice = "Stop other users of its disk, or give its log a faster disk (--wal-dir)."
-        commands = [self._ctl("slow")]
-        others = [other for other in self._voters if _follows(other) and not _disk_trouble(other)]
-        if one is self.leader and others:
+        commands = []
+        others = [other for other in self._membership.following if not _disk_trouble(other)]
+        if one is self._membership.leader and others:
             best = min(others, key=lambda other: other.behind_entries)
-            advice += f" Until then, let {_name(best)} lead:"
+            advice += f" Until then, let {name_of(best)} lead:"
             commands = [self._ctl("move-leader", f"{best.member.id:x}", endpoint=one.endpoint)]
-        else:
+        elif one.is_kvorum:
             advice += " To see the requests that it delays:"
+            commands = [self._ctl("slow")]
         level, verb, evidence = trouble
         yield Trouble(
-            level, "disk", _name(one), f"The disk of {_name(one)} {verb}", evidence, advice, commands
+            level, "disk", name_of(one), f"The disk of {name_of(one)} {verb}", evidence, advice, commands
         )
 
     def _elections(self) -> Iterator[Trouble]:
@@ -249,77 +174,16 @@ class _Cluster:
             yield Trouble(
                 "warning",
                 "elections",
-                _name(most),
+                name_of(most),
                 "The leader changes often",
-                f"{_name(most)} has seen {most.elections} elections"
+                f"{name_of(most)} has seen {most.elections} elections"
                 f" in the last {RECENT_ELECTION_SECONDS / 60:g} minutes.",
                 "Look for slow disks, overload and lost packets. On a slow network,"
                 " raise --election-timeout.",
-                [self._ctl("slow"), self._ctl("top", "--once")],
+                [self._ctl("slow"), self._ctl("top", "--once")] if most.is_kvorum else [],
             )
 
     # --- data ---------------------------------------------------------------------------------------------
-
-    def _space(self) -> Iterator[Trouble]:
-        """Yield one finding, because all members have the same data and the same commands mend them."""
-        alarmed = [member_id for member_id, kind in alarms_of(self._statuses) if kind == "NOSPACE"]
-        full = max(self._facts.members, key=_quota_share)
-        share = _quota_share(full)
-        if not alarmed and share < limits.QUOTA_WARNING_SHARE:
-            return
-        used = (
-            f"{_name(full)} uses {human_bytes(full.used_bytes)}"
-            f" of {human_bytes(full.quota_bytes)} ({share:.0%})."
-        )
-        evidence = [used] if full.quota_bytes else []
-        commands = [self._ctl("du")]
-        if self._revision > max(one.compact_revision for one in self._facts.members):
-            commands.append(self._ctl("compaction", "--physical", str(self._revision)))
-        commands.append(self._ctl("defrag", "--cluster"))
-        advice = "See what fills the space. Delete keys, raise --quota-backend-bytes, or drop all history:"
-        if alarmed:
-            names = [self._name_of(member_id) for member_id in alarmed]
-            evidence.insert(0, f"The alarm NOSPACE is raised for {', '.join(names)}.")
-            commands.append(self._ctl("alarm", "disarm"))
-            summary = "The quota was exceeded, so the cluster refuses puts"
-            yield Trouble("action", "quota", names[0], summary, " ".join(evidence), advice, commands)
-        else:
-            level: Level = "action" if share >= limits.QUOTA_ACTION_SHARE else "warning"
-            yield Trouble(level, "quota", _name(full), "The quota is nearly full", used, advice, commands)
-
-    def _corruption(self) -> Iterator[Trouble]:
-        for member_id, kind in alarms_of(self._statuses):
-            if kind == "CORRUPT":
-                name = self._name_of(member_id) if member_id else ""
-                yield Trouble(
-                    "action",
-                    "alarm",
-                    name,
-                    f"The data of {name or 'a member'} differs from that of the others",
-                    "The alarm CORRUPT is raised, so the cluster refuses requests.",
-                    "Replace the member whose hash differs, and disarm the alarm. To compare the hashes:",
-                    [self._ctl("endpoint", "hashkv", "--cluster", f"--rev={self._revision}")],
-                )
-
-    def _history(self) -> Iterator[Trouble]:
-        known = [one for one in self._facts.members if one.status and "history" not in one.unchecked]
-        compacted = max((one.compact_revision for one in known), default=0)
-        idle_seconds = min((one.uncompacted_seconds for one in known), default=0.0)
-        kept = self._revision - compacted
-        if kept < limits.LONG_HISTORY_REVISIONS or idle_seconds <= (
-            limits.UNCOMPACTED_SECONDS if compacted else 0
-        ):
-            return
-        last = f"The last compaction was at revision {compacted}." if compacted else "It was never compacted."
-        yield Trouble(
-            "warning",
-            "history",
-            "",
-            "Nothing compacts the history",
-            f"The history has {kept:,} revisions. {last}",
-            "Start the members with --auto-compaction-retention=1h. To compact once:",
-            [self._ctl("compaction", str(self._revision - limits.KEPT_REVISIONS))],
-        )
 
     def _archive(self) -> Iterator[Trouble]:
         """Judge the lowest lag, because one member that knows a change to be restorable is enough."""
@@ -332,7 +196,7 @@ class _Cluster:
             yield Trouble(
                 "action" if lag >= limits.ARCHIVE_ACTION_LAGS * allowed else "warning",
                 "archive",
-                _name(best),
+                name_of(best),
                 "The archive lags behind",
                 f"The changes of the last {lag:.0f} s cannot be restored."
                 f" --archive-max-lag is {allowed:g} s.",
@@ -346,7 +210,7 @@ class _Cluster:
             yield Trouble(
                 "warning",
                 "access",
-                _name(exposed[0]) if len(exposed) == 1 else "",
+                name_of(exposed[0]) if len(exposed) == 1 else "",
                 "Anyone who reaches the cluster can read and change all keys",
                 f"Neither a user nor a certificate is needed at {urls}.",
                 "Require certificates (--client-cert-auth), or users. Give each client a user first,"
@@ -361,29 +225,42 @@ class _Cluster:
             yield Trouble(
                 "warning",
                 "access",
-                _name(exposed[0]) if len(exposed) == 1 else "",
+                name_of(exposed[0]) if len(exposed) == 1 else "",
                 "Anyone who reaches the peer port can act as a member",
                 f"No certificate is needed at {urls}.",
                 "Use https for the peer URLs, with --peer-client-cert-auth and --peer-trusted-ca-file.",
                 [],
             )
 
-    def _name_of(self, member_id: int) -> str:
-        return next(
-            (_name(one) for one in self._facts.members if one.member.id == member_id), f"{member_id:x}"
+    def _open_v2(self) -> Iterator[Trouble]:
+        if exposed := [one for one in self._facts.members if one.is_v2_open]:
+            yield Trouble(
+                "warning",
+                "access",
+                name_of(exposed[0]) if len(exposed) == 1 else "",
+                "Anyone can read and change the keys of the v2 API",
+                f"Authentication is enabled only for the v3 API. On {names_of(exposed)}, --enable-v2 or"
+                " ETCD_ENABLE_V2 keeps the v2 API open, as in etcd 3.4.",
+                "Remove that setting and restart the members one at a time. The v2 API then admits only root."
+                " If clients need it, enable its own authentication instead.",
+                [],
+            )
+
+
+def _lost_audit_lines(one: MemberFacts) -> Iterator[Trouble]:
+    """Yield a finding for a loss that has ended. The member itself reports one that lasts."""
+    is_reported = any(problem.kind == "audit-log" for problem in one.problems)
+    if one.lost_audit_lines and one.audit_loss_age_seconds < limits.LOST_AUDIT_SECONDS and not is_reported:
+        yield Trouble(
+            "warning",
+            "audit-log",
+            name_of(one),
+            f"The audit log of {name_of(one)} is incomplete",
+            f"Lines lost since its start: {one.lost_audit_lines:,}."
+            f" The last loss was {one.audit_loss_age_seconds / 60:.0f} min ago.",
+            "Writing works again. The member's log has the cause; give the file a disk of its own.",
+            [],
         )
-
-
-def _name(one: MemberFacts) -> str:
-    return _printable(one.member.name) or f"{one.member.id:x}"
-
-
-def _follows(one: MemberFacts) -> bool:
-    return bool(one.status and one.status.leader_id)
-
-
-def _quota_share(one: MemberFacts) -> float:
-    return one.used_bytes / one.quota_bytes if one.quota_bytes else 0.0
 
 
 def _disk_trouble(one: MemberFacts) -> tuple[Level, str, str] | None:
@@ -408,9 +285,9 @@ def _problems(member: MemberFacts) -> Iterator[Trouble]:
         yield Trouble(
             "action" if one.is_urgent else "warning",
             one.kind,
-            _name(member),
+            name_of(member),
             one.summary,
-            f"On {_name(member)}, for {one.age_seconds:.0f} s: {cause.rstrip('.')}.",
+            f"On {name_of(member)}, for {one.age_seconds:.0f} s: {cause.rstrip('.')}.",
             one.advice,
             [],
         )
@@ -435,7 +312,7 @@ def _certificates(certificates: Sequence[CertificateEnd], member: str, now: floa
         whose = f"{member}'s " if member else "the "
         end = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=max(one.end_seconds, 0))
         named = " in ".join(filter(None, (one.subject, one.file))) or "It"
-        when = f"ends in {left}" if days > 0 else "has ended"
+        when = f"expires in {left}" if days > 0 else "has expired"
         advice = "Issue a new one, and replace its file."
         yield Trouble(
             "action" if days <= limits.CERTIFICATE_ACTION_DAYS else "warning",
@@ -450,23 +327,21 @@ def _certificates(certificates: Sequence[CertificateEnd], member: str, now: floa
         )
 
 
-def _unchecked(members: Sequence[MemberFacts]) -> list[Unchecked]:
+def _unchecked(members: Sequence[MemberFacts], membership: Membership) -> list[Unchecked]:
     groups: dict[tuple[tuple[str, ...], str], list[str]] = {}
+    if members and not membership.voters:
+        groups[("everything",), "a learner does not list them; add a voter to the endpoints"] = ["the voters"]
     for one in members:
         for reason in dict.fromkeys(one.unchecked.values()):
             checks = tuple(check for check, why in one.unchecked.items() if why == reason)
-            groups.setdefault((checks, _printable(reason)), []).append(_name(one))
+            groups.setdefault((checks, printable(reason)), []).append(name_of(one))
     return [Unchecked(checks, names, reason) for (checks, reason), names in groups.items()]
 
 
 def _printable_finding(found: Trouble) -> Trouble:
     return found._replace(
-        summary=_printable(found.summary),
-        evidence=_printable(found.evidence),
-        advice=_printable(found.advice),
-        commands=[_printable(command) for command in found.commands],
+        summary=printable(found.summary),
+        evidence=printable(found.evidence),
+        advice=printable(found.advice),
+        commands=[printable(command) for command in found.commands],
     )
-
-
-def _printable(text: str) -> str:
-    return re.sub(r"[^ -~]", lambda char: char[0] if char[0].isprintable() else ascii(char[0])[1:-1], text)

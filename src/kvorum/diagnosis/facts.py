@@ -4,7 +4,7 @@ import asyncio
 import math
 import time
 from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, final
 
@@ -20,16 +20,19 @@ from kvorum.client import (
     UnavailableError,
 )
 from kvorum.client.address import Address, parse_address
-from kvorum.diagnosis import inspect, limits, metric_lines
+from kvorum.diagnosis import inspect, limits, metric_lines, other_data
 from kvorum.diagnosis.member_http import NoResponseError
-from kvorum.diagnosis.members import LocatedMember, is_barred, locate, problem_of, without_advice
+from kvorum.diagnosis.members import LocatedMember, alarms_of, is_barred, locate, problem_of, without_advice
 from kvorum.diagnosis.metric_lines import MetricLines
+from kvorum.diagnosis.other_data import OtherData
+from kvorum.diagnosis.reach import Reach, reach_of
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.net.tls.ends import CertificateEnd, end_of, ends_in
-from kvorum.proto.checkup_pb2 import CurrentProblem, VitalsRequest, VitalsResponse
+from kvorum.proto import rpc_pb2 as pb
+from kvorum.proto.checkup_pb2 import CurrentProblem, VitalsResponse
 
 _FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
-_VITALS: Final = ("disk", "elections", "quota", "history", "certificates", "access", "archive")
+_VITALS: Final = ("disk", "elections", "quota", "history", "leases", "certificates", "access", "archive")
 """The checks that need more than a status."""
 
 
@@ -55,6 +58,9 @@ class MemberFacts:
     """Why there is no status."""
     is_hidden: bool = False
     """Whether the caller's settings or permissions cause the problem, so that the member may be healthy."""
+    is_given: bool = False
+    """Whether ``endpoint`` is one of the caller's endpoints."""
+    is_kvorum: bool = False
     behind_entries: int = 0
     """The committed entries that it had not applied after ``CATCH_UP_SECONDS``."""
     disk: RecentSyncs = field(default_factory=lambda: RecentSyncs(RECENT_SYNC_SECONDS))
@@ -65,6 +71,17 @@ class MemberFacts:
     compact_revision: int = 0
     uncompacted_seconds: float = 0.0
     """The time since the last compaction or the start. It is 0 if the member compacts by itself."""
+    other_data: Sequence[OtherData] = ()
+    keyless_leases: int = 0
+    """For etcd, this is a lower bound."""
+    keys: int | None = None
+    """The number of keys in etcd's index."""
+    data_hash: tuple[int, int] | None = None
+    """The compacted revision and the hash of the keys. Only the alarm CORRUPT makes members compute it."""
+    lost_audit_lines: int = 0
+    audit_loss_age_seconds: float = 0.0
+    is_v2_open: bool = False
+    """Whether the v2 API admits everyone although the v3 API requires authentication."""
     certificates: list[CertificateEnd] = field(default_factory=list)
     open_client_urls: Sequence[str] = ()
     open_peer_urls: Sequence[str] = ()
@@ -87,6 +104,7 @@ class Facts(NamedTuple):
     problem: str = ""
     leaderless: Sequence[str] = ()
     """The endpoints that have no leader. They are only asked if no member lists the members."""
+    reach: Reach = Reach()
 
 
 async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None) -> Facts:
@@ -100,8 +118,48 @@ async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | N
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
         return Facts(time.time(), (), own, error.message, leaderless)
     committed = max((one.status.raft_index for one in located if one.status), default=0)
-    members = await asyncio.gather(*(_of_member(client, one, tls, committed) for one in located))
-    return Facts(time.time(), members, own)
+    members, reach = await asyncio.gather(
+        asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
+        reach_of(client, located, tls),
+    )
+    for one in members:
+        one.is_given = any(one.endpoint == address.endpoint for address in endpoints)
+    await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members))
+    return Facts(time.time(), members, own, reach=reach)
+
+
+async def _add_etcds_leases(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
+    """Ask one voter for the list, unless Kvorum has counted the leases. Each key has at most one lease."""
+    voters = [one for one in members if one.status and not one.member.is_learner]
+    if not voters or any(one.is_kvorum for one in members):
+        return
+    facts = voters[0]
+    try:
+        facts.other_data = await other_data.of_etcd(client, facts.endpoint)
+    except EtcdError as error:
+        facts.unchecked["leases"] = error.message
+        return
+    if facts.keys is not None:
+        facts.keyless_leases = max(0, sum(one.records for one in facts.other_data) - facts.keys)
+
+
+async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
+    """Compare the voters' keys if the alarm CORRUPT is raised. The cluster refuses writes meanwhile."""
+    statuses = [one.status for one in members if one.status]
+
+    async def add(facts: MemberFacts) -> None:
+        request = pb.HashKVRequest(revision=min(status.revision for status in statuses))
+        try:
+            found = await client.with_timeout(limits.HASH_SECONDS).call(
+                "Maintenance/HashKV", request, pb.HashKVResponse, endpoint=facts.endpoint
+            )
+        except EtcdError as error:
+            facts.unchecked["hash"] = error.message
+        else:
+            facts.data_hash = found.compact_revision, found.hash
+
+    if any(kind == "CORRUPT" for _, kind in alarms_of(statuses)):
+        await asyncio.gather(*(add(one) for one in members if one.status and not one.member.is_learner))
 
 
 async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool:
@@ -144,16 +202,13 @@ async def _add_lag(client: AsyncClient, facts: MemberFacts, committed: int) -> N
 
 async def _add_vitals(client: AsyncClient, facts: MemberFacts, status: Status, tls: Tls | None) -> None:
     try:
-        answers = inspect.stream(client, facts.endpoint, "Checkup/Vitals", VitalsRequest(), VitalsResponse)
-        async with asyncio.timeout(limits.STATUS_SECONDS), aclosing(answers):
-            async for vitals in answers:
-                _add_kvorums(facts, status, vitals)
-    except (EtcdError, TimeoutError) as error:
+        _add_kvorums(facts, status, await inspect.vitals(client, facts.endpoint))
+    except EtcdError as error:
         # A learner of etcd refuses all streams, also those that it does not know.
         if isinstance(error, inspect.NeedsKvorumError) or status.is_learner:
             await asyncio.gather(_add_etcds(facts, status, tls), _add_etcds_access(client, facts, tls))
         else:
-            facts.unchecked |= dict.fromkeys(_VITALS, str(error) or "it does not answer in time")
+            facts.unchecked |= dict.fromkeys(_VITALS, str(error))
 
 
 def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> None:
@@ -162,6 +217,10 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
     )
     facts.elections, facts.problems = vitals.elections, list(vitals.problems)
     facts.quota_bytes, facts.used_bytes = vitals.quota_bytes, status.size_in_use_bytes
+    facts.is_kvorum, facts.is_v2_open = True, vitals.is_auth_enabled and vitals.v2_ignores_auth
+    facts.other_data, facts.keyless_leases = other_data.in_vitals(vitals), vitals.keyless_leases
+    facts.lost_audit_lines = vitals.lost_audit_lines
+    facts.audit_loss_age_seconds = vitals.audit_loss_age_seconds
     facts.compact_revision = max(0, vitals.compact_revision)
     facts.uncompacted_seconds = vitals.uncompacted_seconds
     facts.archive_lag_seconds = vitals.archive_lag_seconds
@@ -182,7 +241,7 @@ async def _add_etcds(facts: MemberFacts, status: Status, tls: Tls | None) -> Non
         await asyncio.sleep(limits.WATCH_DISK_SECONDS)
         second = await metric_lines.fetch(facts.endpoint, tls)
     except NoResponseError as error:
-        facts.unchecked |= dict.fromkeys(("disk", "elections", "quota", "history"), str(error))
+        facts.unchecked |= dict.fromkeys(("disk", "elections", "quota", "history", "leases"), str(error))
         return
     if certificate := second.certificate and end_of(second.certificate, "client port"):
         facts.certificates = [certificate]
@@ -196,6 +255,7 @@ def add_metrics(
     """Add what two readings of etcd's metrics say. They are ``WATCH_DISK_SECONDS`` apart."""
     facts.quota_bytes = int(after.total("etcd_server_quota_backend_bytes"))
     facts.used_bytes = status.size_bytes
+    facts.keys = int(after.total("etcd_debugging_mvcc_keys_total"))
     facts.compact_revision = int(after.total("etcd_debugging_mvcc_compact_revision"))
     started = after.total("process_start_time_seconds")
     compacted = after.total("etcd_debugging_mvcc_db_compaction_last")

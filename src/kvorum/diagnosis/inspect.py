@@ -1,14 +1,18 @@
 """Calls of the services that only members of Kvorum have. A method is named like ``Inspect/Samples``."""
 
+import asyncio
 from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
 from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
 from kvorum.client import AsyncClient, EtcdError
+from kvorum.client.errors import error_of
 from kvorum.client.session import decode
 from kvorum.diagnosis import limits
-from kvorum.errors import UNIMPLEMENTED
+from kvorum.errors import DEADLINE_EXCEEDED, UNIMPLEMENTED
+from kvorum.proto.checkup_pb2 import VitalsRequest, VitalsResponse
 
 R = TypeVar("R", bound=Message)
 
@@ -56,6 +60,16 @@ async def stream(
                 raise
         finally:
             call.cancel()
+
+
+async def vitals(client: AsyncClient, endpoint: str | None) -> VitalsResponse:
+    """Return what the member at an endpoint, or any member, reports about itself. Raises as ``ask``."""
+    answers = stream(client, endpoint, "Checkup/Vitals", VitalsRequest(), VitalsResponse)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(limits.STATUS_SECONDS), aclosing(answers):
+            async for answer in answers:
+                return answer
+    raise error_of(DEADLINE_EXCEEDED, "it does not answer in time")
 
 
 def _check_implemented(error: EtcdError) -> None:

@@ -91,6 +91,18 @@ UNCOMPACTED_SECONDS: Final = 24 * 3600
 """After this time without a compaction, an earlier one no longer shows that a client compacts."""
 KEPT_REVISIONS: Final = 10_000
 """The history that the advised compaction keeps for watches, unless the quota is nearly full."""
+HASH_SECONDS: Final = 30.0
+"""How long a member may take to hash its keys after the alarm CORRUPT."""
+LEAKED_LEASES: Final = 10_000
+"""Leases without keys that are a finding. A healthy client has about one, for its session."""
+OTHER_DATA_SHARE: Final = 0.1
+"""Leases, users or v2 keys are named if they take this share of the database."""
+OTHER_DATA_BYTES: Final = 32 * 1024
+"""They must also take so many bytes, because a single record has a page of its own."""
+LEASE_BYTES: Final = 40
+"""About what a lease takes in etcd, which does not report that."""
+LOST_AUDIT_SECONDS: Final = 24 * 3600
+"""How long lost audit lines stay a warning, so that a daily check sees them."""
 CERTIFICATE_WARNING_DAYS: Final = 21
 """Tools renew a certificate of 90 days when 30 are left. With fewer days, the renewal has failed."""
 CERTIFICATE_ACTION_DAYS: Final = 7

@@ -13,6 +13,7 @@ from kvorum.diagnosis.member_http import MemberResponse, NoResponseError
 
 _LINE: Final = re.compile(r"^(\w+)(?:\{(.{0,300})\})? (\d{1,20}(?:\.\d+)?(?:e[+-]\d\d)?)$", re.MULTILINE)
 _METHOD: Final = re.compile(r'\b(?:grpc_method|type)="(\w+)"')
+_REMOTE: Final = re.compile(r'\bRemote="([0-9a-f]{1,16})"')
 _BOUND: Final = re.compile(r'\ble="(\d{1,9}(?:\.\d+)?(?:e-\d\d)?|\+Inf)"')
 
 
@@ -44,6 +45,13 @@ class MetricLines:
             if bound := _BOUND.search(labels):
                 within[float(bound[1])] += value
         return Timings(dict(within), self.total(f"{name}_sum", methods))
+
+    def active_peers(self) -> frozenset[int]:
+        """Return the IDs of the members to which this one is connected."""
+        found = (
+            _REMOTE.search(labels) for labels, value in self._lines["etcd_network_active_peers"] if value
+        )
+        return frozenset(int(remote[1], 16) for remote in found if remote)
 
     def _select(self, name: str, methods: Collection[str]) -> Iterator[tuple[str, float]]:
         for labels, value in self._lines[name]:

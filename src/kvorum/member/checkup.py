@@ -1,9 +1,10 @@
 """The service ``kvorumpb.Checkup``: the facts about this member that ``kvorumctl doctor`` judges."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, final
 
+from kvorum.api.audit.file import AuditFile
 from kvorum.api.gate import OWN_SERVICES, Gate
 from kvorum.api.v3.service import Methods
 from kvorum.archive.archiver import Archiver
@@ -19,7 +20,17 @@ from kvorum.proto import checkup_pb2 as pb
 from kvorum.runtime.system.changing_files import FileSource
 from kvorum.server.node import Node
 from kvorum.server.observe.slow_syncs import SlowSyncs
+from kvorum.storage.v2.store import V2Store
+from kvorum.storage.v2.tables import EVENT_TABLE, NODE_TABLE
 from kvorum.storage.wal.writer import WalWriter
+
+_LEASES: Final = "leases"
+_OTHER_TABLES: Final = {
+    _LEASES: ((b"lease",), ()),
+    "users and roles": ((b"authUsers", b"authRoles"), ()),
+    "v2 keys": ((NODE_TABLE,), (EVENT_TABLE,)),
+}
+"""For each kind of data besides keys: the tables with its records, and further tables that it needs."""
 
 
 @final
@@ -36,6 +47,9 @@ class CheckupService:
         writer: WalWriter,
         syncs: SlowSyncs,
         archiver: Archiver | None,
+        audit: AuditFile | None,
+        active_since: Callable[[int], float | None],
+        ignores_v3_auth: Callable[[], bool],
     ) -> None:
         self._config: Final = config
         self._node: Final = node
@@ -44,6 +58,9 @@ class CheckupService:
         self._writer: Final = writer
         self._syncs: Final = syncs
         self._archiver: Final = archiver
+        self._audit: Final = audit
+        self._active_since: Final = active_since
+        self._ignores_v3_auth: Final = ignores_v3_auth
         self._started: Final = node.timers.time()
         outgoing = config.peer_tls.client_cert_file
         load = partial(ends_in, "connections to peers", outgoing)
@@ -59,6 +76,7 @@ class CheckupService:
         response, config, users = self._numbers(), self._config, self._gate.users
         if not users.enabled or users.refuses_admin(self._gate.user_of(call)) is None:
             response.is_root = True
+            response.v2_ignores_auth = self._ignores_v3_auth()
             for one in certificates:
                 response.certificates.add(
                     use=one.use, file=_encodable(one.file), subject=one.subject, end_seconds=one.end_seconds
@@ -76,6 +94,7 @@ class CheckupService:
                 is_urgent=is_urgent,
                 age_seconds=now - since,
             )
+        self._add_other_data(response)
         await call.write(response.SerializeToString())
 
     def _numbers(self) -> pb.VitalsResponse:
@@ -91,10 +110,28 @@ class CheckupService:
             stalled_seconds=self._writer.stalled_seconds(),
             elections=sum(now - at <= RECENT_ELECTION_SECONDS for at in node.position.elections),
         )
+        response.is_auth_enabled = self._gate.users.enabled
+        response.keyless_leases = node.lessor.count_without_keys()
+        for peer in node.cluster.others():
+            response.peers.add(id=peer.id, is_connected=self._active_since(peer.id) is not None)
+        if self._audit is not None and self._audit.lost_total:
+            response.lost_audit_lines = self._audit.lost_total
+            response.audit_loss_age_seconds = self._audit.seconds_since_loss
         if self._archiver is not None:
             response.archive_lag_seconds = self._archiver.lag_seconds
             response.archive_max_lag_seconds = config.archive_max_lag.seconds
         return response
+
+    def _add_other_data(self, response: pb.VitalsResponse) -> None:
+        backend, v2 = self._node.store.backend, self._node.v2.store
+        existing = backend.table_names()
+        for kind, (counted, more) in _OTHER_TABLES.items():
+            records = sum(len(backend.table(name)) for name in counted if name in existing)
+            if NODE_TABLE in counted:  # without keys, the store has /0 with the members, and /1
+                records -= 2 + _count_below(v2, "/0")
+            if records > 0 and (response.is_root or kind == _LEASES):
+                size = sum(backend.table(name).size_bytes for name in (*counted, *more) if name in existing)
+                response.other_data.add(kind=kind, records=records, size_bytes=size)
 
     async def _certificates(self) -> list[CertificateEnd]:
         """Return those that the ports use. After half of a renewal, they differ from those in the files."""
@@ -103,6 +140,10 @@ class CheckupService:
             if tls is not None and isinstance(context := await tls.context.fresh(), ServerContext):
                 found += [one._replace(use=port + one.use) for one in context.ends]
         return found
+
+
+def _count_below(v2: V2Store, path: str) -> int:
+    return sum(1 + _count_below(v2, f"{path}/{name}") for name in v2.names_in(path))
 
 
 def _encodable(text: str) -> str:

@@ -243,11 +243,11 @@ class ClusterServices:
         self._tree_handlers.install(http)
         for member in self._node.cluster.others():
             self._connections.add_peer(member.id, member.peer_urls)
-        config, monitors = self._config, [self._monitor.run()]
+        config, problems, monitors = self._config, self._node.problems, [self._monitor.run()]
         if config.corrupt_check_time > 0:
-            monitors.append(self.corruption.run_periodically(config.corrupt_check_time))
+            monitors.append(self.corruption.run_periodically(config.corrupt_check_time, problems))
         if config.features.is_enabled("CompactHashCheck"):
-            monitors.append(self.corruption.run_after_compactions(config.compact_hash_check_time))
+            monitors.append(self.corruption.run_after_compactions(config.compact_hash_check_time, problems))
         self._monitoring.extend(map(Tasks(self._log).spawn, monitors))
         self.care.begin(http)
         active_peers = self._connections.active_peers

@@ -17,7 +17,15 @@ from typing import Final, final
 from kvorum.base.limits import HTTP1_REQUEST_SECONDS
 from kvorum.base.urls import Url, is_loopback, join_host_port
 from kvorum.config.settings import Config
-from kvorum.console import BROWSER_HEADER, HOST_HEADER, LOGIN_HEADER, ROOT, TICKET_HEADER, limits
+from kvorum.console import (
+    BROWSER_HEADER,
+    HOST_HEADER,
+    LOGIN_HEADER,
+    ROOT,
+    SCHEME_HEADER,
+    TICKET_HEADER,
+    limits,
+)
 from kvorum.member.ports import Ports
 from kvorum.member.security import Security
 from kvorum.net.http1.client import HttpClient, Response
@@ -151,6 +159,7 @@ class MemberConsole:
         found = ((name, request.header(given)) for given, name in _REQUEST_HEADERS.items())
         headers = [(name, value) for name, value in found if value is not None]
         headers.append((BROWSER_HEADER, request.peer))
+        headers.append((SCHEME_HEADER, "https" if request.extra_info("ssl_object") else "http"))
         target = request.target.decode("latin-1")
         request.free_content()
         return await self._client.open(request.method, url, target, headers=headers, body=_pieces(request))
@@ -251,6 +260,10 @@ def _separate_grpc_url(config: Config) -> str:
 def _arguments(config: Config, tls: TlsInfo) -> list[str]:
     """Return the flags of the process. It never gets the member's certificate, which may name a user."""
     arguments = [f"--name={config.name}"]
+    if config.listen_client_http_urls:
+        arguments.append(f"--grpc-url={config.advertise_client_urls[0]}")
+    if tls.asks_for_certificates:
+        arguments.append("--asks-for-certificates")
     if config.console_read_only:
         arguments.append("--read-only")
     if config.client_cert_auth:  # the v2 user of a certificate may have fewer permissions than a guest

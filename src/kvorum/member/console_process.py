@@ -13,7 +13,7 @@ from pathlib import Path
 from kvorum.client import Tls
 from kvorum.client.environment import Arguments
 from kvorum.console import limits
-from kvorum.console.clusters import ShownCluster
+from kvorum.console.clusters import MemberPort, ShownCluster
 from kvorum.console.server import ConsoleServer
 from kvorum.storage.snapshot.child import end_with_member
 
@@ -26,6 +26,8 @@ def main() -> None:
     parser.add_argument("--name")
     parser.add_argument("--cacert", help="for the other members; empty for the authorities of this machine")
     parser.add_argument("--certificate-endpoint", help="for the command that uses a client certificate")
+    parser.add_argument("--grpc-url", default="", help="for commands, if the browser's port has no gRPC")
+    parser.add_argument("--asks-for-certificates", action="store_true")
     parser.add_argument("--read-only", action="store_true")
     parser.add_argument("--no-v2-guest", dest="v2_guest", action="store_false")
     given = parser.parse_args()
@@ -34,7 +36,10 @@ def main() -> None:
     arguments: Arguments = {"endpoints": f"unix://{given.member}"}
     if given.cacert is not None:
         arguments["tls"] = Tls(given.cacert)
-    cluster = ShownCluster(given.name, arguments, read_only=given.read_only, v2_guest=given.v2_guest)
+    port = MemberPort(given.grpc_url, given.asks_for_certificates)
+    cluster = ShownCluster(
+        given.name, arguments, read_only=given.read_only, v2_guest=given.v2_guest, port=port
+    )
     server = ConsoleServer([cluster], access_key=None, certificate_endpoint=given.certificate_endpoint)
     asyncio.run(_serve(server, socket.socket(fileno=given.descriptor)))
 

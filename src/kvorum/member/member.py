@@ -51,6 +51,7 @@ from kvorum.member.checkup import CheckupService
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.console import MemberConsole
 from kvorum.member.files import MemberFiles
+from kvorum.member.job_checks import JobChecks
 from kvorum.member.join_check import JoinCheck
 from kvorum.member.joining import find_cluster
 from kvorum.member.local_address import choose_local_address
@@ -122,6 +123,7 @@ class Member:
         self._reports: CallReports | None = None
         self._recent: RecentPast | None = None
         self._load: LoadService | None = None
+        self._job_checks: JobChecks | None = None
         self._rate_limits: Rules = {}
         self._traces: Traces | None = None
         self._tokens: Tokens | None = None
@@ -348,9 +350,13 @@ class Member:
         if self.config.features.is_enabled("StopGRPCServiceOnDefrag"):
             self.node.background_jobs.defragmenter.on_change = set_status
 
-    def _install_checkup(self, grpc: GrpcServer, gate: Gate) -> None:
+    def _install_checkup(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None) -> None:
         assert self._writer is not None, "opened before"
-        node = self.node
+        assert self._tokens is not None, "opened before"
+        node, ignores_v3_auth = self.node, None if v2 is None else v2.access.ignores_v3_auth
+        self._job_checks = JobChecks(
+            node, self.log, self._security, self._tokens, self._audit, ignores_v3_auth
+        )
         CheckupService(
             self.config,
             node,
@@ -359,6 +365,9 @@ class Member:
             writer=self._writer,
             syncs=self._syncs,
             archiver=self._archiver,
+            audit=self._audit,
+            active_since=self._transport.connections.active_since,
+            ignores_v3_auth=lambda: v2 is not None and v2.access.ignores_v3_auth(),
         ).register(CheckedMethods(grpc, node.position, node.cluster, gate))
 
     def _install_load(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None) -> None:
@@ -371,7 +380,7 @@ class Member:
         methods = CheckedMethods(grpc, node.position, node.cluster, gate)
         load.register(methods, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
         if self.config.rate_limits:
-            load.limit(self.config.rate_limits, self._rate_limits, self.log)
+            load.limit(self.config.rate_limits, self._rate_limits, self.log, node.problems)
 
     def _install_console(self, grpc: GrpcServer, gate: Gate) -> None:
         if self.config.console:
@@ -428,7 +437,13 @@ class Member:
                 else ByRevision(retention)
             )
             self._auto_compaction = AutoCompaction(
-                node.position, lambda: node.revision, node.propose_as_leader, rule, loop, self.log
+                node.position,
+                lambda: node.revision,
+                node.propose_as_leader,
+                rule,
+                loop,
+                self.log,
+                node.problems,
             )
             self._auto_compaction.start()
 
@@ -457,7 +472,7 @@ class Member:
             check_member_change=None if v2 is None else v2.membership.check_call,
         )
         self._install_health(grpc)
-        self._install_checkup(grpc, gate)
+        self._install_checkup(grpc, gate, v2)
         self._install_load(grpc, gate, v2)
         self._install_console(grpc, gate)
         audit = AuditService(self._audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled)
@@ -612,6 +627,8 @@ class Member:
             self._recent.stop()
         if self._load is not None:
             self._load.stop()
+        if self._job_checks is not None:
+            self._job_checks.stop()
         if self._tokens is not None:
             self._tokens.stop()
         self._passwords.close()

@@ -48,6 +48,8 @@ class Tokens:
         self._options: Final = options
         self._task: asyncio.Task[None] | None = None
         self._jwt: JwtTokens | None = None
+        self.failure = ""
+        """Why the present key files cannot be loaded, or "" if they can."""
         self.provider: TokenProvider | None = None
         if kind == SIMPLE:
             log.warn("simple token is not cryptographically signed")
@@ -111,15 +113,15 @@ class Tokens:
                 keys = await asyncio.get_running_loop().run_in_executor(thread, self._changed_keys)
             except (OSError, TokenOptionsError, RuntimeError) as error:  # RuntimeError: no thread can start
                 self._log.warn("failed to reload the JWT keys; keeping the old ones", error=error)
+                if not isinstance(error, RuntimeError):
+                    self.failure = str(error)
             else:
                 if keys is not None:
-                    tokens.keys = keys
+                    tokens.keys, self.failure = keys, ""
                     self._log.info("reloaded the JWT keys", method=keys.method)
 
     def _changed_keys(self) -> JwtKeys | None:
         """Return the keys if a file has changed."""
-        stamp = self._file_stamp()
-        if stamp == self._stamp:
-            return None
-        self._stamp = stamp
-        return self._read_keys()
+        known, self._stamp = self._stamp, ()  # a file that was missing counts as changed
+        self._stamp = self._file_stamp()
+        return None if self._stamp == known else self._read_keys()

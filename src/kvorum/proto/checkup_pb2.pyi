@@ -11,7 +11,7 @@ class VitalsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class VitalsResponse(_message.Message):
-    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems")
+    __slots__ = ("quota_bytes", "compact_revision", "uncompacted_seconds", "slow_syncs", "slow_sync_seconds", "stalled_seconds", "elections", "archive_lag_seconds", "archive_max_lag_seconds", "is_root", "certificates", "open_client_urls", "open_peer_urls", "problems", "peers", "other_data", "keyless_leases", "lost_audit_lines", "audit_loss_age_seconds", "is_auth_enabled", "v2_ignores_auth")
     QUOTA_BYTES_FIELD_NUMBER: _ClassVar[int]
     COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNCOMPACTED_SECONDS_FIELD_NUMBER: _ClassVar[int]
@@ -26,6 +26,13 @@ class VitalsResponse(_message.Message):
     OPEN_CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
     OPEN_PEER_URLS_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    PEERS_FIELD_NUMBER: _ClassVar[int]
+    OTHER_DATA_FIELD_NUMBER: _ClassVar[int]
+    KEYLESS_LEASES_FIELD_NUMBER: _ClassVar[int]
+    LOST_AUDIT_LINES_FIELD_NUMBER: _ClassVar[int]
+    AUDIT_LOSS_AGE_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    IS_AUTH_ENABLED_FIELD_NUMBER: _ClassVar[int]
+    V2_IGNORES_AUTH_FIELD_NUMBER: _ClassVar[int]
     quota_bytes: int
     compact_revision: int
     uncompacted_seconds: float
@@ -40,7 +47,32 @@ class VitalsResponse(_message.Message):
     open_client_urls: _containers.RepeatedScalarFieldContainer[str]
     open_peer_urls: _containers.RepeatedScalarFieldContainer[str]
     problems: _containers.RepeatedCompositeFieldContainer[CurrentProblem]
-    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ...) -> None: ...
+    peers: _containers.RepeatedCompositeFieldContainer[PeerConnection]
+    other_data: _containers.RepeatedCompositeFieldContainer[StoredRecords]
+    keyless_leases: int
+    lost_audit_lines: int
+    audit_loss_age_seconds: float
+    is_auth_enabled: bool
+    v2_ignores_auth: bool
+    def __init__(self, quota_bytes: _Optional[int] = ..., compact_revision: _Optional[int] = ..., uncompacted_seconds: _Optional[float] = ..., slow_syncs: _Optional[int] = ..., slow_sync_seconds: _Optional[float] = ..., stalled_seconds: _Optional[float] = ..., elections: _Optional[int] = ..., archive_lag_seconds: _Optional[float] = ..., archive_max_lag_seconds: _Optional[float] = ..., is_root: _Optional[bool] = ..., certificates: _Optional[_Iterable[_Union[CertificateInUse, _Mapping]]] = ..., open_client_urls: _Optional[_Iterable[str]] = ..., open_peer_urls: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[_Union[CurrentProblem, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerConnection, _Mapping]]] = ..., other_data: _Optional[_Iterable[_Union[StoredRecords, _Mapping]]] = ..., keyless_leases: _Optional[int] = ..., lost_audit_lines: _Optional[int] = ..., audit_loss_age_seconds: _Optional[float] = ..., is_auth_enabled: _Optional[bool] = ..., v2_ignores_auth: _Optional[bool] = ...) -> None: ...
+
+class PeerConnection(_message.Message):
+    __slots__ = ("id", "is_connected")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    IS_CONNECTED_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    is_connected: bool
+    def __init__(self, id: _Optional[int] = ..., is_connected: _Optional[bool] = ...) -> None: ...
+
+class StoredRecords(_message.Message):
+    __slots__ = ("kind", "records", "size_bytes")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    records: int
+    size_bytes: int
+    def __init__(self, kind: _Optional[str] = ..., records: _Optional[int] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class CurrentProblem(_message.Message):
     __slots__ = ("kind", "summary", "cause", "advice", "is_urgent", "age_seconds")

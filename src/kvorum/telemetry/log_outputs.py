@@ -72,6 +72,8 @@ class FdOutput:
         self._wait_ms = LOG_WAIT_MILLISECONDS
         self._torn = False
         self.dropped = 0
+        self.failure = ""
+        """Why the last line was dropped, or "" if it was written."""
 
     def write(self, level: int, line: bytes) -> None:
         """Write the whole line, or count it as dropped."""
@@ -86,9 +88,9 @@ class FdOutput:
                         raise BlockingIOError
                     written += os.write(self._fd, line[written : written + self._piece_bytes])
                     self._torn = written < len(line)
-                self._wait_ms = LOG_WAIT_MILLISECONDS
-            except OSError:
-                self._wait_ms = 0
+                self._wait_ms, self.failure = LOG_WAIT_MILLISECONDS, ""
+            except OSError as error:
+                self._wait_ms, self.failure = 0, str(error) or "the reader of the pipe does not keep up"
                 self.dropped += 1
 
 
@@ -132,6 +134,11 @@ class FileOutput:
     def dropped(self) -> int:
         """Number of lines that could not be written."""
         return self._output.dropped
+
+    @property
+    def failure(self) -> str:
+        """Why the last line was dropped, or "" if it was written."""
+        return self._output.failure
 
     def write(self, level: int, line: bytes) -> None:
         """Append the line."""
@@ -190,6 +197,10 @@ class RotatingFileOutput:
         self._limit_bytes: Final = (config.maxsize or 100) * 1024 * 1024
         self._clock: Final = clock
         self._lost = 0
+        self.failure = ""
+        """Why the last line of ``write`` was dropped, or "" if it was written."""
+        self.cleanup_failure = ""
+        """Why the last cleanup could not compress or delete old files, or "" if it could."""
         self._lock: Final = threading.RLock()
         self._backup_pattern: Final = re.compile(
             rf"{re.escape(self._path.stem)}-{_STAMP}{re.escape(self._path.suffix)}(\.gz)?"
@@ -217,7 +228,9 @@ class RotatingFileOutput:
                 if self._size + len(line) > self._limit_bytes and self._size:
                     self._rotate()
                 self._size += os.write(self._fd, line)
-        except (OSError, RuntimeError):  # RuntimeError: the cleanup thread could not be started
+                self.failure = ""
+        except (OSError, RuntimeError) as error:  # RuntimeError: the cleanup thread could not be started
+            self.failure = str(error)
             self._lost += 1
 
     def write_lines(self, lines: bytes) -> tuple[int, str]:
@@ -325,7 +338,9 @@ class RotatingFileOutput:
             for path in keep:
                 if config.compress and path.suffix != ".gz":
                     _compress(path)
-        except OSError:
+            self.cleanup_failure = ""
+        except OSError as error:
+            self.cleanup_failure = str(error)
             self._lost += 1
 
 

@@ -200,6 +200,11 @@ class Logger:
         self._sink.level = level
 
     @property
+    def outputs(self) -> tuple[Output, ...]:
+        """The destinations of the lines."""
+        return self._sink.outputs
+
+    @property
     def dropped(self) -> int:
         """Number of lines that could not be formatted or written."""
         return self._sink.dropped

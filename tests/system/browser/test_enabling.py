@@ -28,4 +28,4 @@ def test_the_page_names_a_certificate_that_would_be_locked_out(page: Page, tmp_p
         console.call("add_user", user=name)
         console.call("grant_role", user=name, role="root")
         press(page, "Reload")
-        expect(advice).to_contain_text("kvorumctl auth enable")
+        expect(advice).to_contain_text(" auth enable")

@@ -70,7 +70,7 @@ def a_certificate_ends_tomorrow(page, shop):
     assert urgent(shop) == [("certificate", "m2")]
     open_page(page, "Overview")
     expect(page.locator(".findings .bad")).to_contain_text(
-        "The certificate of m2's client port ends in 24 hours"
+        "The certificate of m2's client port expires in 24 hours"
     )
 
 

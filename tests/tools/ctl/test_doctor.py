@@ -1,7 +1,5 @@
 """``kvorumctl doctor`` with real members."""
 
-import json
-import shlex
 from contextlib import closing
 
 import pytest
@@ -9,6 +7,8 @@ import pytest
 from kvorum.client import Client, EtcdError
 from tests.client.root import enable_root
 from tests.console.operating import CHEAP_PASSWORDS
+from tests.diagnosis.advice import paste, wait_finding
+from tests.diagnosis.conftest import doctor as doctor
 from tests.support import process
 from tests.support.certificates import DAY, Authority
 from tests.support.cluster import Cluster, forming
@@ -19,23 +19,12 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture
-def doctor(kvorumctl):
-    def run(*flags):
-        done = kvorumctl(*flags, "doctor", "-w", "json")
-        report = json.loads(done.stdout)
-        assert (done.status, done.error) == (int(report["needs_action"]), [])
-        return report
-
-    return run
-
-
 def urgent(report):
     return [(one["check"], one["member"]) for one in report["findings"] if one["level"] == "action"]
 
 
 @pytest.mark.parametrize("release", process.RELEASES)
-def test_the_advised_commands_mend_a_full_quota(release, tmp_path, kvorumctl, doctor):
+def test_the_advised_commands_free_a_full_quota(release, tmp_path, kvorumctl, doctor):
     with Member(release(), tmp_path / "m", flags=["--quota-backend-bytes=2000000"]) as member:
         at = f"--endpoints={member.endpoint}"
         with Client(member.endpoint) as client:
@@ -49,11 +38,12 @@ def test_the_advised_commands_mend_a_full_quota(release, tmp_path, kvorumctl, do
             wait_until(lambda: client.maintenance.status().errors, "the alarm")
             report = doctor(at)
             assert (urgent(report), report["quota"]["bytes"]) == ([("quota", "default")], 2_000_000)
-            look, *mend = report["findings"][0]["commands"]
-            assert look == f"kvorumctl {at} du"
-            assert [kvorumctl(*shlex.split(command)[1:]).status for command in mend] == [0, 0, 0]
+            commands = report["findings"][0]["commands"]
+            assert commands[0] == f"kvorumctl {at} du"
+            paste(commands)
             client.put("k", "v")
             assert client.maintenance.status().size_bytes < 1_000_000
+            assert doctor(at)["findings"] == []
 
 
 def test_a_voter_that_has_never_started_needs_action(tmp_path, doctor):
@@ -83,6 +73,7 @@ def test_a_slow_disk_elections_a_dead_member_and_no_quorum(tmp_path, doctor):
         assert "elections" in [one["check"] for one in report["findings"]]
         assert (report["leader"], report["can_lose"]) == ("m1", 1)
         slow.kill()
+        wait_finding(lambda: console_of(first).call("doctor"), "member", "member remove")
         report = console_of(first).call("doctor")
         assert (urgent(report), report["can_lose"]) == ([("member", "m3")], 0)
         second.pause()

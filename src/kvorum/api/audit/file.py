@@ -42,7 +42,9 @@ class AuditFile:
         self._done_bytes = 0
         self._dropped = 0
         self._unwritten = 0
-        self._quiet_until = 0.0
+        self._quiet_until = self._lost_at = 0.0
+        self.failure = ""
+        """Why lines were lost, until the next lines are written."""
         self._writer: Final = threading.Thread(target=self._run, name="audit-log", daemon=True)
         self._writer.start()
 
@@ -50,6 +52,11 @@ class AuditFile:
     def lost_total(self) -> int:
         """The number of lines that are missing in the file."""
         return self._dropped + self._unwritten
+
+    @property
+    def seconds_since_loss(self) -> float:
+        """The time since a line was last lost."""
+        return time.monotonic() - self._lost_at
 
     def add(self, fields: str) -> None:
         """Add a line with the present time. Each of the fields has a comma before it."""
@@ -114,11 +121,14 @@ class AuditFile:
                 if lost:
                     self._unwritten += lost
                     self._warn(reason)
+                else:
+                    self.failure = ""
             else:
                 batch.set()
 
     def _warn(self, reason: str) -> None:
-        now = time.monotonic()
+        now = self._lost_at = time.monotonic()
+        self.failure = reason
         if now >= self._quiet_until:
             self._quiet_until = now + _WARNING_SECONDS
             self._log.warn("lost lines of the audit log", {"error": reason, "lost-total": self.lost_total})

@@ -26,6 +26,9 @@ from kvorum.base.limits import RATE_LIMITED_CLIENTS
 from kvorum.config.settings import ConfigError
 from kvorum.runtime.system.changing_files import TLS_FILES_CHECK_SECONDS, FileSource
 from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.problems import Problems
+
+_PROBLEM: Final = "rate-limits"
 
 
 @final
@@ -125,7 +128,9 @@ class Budgets:
         return None
 
 
-async def follow_file(path: str, first: Rules, apply: Callable[[Rules], None], log: Logger) -> None:
+async def follow_file(
+    path: str, first: Rules, apply: Callable[[Rules], None], log: Logger, problems: Problems
+) -> None:
     """Apply the file whenever it has changed, until this is cancelled. ``first`` is in force now.
 
     A content counts when two checks in a row have found it. So a file that is being written has no effect.
@@ -140,8 +145,15 @@ async def follow_file(path: str, first: Rules, apply: Callable[[Rules], None], l
             handled = seen
             if isinstance(seen, str):
                 log.warn("cannot load the rate limits; the old ones stay in force", error=seen)
+                advice = (
+                    "Correct the file. The old limits stay in force, but the member would not start again."
+                )
+                problems.report(
+                    _PROBLEM, "The file of --rate-limits is invalid", seen, advice, is_urgent=True
+                )
             else:
                 apply(seen)
+                problems.clear(_PROBLEM)
                 log.info("loaded the rate limits", path=path, rules=len(seen))
 
 

@@ -26,6 +26,7 @@ from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.stream import WatchStream
 from kvorum.telemetry.logging import Logger
 from kvorum.telemetry.metrics import Metrics
+from kvorum.telemetry.problems import Problems
 
 _WATCHES_SEEN: Final = 32
 """Watches of a stream whose keys are looked at. They stand for the others."""
@@ -67,11 +68,11 @@ class LoadService:
         refused = self._budgets.refused
         metrics.bind("kvorum_rate_limited_requests_total", lambda: {(k,): n for k, n in refused.items()})
 
-    def limit(self, path: str, rules: Rules, log: Logger) -> None:
+    def limit(self, path: str, rules: Rules, log: Logger, problems: Problems) -> None:
         """Apply the rules that were read from a file, and later its changes."""
         self._set_rules(rules)
         log.info("loaded the rate limits", path=path, rules=len(rules))
-        self._following = self._loop.create_task(follow_file(path, rules, self._set_rules, log))
+        self._following = self._loop.create_task(follow_file(path, rules, self._set_rules, log, problems))
 
     def stop(self) -> None:
         """Stop the timer and the task."""

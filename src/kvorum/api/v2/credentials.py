@@ -385,6 +385,10 @@ class V2Access:
         """Return whether all requests are allowed."""
         return not self._credentials.enabled and (self._v3 is None or not self._v3.store.enabled)
 
+    def ignores_v3_auth(self) -> bool:
+        """Return whether all requests are allowed also while the v3 API requires authentication."""
+        return self._v3 is None and not self._credentials.enabled
+
     @property
     def refusal(self) -> str:
         """The text for a request without permission."""

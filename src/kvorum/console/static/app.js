@@ -1,7 +1,7 @@
 // The frame of the console. It shows the page of the route, or asks for what the calls need first.
 
 import { call, failure, logIn, refusals, takeAccessKey } from "./lib/api.js";
-import { certificateAdvice } from "./lib/command.js";
+import { certificateAdvice, setProgram } from "./lib/command.js";
 import { button, emptyState, errorBox, field, fill, h } from "./lib/dom.js";
 import { discardEdits } from "./keys/key-editor.js";
 import { currentRoute } from "./lib/router.js";
@@ -24,6 +24,7 @@ async function start() {
     await takeAccessKey();
     ({ clusters, certificate_endpoint: certificateEndpoint } = await call("clusters"));
     about = await call("about");
+    setProgram(about.kvorumctl);
     if (lastUser && about.user !== lastUser) discardEdits();
     lastUser = about.user;
     fill(main);

@@ -19,7 +19,7 @@ class RevocationList:
 
     def __init__(self, serials: frozenset[int], problem: str = "") -> None:
         self._serials: Final = serials
-        self._problem: Final = problem
+        self.problem: Final = problem
 
     @staticmethod
     def load(path: str) -> "RevocationList":
@@ -33,8 +33,8 @@ class RevocationList:
 
     def refusal(self, certificates: tuple[Certificate, ...]) -> str:
         """Return why these certificates are refused, or "" if none is revoked."""
-        if self._problem:
-            return self._problem
+        if self.problem:
+            return self.problem
         for certificate in certificates:
             if certificate.serial in self._serials:
                 return f"transport: certificate serial {certificate.serial_hex} revoked"

@@ -44,7 +44,8 @@ class FileSource(Generic[T]):
         self._seen = _stamps(self._files)
         self._looked_at = float("-inf")
         self._looking: asyncio.Future[None] | None = None
-        self._last_problem = ""
+        self.failure = ""
+        """Why the present files cannot be loaded, or "" if they can."""
         self.latest: T = load()
         """The newest valid value."""
 
@@ -70,10 +71,10 @@ class FileSource(Generic[T]):
             changed = await in_own_thread(self._changed, "kvorum-tls")
             if changed is not None:
                 self._seen, self.latest = changed
-            self._last_problem = ""
+            self.failure = ""
         except Exception as error:
-            if str(error) != self._last_problem:
-                self._last_problem = str(error)
+            if str(error) != self.failure:
+                self.failure = str(error)
                 self._failed(error)
         finally:
             self._looked_at = loop.time()

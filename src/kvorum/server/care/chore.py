@@ -17,6 +17,8 @@ class Chore(ABC):
 
     action: ClassVar[str]
     """The name in metrics and log lines."""
+    failure: ClassVar[tuple[str, str]]
+    """The summary and the advice of the problem while the action fails."""
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger) -> None:
         self._node: Final = node
@@ -35,6 +37,19 @@ class Chore(ABC):
                 await self._look()
             except EtcdError as error:
                 self._failed(error.message)
+            except Exception as error:  # otherwise the chore would end for good, unnoticed
+                self._log.error("routine care: unexpected error", action=self.action, error=error)
+                self._failed(repr(error))
+            if not self._is_needed():
+                self._node.problems.clear(self._kind)
+
+    @property
+    def _kind(self) -> str:
+        return self.action.replace("_", "-")
+
+    @abstractmethod
+    def _is_needed(self) -> bool:
+        """Return whether the reason for the action still holds. If not, an earlier failure is over."""
 
     @abstractmethod
     async def _look(self) -> None:
@@ -65,12 +80,18 @@ class Chore(ABC):
         self.done_total += 1
         self._steady_looks = 0
         self._obstacles.clear()
+        self._node.problems.clear(self._kind)
         self._log.info(f"routine care: {message}", {"action": self.action, "reason": reason}, **fields)
 
     def _failed(self, error: str) -> None:
         self.failed_total += 1
         self._steady_looks = 0
         self._log.warn("routine care: an action failed", action=self.action, error=error)
+        self._report(error)
+
+    def _report(self, cause: str) -> None:
+        summary, advice = self.failure
+        self._node.problems.report(self._kind, summary, cause, advice)
 
     def _held_back(self, reason: str, **fields: object) -> None:
         """Log once why a due action does not happen."""

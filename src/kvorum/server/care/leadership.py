@@ -27,12 +27,17 @@ class TakeLeadership(Chore):
     """Takes the leadership if no healthy voter has a better claim to it."""
 
     action = "take_leadership"
+    failure = (
+        "The member with the higher --leader-priority cannot take the leadership",
+        "It retries by itself. Check its disk, and its network to the other members.",
+    )
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger, raft: RawNode, priority: int) -> None:
         super().__init__(node, peers, log)
         self._raft: Final = raft
         self.priority: Final = priority
         self._term = 0
+        self._asked_in_term = 0
         self._is_fit = False
         """Whether the last look found that this member could take the leadership."""
         self._unfit_until = -math.inf
@@ -63,6 +68,9 @@ class TakeLeadership(Chore):
             notes = await self._peers.of_all(others)
             if self._may_ask(of_leader, notes) and self._term == self._raft.term and node.leader == known[1]:
                 await self._ask(of_leader)
+
+    def _is_needed(self) -> bool:
+        return self._asked_in_term == self._raft.term and not self._node.is_leader
 
     async def _note_of_leader(self) -> Note | None:
         leader = self._node.cluster.member(self._node.leader)
@@ -105,6 +113,7 @@ class TakeLeadership(Chore):
 
     async def _ask(self, of_leader: Note) -> None:
         node, timers = self._node, self._node.timers
+        self._asked_in_term = self._raft.term
         node.run_or_stop_member(lambda: self._raft.transfer_leadership(node.member_id))
         node.schedule_round()
         deadline = timers.time() + _TRANSFER_TIMEOUTS * node.election_seconds

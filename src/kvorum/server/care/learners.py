@@ -22,6 +22,10 @@ class PromoteLearners(Chore):
     """
 
     action = "promote_learner"
+    failure = (
+        "The automatic promotion of a learner fails",
+        "The leader retries by itself. Check the voters.",
+    )
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger, raft: RawNode) -> None:
         super().__init__(node, peers, log)
@@ -47,6 +51,9 @@ class PromoteLearners(Chore):
             self._done(
                 "promoted a learner", f"it stayed caught up for {seconds:g}s", member_id=hex_id(member_id)
             )
+
+    def _is_needed(self) -> bool:
+        return self._node.is_leader and any(member.is_learner for member in self._node.cluster.listed())
 
     async def _is_ready(self, learner: MemberInfo, committed: int) -> bool:
         progress = self._raft.status().progress.get(learner.id)

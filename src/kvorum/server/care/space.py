@@ -29,6 +29,10 @@ class Defragment(Chore):
     """
 
     action = "defragment"
+    failure = (
+        "Automatic defragmentation fails",
+        "It needs free disk space for a copy of the data. The member retries by itself.",
+    )
     _rests_until = -math.inf
     _unfreed_bytes = 0
     """The free bytes after a defragmentation that did not shrink the file. They count as no gain."""
@@ -58,6 +62,10 @@ class Defragment(Chore):
         node = self._node
         if node.timers.time() < self._rests_until or node.background_jobs.defragmenter.is_running:
             return False
+        return self._is_needed()
+
+    def _is_needed(self) -> bool:
+        node = self._node
         least = min(limits.AUTO_DEFRAG_BYTES, node.quota_bytes * limits.AUTO_DEFRAG_QUOTA_SHARE or math.inf)
         gain = self._free_bytes() - self._unfreed_bytes
         return gain >= max(least, node.db_file_bytes * limits.AUTO_DEFRAG_FREE_SHARE)
@@ -69,6 +77,7 @@ class Defragment(Chore):
                 return True
         except OSError as error:
             self._held_back("the disk has no room for a copy of the database", error=error)
+            self._report(str(error))
             return False
 
 
@@ -77,6 +86,7 @@ class DisarmNoSpace(Chore):
     """Disarms this member's NOSPACE alarm. Only a member itself knows its size and its quota."""
 
     action = "disarm_nospace"
+    failure = ("The member cannot disarm its NOSPACE alarm", "It retries by itself, or run 'alarm disarm'.")
     _disarmed_at = -math.inf
     _factor = 1
     """Grows while the alarm returns at once: one request may be larger than the rest of the quota."""
@@ -106,6 +116,9 @@ class DisarmNoSpace(Chore):
             quota_used_bytes=node.store.backend.quota_used_bytes,
             quota_size_bytes=node.quota_bytes,
         )
+
+    def _is_needed(self) -> bool:
+        return self._has_alarm(self._node.member_id, NOSPACE)
 
     def _has_room(self) -> bool:
         quota = self._node.quota_bytes

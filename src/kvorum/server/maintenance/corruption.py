@@ -19,7 +19,7 @@ from typing import Final, final
 
 from kvorum.base.duration import Duration
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.cluster.membership import Cluster, MemberInfo
+from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
 from kvorum.runtime.timers import Timers, pause
@@ -40,6 +40,7 @@ from kvorum.server.versions.cluster_version import Version, ask_versions, parse_
 from kvorum.storage.mvcc.hash import HashKvResult
 from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger, hex_id
+from kvorum.telemetry.problems import Problems
 
 _NO_HASH: Final = {
     FUTURE_REVISION: "cannot fetch hash from slow remote peer",
@@ -49,6 +50,8 @@ _NO_HASH: Final = {
 _WRONG_HASHES: Final = (Version(3, 5, 5), Version(3, 5, 10))
 """From the first release to before the second, etcd stores a wrong hash if a restart interrupts a compaction
 (etcd issue 15919)."""
+_LASTING_FAILURES: Final = 2
+"""So many incomplete checks in a row are a problem. A single one may meet a restart."""
 WHOLE_CLUSTER: Final = 0
 """The member ID of the alarm if there is no majority with equal data."""
 
@@ -133,23 +136,33 @@ class CorruptionChecks:
         self._checked_revision = 0
         """The last compaction whose hash was equal on all members."""
 
-    async def run_periodically(self, interval: Duration) -> None:
+    async def run_periodically(self, interval: Duration, problems: Problems) -> None:
         """Call ``check_now`` at each interval while this member leads, until cancelled."""
         self._log.info("enabled corruption checking", self._local, interval=interval)
-        await self._run(interval, self.check_now)
+        await self._run(interval, self.check_now, problems, "corruption-check")
 
-    async def run_after_compactions(self, interval: Duration) -> None:
+    async def run_after_compactions(self, interval: Duration, problems: Problems) -> None:
         """Call ``check_compactions`` at each interval while this member leads, until cancelled."""
-        await self._run(interval, self.check_compactions)
+        await self._run(interval, self.check_compactions, problems, "compaction-hash-check")
 
-    async def _run(self, interval: Duration, check: Callable[[], Awaitable[None]]) -> None:
+    async def _run(
+        self, interval: Duration, check: Callable[[], Awaitable[list[NoHash]]], problems: Problems, kind: str
+    ) -> None:
+        failures = 0
         while True:
             await pause(self._timers, interval.seconds)
-            if self._position.is_leader:
-                try:
-                    await check()
-                except EtcdError as error:
-                    self._log.warn("failed to check hash KV", error=error)
+            try:
+                missing = await check() if self._position.is_leader else []
+                cause = "; ".join(f"no hash from {one.member.name}: {one.reason}" for one in missing)
+            except EtcdError as error:
+                self._log.warn("failed to check hash KV", error=error)
+                cause = error.message
+            failures = failures + 1 if cause else 0
+            if failures >= _LASTING_FAILURES:
+                advice = "Check that all members run and keep up. Until then, damaged data stays unnoticed."
+                problems.report(kind, "The corruption check cannot compare all members", cause, advice)
+            else:
+                problems.clear(kind)
 
     async def _hash(self) -> HashKvResult:
         return await self._background_jobs.hashes.hash_kv(0)
@@ -203,10 +216,13 @@ class CorruptionChecks:
 
     # --- periodically -------------------------------------------------------------------------------------
 
-    async def check_now(self) -> None:
+    async def check_now(self) -> list[NoHash]:
         """Compare all members at this member's revision, and raise the alarm for those that differ.
 
         If there is no majority with equal keys, a follower gets the alarm, as in etcd.
+
+        Returns:
+            The members that have sent no hash.
 
         Raises:
             EtcdError: there is no leader, or the member stops.
@@ -214,9 +230,8 @@ class CorruptionChecks:
         log = self._log
         own = await self._hash()
         others = self._cluster.others()
-        answers = [
-            peer for peer in await self._peers.ask(others, own.hash_revision) if isinstance(peer, PeerHash)
-        ]
+        asked = await self._peers.ask(others, own.hash_revision)
+        answers = [peer for peer in asked if isinstance(peer, PeerHash)]
         await self._linearizable_read()
         # This member has now applied everything that the others had applied when they answered.
         corrupt = [peer.member.id for peer in answers if self._is_ahead(peer)]
@@ -246,6 +261,7 @@ class CorruptionChecks:
         for member_id in dict.fromkeys(corrupt):
             self._raise_alarm(member_id)
         log.info("finished peer corruption check", {"number-of-peers-checked": len(answers)})
+        return [peer for peer in asked if isinstance(peer, NoHash)]
 
     def _is_ahead(self, peer: PeerHash) -> bool:
         """Return whether a follower had revisions or compactions that this leader does not have even now."""
@@ -271,11 +287,14 @@ class CorruptionChecks:
 
     # --- after compactions --------------------------------------------------------------------------------
 
-    async def check_compactions(self) -> None:
+    async def check_compactions(self) -> list[NoHash]:
         """Compare the hashes of the last compactions, the newest first, until all members have the same one.
 
         A member has no hash of a compaction that it has not finished, or that happened before its start. Then
         the compaction before it is compared as well.
+
+        Returns:
+            The members that have sent no hash for another reason than these.
 
         Raises:
             EtcdError: an alarm cannot be proposed.
@@ -285,18 +304,24 @@ class CorruptionChecks:
         hashes = self._store.compaction_hashes
         unchecked = sorted((at for at in hashes if at > self._checked_revision), reverse=True)
         compared = 0
+        silent: dict[int, NoHash] = {}
         for revision in unchecked:
             own = hashes.get(revision)
             members = self._cluster.others()
             if own is None or not own.is_comparable or not members:
                 continue
             compared += 1
-            if await self._check_compaction(own, revision, members):
+            peers = await self._peers.ask(members, revision)
+            for peer in peers:
+                if isinstance(peer, NoHash) and peer.reason not in (COMPACTED, FUTURE_REVISION):
+                    silent[peer.member.id] = peer
+            if await self._check_compaction(own, revision, peers):
                 break
         log.info("finished compaction hash check", {"number-of-hashes-checked": compared})
+        return list(silent.values())
 
     async def _check_compaction(
-        self, own: HashKvResult, revision: int, members: Sequence[MemberInfo]
+        self, own: HashKvResult, revision: int, peers: Sequence[PeerHash | NoHash]
     ) -> bool:
         """Compare the hash of one compaction. Returns whether older ones need no comparison."""
         log = self._log
@@ -307,7 +332,7 @@ class CorruptionChecks:
             "leader-hash": own.hash,
         }
         comparable: list[PeerHash] = []
-        for peer in await self._peers.ask(members, revision):
+        for peer in peers:
             if isinstance(peer, PeerHash) and peer.compact_revision == own.compact_revision:
                 comparable.append(peer)
                 continue
@@ -318,10 +343,10 @@ class CorruptionChecks:
                 else "no response"
             )
             fields = {"leader-id": leader["leader-id"], "peer-id": hex_id(peer.member.id), "reason": reason}
-            log.warn("Skipped peer's hash", {"number-of-peers": len(members), **fields})
+            log.warn("Skipped peer's hash", {"number-of-peers": len(peers), **fields})
         comparable = await without_wrong_hashes(own.hash, comparable, self._client, log)
         hashes = {self._position.member_id: own.hash} | {peer.member.id: peer.hash for peer in comparable}
-        corrupt = find_corrupt(hashes, len(members) + 1)
+        corrupt = find_corrupt(hashes, len(peers) + 1)
         for member_id in corrupt:
             self._raise_alarm(member_id)
             ids = {"peer-ids": hex_id(member_id), "peer-hash": hashes.get(member_id)}
@@ -329,7 +354,7 @@ class CorruptionChecks:
         counts = {"number-of-peers-checked": len(comparable), "revision": revision}
         if corrupt:
             return True
-        if len(comparable) < len(members):
+        if len(comparable) < len(peers):
             log.warn("skipped revision in compaction hash check; was not able to check all peers", counts)
             return False
         log.info("successfully checked hash on whole cluster", counts)

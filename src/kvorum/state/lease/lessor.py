@@ -301,6 +301,10 @@ class Lessor:
     def __contains__(self, lease_id: int) -> bool:
         return name_of(lease_id) in self._ttl
 
+    def count_without_keys(self) -> int:
+        """Return the number of leases to which no key is attached."""
+        return len(self._ttl) - len(self._keys)
+
     def lease_of(self, key: bytes) -> int:
         """Return the lease a key is attached to, 0 for none."""
         return self._lease_of.get(key) or NO_LEASE

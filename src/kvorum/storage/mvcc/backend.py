@@ -200,6 +200,12 @@ class Table:
     def __len__(self) -> int:
         return int(self._backend.txn.stat(self._db)["entries"])
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the table's pages."""
+        stat = self._backend.txn.stat(self._db)
+        return int(stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]))
+
 
 def reject_newer_format(path: str, recorded: bytes | None) -> None:
     """Raise NewerFormatError unless this release can read a database with this value of FORMAT_KEY."""

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
         doctor,
         endpoints,
         keys,
+        lease_prune,
         leases,
         locks,
         maintenance,
@@ -47,6 +48,7 @@ else:
     doctor = _Late("doctor")
     endpoints = _Late("endpoints")
     keys = _Late("keys")
+    lease_prune = _Late("lease_prune")
     leases = _Late("leases")
     locks = _Late("locks")
     maintenance = _Late("maintenance")
@@ -133,6 +135,8 @@ COMMANDS: Final = (
     _C("lease timetolive", "LEASE", "Print the remaining TTL of a lease.", leases.run_time_to_live,
        leases.time_to_live_options),
     _C("lease list", "", "Print the leases.", leases.run_list),
+    _C("lease prune", "", "Revoke the leases that have no keys, after a preview.", lease_prune.run_prune,
+       lease_prune.options),
     _C("lease keep-alive", "LEASE", "Renew a lease until it expires.", leases.run_keep_alive,
        leases.keep_alive_options),
     _C("alarm list", "", "Print the alarms.", maintenance.run_alarm_list),

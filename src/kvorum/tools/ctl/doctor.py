@@ -1,14 +1,14 @@
-"""``doctor``: print what is wrong with the cluster, and how to mend it."""
+"""``doctor``: print what is wrong with the cluster, and how to fix it."""
 
 import json
-import os
 import sys
 from collections.abc import Iterator
 
 from kvorum.base.golang import human_bytes
 from kvorum.client import Tls
-from kvorum.diagnosis.doctor import Diagnosis, Shell, judge
+from kvorum.diagnosis.doctor import Diagnosis, judge
 from kvorum.diagnosis.facts import gather
+from kvorum.diagnosis.shell import Shell, with_variable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import coloured
 from kvorum.tools.ctl.keys import Params, Words
@@ -38,25 +38,19 @@ def run_doctor(session: Session, words: Words, params: Params) -> None:
 
 
 def _shell(settings: Settings) -> Shell:
-    """Return the flags that reach the same cluster. They have no password, and repeat no variable."""
+    """Return the flags that reach the same cluster from the same shell, without those that it has set."""
     endpoints = ",".join(settings.endpoints)
-    values = {
+    flags = {
         "endpoints": "" if endpoints == "127.0.0.1:2379" else endpoints,
         "cacert": settings.cacert,
         "cert": settings.cert,
         "key": settings.key,
         "user": settings.user,
+        "insecure-transport": "" if settings.insecure_transport else "false",
         "insecure-skip-tls-verify": "true" if settings.insecure_skip_tls_verify else "",
     }
-    given = {name: value for name, value in values.items() if value and not _has_variable(name)}
-    endpoints = given.pop("endpoints", "")
-    return Shell(
-        [f"--{name}={value}" for name, value in given.items()], endpoints, _has_variable("endpoints")
-    )
-
-
-def _has_variable(flag: str) -> bool:
-    return bool(os.environ.get(f"ETCDCTL_{flag.upper().replace('-', '_')}"))
+    variables = with_variable(flags)
+    return Shell({name: value for name, value in flags.items() if name not in variables}, variables)
 
 
 def _lines(report: Diagnosis) -> Iterator[str]:
@@ -71,10 +65,14 @@ def _lines(report: Diagnosis) -> Iterator[str]:
         answering = sum(one.state == "up" for one in report.members)
         leader = f" The leader is {report.leader}." if report.leader else ""
         spare = "" if report.can_lose is None else f" Voters that may still fail: {report.can_lose}."
-        yield f"Members that answer: {answering} of {len(report.members)}.{leader}{spare}"
+        learners = ", ".join(one.name for one in report.members if one.role == "learner")
+        without = f" Learners, which have no vote: {learners}." if learners else ""
+        yield f"Members that answer: {answering} of {len(report.members)}.{without}{leader}{spare}"
     if full := report.fullest:
         share = full.used_bytes / full.quota_bytes
         yield f"Quota: {human_bytes(full.used_bytes)} of {human_bytes(full.quota_bytes)} ({share:.0%})."
+    if report.other_data:
+        yield f"Besides keys, the database has {', '.join(map(str, report.other_data))}."
     for checks, members, reason in report.unchecked:
         yield f"Not checked on {', '.join(members)}: {', '.join(checks)} ({reason})."
     if not report.needs_action:

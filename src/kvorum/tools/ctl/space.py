@@ -12,7 +12,7 @@ from typing import Final
 from kvorum.base.golang import human_bytes, json_text, quote
 from kvorum.client import AsyncClient, KeyRange, prefix
 from kvorum.config.flags import INT, STRING, Flag
-from kvorum.diagnosis import limits
+from kvorum.diagnosis import limits, other_data
 from kvorum.diagnosis.listing import Level, LevelRow
 from kvorum.diagnosis.readable import intersection, readable_parts
 from kvorum.diagnosis.space import Space, Survey, Usage, described, measure
@@ -78,7 +78,7 @@ def run_ls(session: Session, words: Words, params: Params) -> None:
 
 
 def run_du(session: Session, words: Words, params: Params) -> None:
-    """Print the largest prefixes and keys below a prefix."""
+    """Print the largest prefixes and keys below a prefix. Without one, also print the other data."""
     branch = _checked(session, words)
     if not 1 <= params["limit"] <= limits.SPACE_ROWS:
         raise CtlError(EXIT_BAD_ARGUMENTS, f"--limit must be from 1 to {limits.SPACE_ROWS}")
@@ -96,15 +96,17 @@ def run_du(session: Session, words: Words, params: Params) -> None:
     with ProgressLine("Measuring keys") as progress:
         session.client.run(add_all(progress))
     space = survey.finish()
+    others = () if branch else session.client.run(other_data.measure(client))
     if session.printer.format == "json":
-        session.printer.line(json_text(described(space, _base64) | {"is_partial": is_partial}))
+        more = {"is_partial": is_partial, "other_data": [one._asdict() for one in others]}
+        session.printer.line(json_text(described(space, _base64) | more))
         return
-    _print_space(space, session.printer.line)
+    _print_space(space, others, session.printer.line)
     if is_partial:
         session.streams.error(_PARTIAL)
 
 
-def _print_space(space: Space, say: Callable[[str], None]) -> None:
+def _print_space(space: Space, others: Sequence[other_data.OtherData], say: Callable[[str], None]) -> None:
     def table(title: str, rows: Sequence[tuple[str, Usage]], *, counts_keys: bool) -> None:
         lines = [["TOTAL", "CURRENT", "HISTORY", "VERSIONS", *(["KEYS", "DELETED"] * counts_keys), title]]
         for name, usage in rows:
@@ -123,6 +125,10 @@ def _print_space(space: Space, say: Callable[[str], None]) -> None:
             say("")
             names = [(_cut(usage.key) + ("" if usage.keys else " (deleted)"), usage) for usage in keys]
             table(title, names, counts_keys=False)
+    if others:
+        say(f"\n{'TOTAL':>8}  {'RECORDS':>8}  BESIDES KEYS")
+        for kind, records, size_bytes in others:
+            say(f"{'?' if size_bytes is None else human_bytes(size_bytes):>8}  {records:>8}  {kind}")
     if not space.has_history:
         say("\n" + _NO_HISTORY)
 

@@ -5,6 +5,7 @@ Source of behaviour: etcdctl ``command/user_command.go``, ``role_command.go``, `
 """
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from google.protobuf.message import Message
@@ -23,6 +24,10 @@ from kvorum.tools.ctl.settings import ask_password
 R = TypeVar("R", bound=Message)
 
 _ROOT: Final = "root"
+_V2_STAYS_OPEN: Final = (
+    "Warning: the v2 API still accepts requests without credentials, because the member runs with --enable-v2"
+    " or ETCD_ENABLE_V2. Remove that setting, or enable the authentication of the v2 API.\n"
+)
 _NO_END: Final = b"\0"
 
 
@@ -254,6 +259,7 @@ def _range(key: bytes, end: bytes) -> str:
 def run_auth_enable(session: Session, words: Words, params: Params) -> None:
     """Enable the check of permissions. Create the role of the user ``root`` if it is missing."""
     _texts(words, 0, "auth enable command does not accept any arguments")
+    is_v2_open = _v2_ignores_auth(session)  # afterwards, this caller may lack the permission to ask
     try:
         session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
     except CallError as error:
@@ -264,6 +270,17 @@ def run_auth_enable(session: Session, words: Words, params: Params) -> None:
         session.call("Auth/UserGrantRole", request, pb.AuthUserGrantRoleResponse)
         session.call("Auth/AuthEnable", pb.AuthEnableRequest(), pb.AuthEnableResponse)
     session.printer.line("Authentication Enabled")
+    if is_v2_open:
+        session.streams.error(_V2_STAYS_OPEN)
+
+
+def _v2_ignores_auth(session: Session) -> bool:
+    from kvorum.diagnosis.inspect import vitals  # imported late, because other commands do not need it
+
+    client = session.client.for_recipes()
+    with suppress(CallError):  # etcd lacks the call
+        return session.client.run(vitals(client, None)).v2_ignores_auth
+    return False
 
 
 def run_auth_disable(session: Session, words: Words, params: Params) -> None:

@@ -4,6 +4,7 @@ import { bulkWrites } from "../bulk/dialog.js";
 import { Selection } from "../bulk/selection.js";
 import { call, failure, offerLogin } from "../lib/api.js";
 import { showShortKey } from "../lib/bytes.js";
+import { command } from "../lib/command.js";
 import { button, Component, emptyState, errorBox, fill, h } from "../lib/dom.js";
 import { link } from "../lib/router.js";
 import { throttled } from "../lib/schedule.js";
@@ -222,7 +223,7 @@ export class KeyTree extends Component {
   #emptyState() {
     if (this.revision) return emptyState(texts.noKeys, h("p", {}, texts.noKeysThen));
     if (this.#root.prefix) return emptyState(texts.noKeys, h("p", {}, texts.noKeysBelowPrefix));
-    return emptyState(texts.noKeys, h("p", {}, texts.noKeysYet), h("code", { class: "code" }, texts.example));
+    return emptyState(texts.noKeys, h("p", {}, texts.noKeysYet), command(texts.example));
   }
 
   /** Return links to the keys that the user may read. */

@@ -1,6 +1,7 @@
 // The page of leases: a list, or the one that the part `lease` of the route names (leases.py).
 
 import { call, failure } from "../lib/api.js";
+import { command } from "../lib/command.js";
 import { confirmWrite } from "../lib/confirm.js";
 import {
   actionsTitle,
@@ -82,7 +83,7 @@ export default class LeasesPage extends Component {
         : emptyState(
             texts.noLeases,
             h("p", {}, texts.whyNoLeases),
-            h("code", { class: "code" }, texts.example),
+            command(texts.example),
           );
     };
   }

@@ -1,16 +1,29 @@
-// The command for a console that has the user's client certificate. A member's own console has none.
+// Commands for the user's shell. They name the cluster of the page, because a default may be another one.
 
 import { texts } from "../texts/common.js";
 import { copyButton, h } from "./dom.js";
 
-/** Return a box with the command. An empty `endpoint` is the address of this page. */
+let program = "kvorumctl";
+
+/** Set the program with the endpoints, TLS flags and user, from the call `about`. */
+export function setProgram(withFlags) {
+  program = withFlags;
+}
+
+/** Return an element with a command of kvorumctl. */
+export function command(words) {
+  return h("code", { class: "code" }, `${program} ${words}`);
+}
+
+/** Return a box with the command for a console that has the user's client certificate.
+ * An empty `endpoint` is the address of this page. */
 export function certificateAdvice(endpoint) {
-  const command = texts.consoleCommand(endpoint || location.origin);
+  const text = texts.consoleCommand(endpoint || location.origin);
   return h(
     "div",
     { class: "notice" },
     h("p", {}, texts.whyCommand),
-    h("code", { class: "code" }, command),
-    copyButton(texts.copy, command),
+    h("code", { class: "code" }, text),
+    copyButton(texts.copy, text),
   );
 }

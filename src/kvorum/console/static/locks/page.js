@@ -2,6 +2,7 @@
 
 import { countdown, leaseLink, routeToKey, showHead, TimedView } from "../leases/parts.js";
 import { parseKey, showKey, showShortKey } from "../lib/bytes.js";
+import { command } from "../lib/command.js";
 import { codeInput, Component, emptyState, field, fill, h, pageHeading, table } from "../lib/dom.js";
 import { keptElements } from "../lib/lists.js";
 import { LiveStatus } from "../lib/live.js";
@@ -33,7 +34,7 @@ export default class LocksPage extends Component {
       ...lists([others]),
       !queues.length &&
         examined === total &&
-        emptyState(texts.noLocks, h("p", {}, texts.whyNoLocks), h("code", { class: "code" }, texts.example)),
+        emptyState(texts.noLocks, h("p", {}, texts.whyNoLocks), command(texts.example)),
       examined < total && h("p", { class: "hint" }, texts.searching(examined, total, unit)),
     ];
     const source = {

@@ -55,8 +55,9 @@ export class MemberCard extends HTMLElement {
 customElements.define("member-card", MemberCard);
 
 /** Return a key of `texts.health`. */
-function healthOf({ id, status, is_barred }, { alarms, voters, leader }) {
-  if (!status) return is_barred ? "unknown" : "silent";
+function healthOf({ id, status, is_barred, is_connected }, { alarms, voters, leader }) {
+  if (is_connected) return "unreachable";
+  if (!status) return is_barred && is_connected === null ? "unknown" : "silent";
   const hasNoLeader = voters && leader === "0"; // a learner does not report that
   return hasNoLeader || status.errors.length || alarms.some((alarm) => alarm.id === id) ? "bad" : "good";
 }

@@ -12,13 +12,14 @@ export function nameOf(member) {
   return showText(member.name, 80) || texts.unnamed;
 }
 
-/** Return the number of voters, of those that answer, and of those that the console cannot ask. */
+/** Count the voters: all, those that answer, those that work, and those of which that is not known. */
 export function votesOf(members) {
   const voters = members.filter(({ is_learner }) => !is_learner);
   return {
     voters: voters.length,
     answering: voters.filter(({ status }) => status).length,
-    barred: voters.filter(({ is_barred }) => is_barred).length,
+    working: voters.filter(({ status, is_connected }) => status || is_connected).length,
+    unknown: voters.filter(({ is_connected }) => is_connected === null).length,
   };
 }
 

@@ -87,7 +87,8 @@ function finding({ level, summary, evidence, advice, commands }) {
 }
 
 function member({ name, role, state }) {
-  const [kind, text] = state === "up" ? [role, texts.roles[role]] : ["silent", texts.memberStates[state]];
+  const absence = [state === "down" ? "silent" : "unknown", texts.memberStates[state]];
+  const [kind, text] = state === "up" ? [role, texts.roles[role]] : absence;
   return h(
     "div",
     { class: "bar" },

@@ -54,7 +54,8 @@ const sizeOf = (usage) => usage.current_bytes + (usage.history_bytes ?? 0);
 
 function picture(space) {
   const whole = sizeOf(space.total);
-  if (!whole) return hint(texts.noKeys);
+  const others = space.other_data.length > 0 && hint(texts.otherData(space.other_data));
+  if (!whole) return [hint(texts.noKeys), others];
   const least = space.prefixes.map(sizeOf).sort((one, other) => other - one)[SHOWN_PREFIXES - 1] ?? 0;
   const prefixes = space.prefixes.filter((usage) => sizeOf(usage) >= least).slice(0, SHOWN_PREFIXES);
   const notes = [
@@ -70,6 +71,7 @@ function picture(space) {
       [{ ...space.total, depth: -1 }, ...prefixes].flatMap((one) => row(one, whole)),
     ),
     h("div", { class: "bar hint" }, legend, notes.filter(Boolean).join(" ")),
+    others,
     h(
       "div",
       { class: "rankings" },

@@ -35,7 +35,7 @@ export const texts = {
         ? `The cluster bears the failure of ${counted(count, "more voter")}.`
         : "The cluster needs each voter that is left.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
-  memberStates: { down: "Does not answer", unknown: "Not asked" },
+  memberStates: { down: "Disconnected", unreachable: "Runs, but out of reach", unknown: "No answer here" },
   quota: "Quota",
   quotaUse: ({ used_bytes: used, bytes: all }) =>
     `${bytes(used)} of ${bytes(all)} (${Math.round((100 * used) / all)}%)`,
@@ -43,13 +43,17 @@ export const texts = {
   space: "Space by prefix",
   measure: "Measure",
   largeStore: "The store is large, so the console measures it only when you ask.",
-  noKeys: "The store has no keys. Write one with kvorumctl put.",
+  noKeys: "The store has no keys.",
   current: "Current values",
   history: "History",
   spaceOf: (usage) => bytes(usage.current_bytes + (usage.history_bytes ?? 0)),
   spaceParts: (usage) =>
     `${counted(usage.keys, "key")}, ${bytes(usage.current_bytes)}` +
     (usage.history_bytes ? `, and ${bytes(usage.history_bytes)} of history` : ""),
+  otherData: (kinds) =>
+    `Besides keys: ${kinds
+      .map(({ kind, records, size_bytes: size }) => `${number(records)} ${kind}${size ? ` (${bytes(size)})` : ""}`)
+      .join(", ")}.`,
   largestKeys: "Largest keys, with their history",
   mostVersions: "Most versions",
   withoutHistory: "etcd does not report the history.",

@@ -10,7 +10,7 @@ export const texts = {
   separator: "Separator",
   noKeys: "No keys",
   noKeysYet: "Keys appear here when a client writes them. Try:",
-  example: "kvorumctl put app/colour red",
+  example: "put app/colour red",
   noKeysBelowPrefix: "No key begins with this prefix.",
   noKeysThen: "There were no such keys at this revision.",
   storedBytes: (current, history) => `Keys and values: ${current}${history ? `. History: ${history}` : ""}`,

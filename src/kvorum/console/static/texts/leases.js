@@ -24,7 +24,7 @@ export const texts = {
   },
   noLeases: "There are no leases",
   whyNoLeases: "Leases appear here when clients get them. Try:",
-  example: "kvorumctl lease grant 60",
+  example: "lease grant 60",
   noSuchLease: "This lease does not exist",
   whyNoSuchLease: "It has expired, it was revoked, or the ID is wrong.",
   whyDenied:

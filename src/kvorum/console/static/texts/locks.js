@@ -28,7 +28,7 @@ export const texts = {
     `The search has examined ${number(examined)} of ${counted(total, unit)}. Type a name to see its queue at once.`,
   noLocks: "No locks or elections found",
   whyNoLocks: "They appear here while a client holds one. Try:",
-  example: "kvorumctl lock reports",
+  example: "lock reports",
   whyDenied:
     "The search needs the permission to read the keys of all leases. You can still find a lock by its name.",
 };

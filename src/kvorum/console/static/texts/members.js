@@ -5,13 +5,13 @@ import { bytes, counted, number, texts as common } from "./common.js";
 const quorum = (voters) => Math.floor(voters / 2) + 1;
 
 /** Say how many more voters may fail. */
-function reserve({ voters, answering, barred }) {
-  if (barred)
-    return `The console cannot ask ${counted(barred, "voter")}, so it cannot say how many may fail.`;
-  const spare = answering - quorum(voters);
-  if (spare < 0) return `The console reaches ${answering}, so writes may be impossible.`;
+function reserve({ voters, working, unknown }) {
+  if (unknown)
+    return `The console cannot ask ${counted(unknown, "voter")}, so it cannot say how many may fail.`;
+  const spare = working - quorum(voters);
+  if (spare < 0) return `With ${working} working, writes are impossible.`;
   if (spare === 0) return "The next failure of a voter stops all writes.";
-  return `Writes continue if ${counted(spare, answering < voters ? "more voter" : "voter")} ${spare === 1 ? "fails" : "fail"}.`;
+  return `Writes continue if ${counted(spare, working < voters ? "more voter" : "voter")} ${spare === 1 ? "fails" : "fail"}.`;
 }
 
 const needed = (votes) => `${quorum(votes.voters)} of ${counted(votes.voters, "voter")}. ${reserve(votes)}`;
@@ -27,7 +27,7 @@ export const texts = {
   alone: "The cluster has one member. It needs three to continue after a failure.",
   onlyLearners: "A learner does not list the other members. Connect the console to a voter to see them.",
   roles: { leader: "Leader", follower: "Follower", learner: "Learner" },
-  health: { good: "Healthy", bad: "Unhealthy", silent: "No status", unknown: "Health unknown" },
+  health: { good: "Healthy", bad: "Unhealthy", silent: "No status", unknown: "Health unknown", unreachable: "Runs, but out of reach" },
   unnamed: "New member",
   id: "ID",
   clientUrls: "Client URLs",

@@ -10,8 +10,7 @@ export const texts = {
   enabled: "Authentication is on",
   disabled: "Authentication is off",
   whileDisabled: "Each client may do everything now.",
-  howToEnable:
-    "To apply the permissions, add a user named root, grant it the role root, and run: kvorumctl auth enable",
+  howToEnable: "To apply the permissions, add a user named root, grant it the role root, and run:",
   lockedOut:
     "Do not turn authentication on yet. It would lock out the connected clients with these certificates:",
   lockReasons: {

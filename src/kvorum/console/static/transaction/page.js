@@ -109,7 +109,7 @@ function codeView(answer, code) {
     code.length > SHOWN_CHARACTERS && h("em", {}, texts.omitted(code.length - SHOWN_CHARACTERS));
   const attributes = { class: "value", tabindex: 0, role: "group", "aria-label": texts.code };
   return [
-    code.startsWith("kvorumctl") && hint(texts.noLeaseInEtcdctl),
+    answer.needs_kvorumctl && code === answer.etcdctl && hint(texts.noLeaseInEtcdctl),
     h("pre", attributes, plain(code.slice(0, SHOWN_CHARACTERS)), omitted),
   ];
 }

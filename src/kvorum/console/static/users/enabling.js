@@ -1,5 +1,6 @@
 // The advice to turn authentication on, or the clients that this would lock out (locked_out in users.py).
 
+import { command } from "../lib/command.js";
 import { h } from "../lib/dom.js";
 import { texts } from "../texts/users.js";
 import { showName } from "./names.js";
@@ -14,6 +15,6 @@ export function adviceToEnable({ certificates, unchecked, silent }) {
     isBlocked && [h("strong", {}, texts.lockedOut), h("ul", {}, certificates.map(locked))],
     unchecked > 0 && h("p", {}, texts.unchecked(unchecked)),
     silent.length > 0 && h("p", {}, texts.unknownCertificates(silent.join(", "))),
-    !isBlocked && [h("p", {}, texts.howToEnable), h("p", {}, texts.needPasswords)],
+    !isBlocked && [h("p", {}, texts.howToEnable), command("auth enable"), h("p", {}, texts.needPasswords)],
   );
 }

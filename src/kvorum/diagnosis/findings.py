@@ -1,0 +1,45 @@
+"""What all checks of the doctor share: the form of a finding, and the names of members in it."""
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Literal, NamedTuple, TypeAlias, final
+
+from kvorum.diagnosis.facts import MemberFacts
+
+Level: TypeAlias = Literal["action", "warning"]
+
+
+@final
+class Trouble(NamedTuple):
+    """Something that is wrong. ``member`` is a name, or "" for the cluster and the caller."""
+
+    level: Level
+    check: str
+    member: str
+    summary: str
+    evidence: str
+    advice: str
+    commands: Sequence[str]
+
+
+def name_of(one: MemberFacts) -> str:
+    """Return a member's name, or its ID if it has not started yet."""
+    return printable(one.member.name) or f"{one.member.id:x}"
+
+
+def names_of(members: Iterable[MemberFacts]) -> str:
+    """Return the names of some members, with commas."""
+    return ", ".join(map(name_of, members))
+
+
+def endpoints_of(members: Iterable[MemberFacts]) -> str:
+    """Return the endpoints at which these members have answered.
+
+    Commands name them in place of ``--cluster``, which fails for members that are down or out of reach.
+    """
+    return ",".join(one.endpoint for one in members if one.status)
+
+
+def printable(text: str) -> str:
+    """Escape the characters that could control a terminal."""
+    return re.sub(r"[^ -~]", lambda char: char[0] if char[0].isprintable() else ascii(char[0])[1:-1], text)

@@ -1,0 +1,244 @@
+"""The doctor's checks of the quorum and the members, and the commands that replace a member.
+
+Advice that removes a member needs proof from the cluster itself (``reach.py``). No finding advises
+``--force-new-cluster``: from outside, members that are lost look like members behind a broken network, and
+that flag would then split the cluster in two.
+"""
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final, final
+
+from kvorum.diagnosis.facts import Facts, MemberFacts
+from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of, names_of
+from kvorum.diagnosis.members import LocatedMember, alarms_of, leader_of
+from kvorum.diagnosis.shell import Shell
+
+_NO_QUORUM_HERE: Final = "The members that answer have no quorum"
+_CHECK_THE_OTHERS: Final = (
+    "The other members may be down, or they may have a quorum without these. Check that on their machines."
+    " Then start the members that are down, or repair the network between them."
+)
+_AFTER_ADD: Final = (
+    "After 'member add', start it with an empty data directory and the settings that this command prints."
+)
+_WAITS: Final = "The last command waits until it has caught up, and gives it a vote."
+
+
+@final
+class Membership:
+    """The members that work, as far as that is known, and what follows for the cluster."""
+
+    def __init__(self, facts: Facts, shell: Shell) -> None:
+        self._facts: Final = facts
+        self._ctl: Final = shell.ctl
+        self.voters: Final = [one for one in facts.members if not one.member.is_learner]
+        self.following: Final = [one for one in self.voters if one.status and one.status.leader_id]
+        """The voters that answer and have a leader."""
+        self._quorum: Final = len(self.voters) // 2 + 1
+        self.has_quorum: Final = facts.reach.has_read or len(self.following) >= self._quorum
+        """Whether a quorum is proven."""
+        leader_id = leader_of(LocatedMember(one.member, status=one.status) for one in facts.members)
+        self.leader: Final = next((one for one in facts.members if one.member.id == leader_id), None)
+        self._silent: Final = [one for one in self.voters if not one.status]
+
+    @property
+    def can_lose(self) -> int | None:
+        """How many more voters may fail, or None if that is not known."""
+        connected = [self._is_connected(one) for one in self._silent]
+        if not self.voters or None in connected:
+            return None
+        return max(0, len(self.following) + sum(map(bool, connected)) - self._quorum)
+
+    def state_of(self, one: MemberFacts) -> str:
+        """Return up, down, unreachable (only from here), or unknown."""
+        if one.status:
+            return "up"
+        return {True: "unreachable", False: "down", None: "unknown"}[self._is_connected(one)]
+
+    def _is_connected(self, one: MemberFacts) -> bool | None:
+        return self._facts.reach.is_connected(one.member.id)
+
+    def findings(self) -> Iterator[Trouble]:
+        """Yield the findings about the quorum, each member, and the alarm CORRUPT."""
+        if not self._facts.members:
+            yield self._silence()
+        # Voters that refuse only the caller may be working.
+        if self.voters and not self.has_quorum:
+            hidden = sum(one.is_hidden for one in self._silent)
+            if len(self.following) + hidden < self._quorum or len(self._silent) < len(self.voters):
+                yield self._no_quorum()
+        yield from self._corruption()
+        for one in self._facts.members:
+            if one.status:
+                yield from self._cut_off(one)
+            elif not one.is_hidden or self._is_connected(one) is False:
+                yield self._absence(one)
+        yield from self._missing_vote()
+
+    # --- the quorum ---------------------------------------------------------------------------------------
+
+    def _silence(self) -> Trouble:
+        commands = [self._ctl("endpoint", "health")]
+        if leaderless := self._facts.leaderless:
+            evidence = f"The metrics of {', '.join(leaderless)} show no leader. A login needs one."
+            advice = f"{_CHECK_THE_OTHERS} To check the result:"
+            return Trouble("action", "quorum", "", _NO_QUORUM_HERE, evidence, advice, commands)
+        advice = "Start the members. If they run, check the endpoints, certificates and disks. Then try:"
+        return Trouble("action", "quorum", "", "No member answers", self._facts.problem, advice, commands)
+
+    def _no_quorum(self) -> Trouble:
+        evidence = (
+            f"Voters that answer and have a leader: {len(self.following)} of {len(self.voters)}."
+            f" Writes need {self._quorum}."
+        )
+        if self.following:
+            evidence += f" A linearizable read has failed at {names_of(self.following)}."
+        if len(self.following) + len(self._silent) < self._quorum:
+            summary = "The cluster has no quorum"
+            advice = "Start the members that are down, or repair the network between their peer URLs."
+        else:
+            summary, advice = _NO_QUORUM_HERE, _CHECK_THE_OTHERS
+        commands = [self._ctl("endpoint", "health")]
+        return Trouble("action", "quorum", "", summary, evidence, f"{advice} To check the result:", commands)
+
+    def _missing_vote(self) -> Iterator[Trouble]:
+        """Yield a finding if one more voter would let the cluster survive one more failure."""
+        count = len(self.voters)
+        if count % 2 or not count or not self.has_quorum:
+            return
+        evidence = f"The cluster has {count} voters, and survives no more failures than with {count - 1}."
+        learners = [one for one in self._facts.members if one.member.is_learner]
+        if ready := [one for one in learners if one.status or self._is_connected(one)]:
+            name = name_of(ready[0])
+            yield Trouble(
+                "action" if count == 2 else "warning",
+                "voters",
+                name,
+                f"{name} is a learner, so it has no vote",
+                evidence,
+                "Promote it. The command waits until it has caught up:",
+                [self._promotion(f"{ready[0].member.id:x}", self._endpoints_without(ready[0]))],
+            )
+        elif count == 2 and not learners:
+            advice = "Add a third member ('member add --learner'), start it, and promote it."
+            yield Trouble("warning", "voters", "", "One failure stops the cluster", evidence, advice, [])
+
+    # --- one member ---------------------------------------------------------------------------------------
+
+    def _cut_off(self, one: MemberFacts) -> Iterator[Trouble]:
+        if one.status and not one.status.leader_id and self.has_quorum:
+            name, urls = name_of(one), ", ".join(one.member.peer_urls)
+            yield Trouble(
+                _level_of(one),
+                "member",
+                name,
+                f"{name} is cut off",
+                "It answers, but it has no leader.",
+                f"Check that its peers reach it at {urls}, and that it reaches them. To check the result:",
+                [self._ctl("endpoint", "status", endpoint=one.endpoint)],
+            )
+
+    def _absence(self, one: MemberFacts) -> Trouble:
+        member, name, is_connected = one.member, name_of(one), self._is_connected(one)
+        witnesses = [other for other in self.voters if other.member.id in self._facts.reach.connections]
+        if is_connected:
+            evidence = f"It runs, because it is connected to {names_of(witnesses)}. From here: {one.problem}"
+            advice = (
+                "That is normal through a tunnel. To check it too, add an address of it to --endpoints."
+                " If clients cannot reach it either, check its --advertise-client-urls and the firewall."
+            )
+            summary = f"{name} cannot be reached from here"
+            return Trouble("warning", "reach", name, summary, evidence, advice, [])
+        if not member.client_urls:
+            return self._not_started(one)
+        summary, evidence = f"{name} does not answer", one.problem
+        advice = "Check on its machine whether it runs. Start it, or repair the network to it."
+        commands: list[str] = []
+        connections = self._facts.reach.connections
+        if apart := [other for other in witnesses if member.id not in connections[other.member.id]]:
+            evidence = f"It is not connected to {names_of(apart)}. From here: {one.problem}"
+        if apart and apart == witnesses:
+            commands = self._replacement(one)
+            advice += f" Only if its data is lost, replace it. {_AFTER_ADD}"
+            advice += "" if member.is_learner else f" {_WAITS}"
+            if sum(self._is_connected(other) is False for other in self._silent) > 1:
+                advice += " If several members are lost, remove all of them before you add the first."
+        return Trouble(_level_of(one), "member", name, summary, evidence, advice, commands)
+
+    def _not_started(self, one: MemberFacts) -> Trouble:
+        member, name = one.member, name_of(one)
+        advice, commands = "Start it with the settings that 'member add' has printed.", []
+        if member.name:
+            advice = "Start it with the same --initial-cluster as the others."
+        elif member.is_learner and len(self.voters) % 2 == 0 and self.has_quorum:
+            advice += f" {_WAITS}"
+            commands = [self._promotion(f"{member.id:x}", self._endpoints_without(one))]
+        evidence = f"It is a member with the peer URL {', '.join(member.peer_urls)}, but has never joined."
+        return Trouble(_level_of(one), "member", name, f"{name} has not started", evidence, advice, commands)
+
+    # --- different data -----------------------------------------------------------------------------------
+
+    def _corruption(self) -> Iterator[Trouble]:
+        """Judge by the hashes, because the alarm may name a healthy member, or none."""
+        statuses = [one.status for one in self._facts.members if one.status]
+        if all(kind != "CORRUPT" for _, kind in alarms_of(statuses)):
+            return
+        evidence = "The alarm CORRUPT is raised, so the cluster refuses requests."
+        hashed = [one for one in self.voters if one.data_hash]
+        common, count = (Counter(one.data_hash for one in hashed).most_common() or [(None, 0)])[0]
+        # Hashes are comparable only if they start at the same compaction.
+        is_clear = count >= self._quorum and len({one.data_hash[0] for one in hashed if one.data_hash}) == 1
+        different = [one for one in hashed if one.data_hash != common]
+        name, summary = "", "The data of a member differs from that of the others"
+        if is_clear and len(different) == 1 and self.has_quorum:
+            (one,) = different
+            name = name_of(one)
+            summary = f"The data of {name} differs from that of the others"
+            evidence += f" The hashes of {names_of(other for other in hashed if other is not one)} are equal."
+            advice = f"Keep a copy of its data directory, and replace it. {_AFTER_ADD} {_WAITS}"
+            remove, *add = self._replacement(one)
+            commands = [remove, self._ctl("alarm", "disarm", endpoint=self._endpoints_without(one)), *add]
+            if one is self.leader:
+                heir = next(other for other in hashed if other is not one)
+                commands.insert(0, self._ctl("move-leader", f"{heir.member.id:x}", endpoint=one.endpoint))
+        elif is_clear and count == len(self.voters):
+            summary, advice = "The alarm CORRUPT is still raised", "Disarm it:"
+            evidence += " The hashes of all voters are equal now."
+            commands = [self._ctl("alarm", "disarm")]
+        else:
+            advice = "Replace the members whose hash differs, and disarm the alarm. To compare the hashes:"
+            revision = min(status.revision for status in statuses)
+            at = endpoints_of(self.voters)
+            commands = [self._ctl("endpoint", "hashkv", f"--rev={revision}", endpoint=at)]
+        yield Trouble("action", "alarm", name, summary, evidence, advice, commands)
+
+    # --- commands -----------------------------------------------------------------------------------------
+
+    def _replacement(self, one: MemberFacts) -> list[str]:
+        """Return the commands after which the member has its old role. As a learner, it risks no quorum."""
+        member, at = one.member, self._endpoints_without(one)
+        is_plain = member.name == name_of(one) and not member.name.startswith("-")
+        name, urls = member.name if is_plain else f"{member.id:x}", ",".join(member.peer_urls)
+        commands = [
+            self._ctl("member", "remove", f"{member.id:x}", endpoint=at),
+            self._ctl("member", "add", name, "--learner", f"--peer-urls={urls}", endpoint=at),
+        ]
+        if not member.is_learner:  # its new ID is not known yet
+            line = shlex.join(["grep", "-F", "-e", urls.partition(",")[0] + ","])
+            new_id = f'"$({self._ctl("member", "list", endpoint=at)} | {line} | cut -d, -f1)"'
+            commands.append(self._promotion(new_id, at))
+        return commands
+
+    def _promotion(self, shell_word: str, endpoints: str) -> str:
+        return f"until {self._ctl('member', 'promote', endpoint=endpoints)} {shell_word}; do sleep 2; done"
+
+    def _endpoints_without(self, one: MemberFacts) -> str:
+        """Return endpoints that keep working while a member is replaced, the caller's own if possible."""
+        others = [other for other in self.following if other is not one]
+        return endpoints_of([other for other in others if other.is_given] or others)
+
+
+def _level_of(one: MemberFacts) -> Level:
+    return "warning" if one.member.is_learner else "action"

@@ -1,0 +1,114 @@
+"""The doctor's checks of the space: the quota, the history, and leases that clients have left behind."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from kvorum.base.golang import human_bytes
+from kvorum.diagnosis import limits
+from kvorum.diagnosis.facts import MemberFacts
+from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of
+from kvorum.diagnosis.members import alarms_of
+from kvorum.diagnosis.other_data import LEASES, V2_KEYS, OtherData
+from kvorum.diagnosis.shell import Shell
+
+_PATIENT: Final = "--command-timeout=10m"
+"""With the default of 5 s, the commands that free space would fail on a large database."""
+_ABOUT_PRUNE: Final = (
+    "'lease prune' counts the leases that have no keys and do not expire soon,"
+    " and asks before it revokes them."
+)
+
+
+def large_other_data(one: MemberFacts) -> list[OtherData]:
+    """Return those kinds of data besides keys that take a notable part of a member's database."""
+    least = max(limits.OTHER_DATA_BYTES, limits.OTHER_DATA_SHARE * one.used_bytes)
+    return [
+        data
+        for data in one.other_data
+        if (data.records * limits.LEASE_BYTES if data.size_bytes is None else data.size_bytes) >= least
+    ]
+
+
+def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
+    """Yield at most one finding, because all members have the same data and the same commands free it."""
+    statuses = [one.status for one in members if one.status]
+    alarmed = [member_id for member_id, kind in alarms_of(statuses) if kind == "NOSPACE"]
+    full = max(members, key=_quota_share)
+    share = _quota_share(full)
+    if not alarmed and share < limits.QUOTA_WARNING_SHARE:
+        return
+    used = f"{human_bytes(full.used_bytes)} of {human_bytes(full.quota_bytes)} ({share:.0%})"
+    evidence = [f"{name_of(full)} uses {used}."] if full.quota_bytes else []
+    others = [data for data in max(map(large_other_data, members), key=len) if data.kind != V2_KEYS]
+    if others:
+        evidence.append(f"Besides keys, it stores {', '.join(map(str, others))}.")
+    advice = (
+        "The commands show what fills the space, and drop all history. If current data fills it, raise"
+        " --quota-backend-bytes, or delete data and run doctor again."
+    )
+    commands = [shell.ctl("du")]
+    if any(data.kind == LEASES for data in others) and any(one.keyless_leases for one in members):
+        advice += f" {_ABOUT_PRUNE}"
+        commands.append(shell.ctl("lease", "prune"))
+    revision = max(status.revision for status in statuses)
+    if revision > max(one.compact_revision for one in members):
+        commands.append(shell.ctl("compaction", "--physical", str(revision), _PATIENT))
+    voters = [one for one in members if not one.member.is_learner]  # a learner refuses the call
+    commands.append(shell.ctl("defrag", _PATIENT, endpoint=endpoints_of(voters)))
+    if any(not one.status for one in voters):
+        advice += " Members of etcd that do not answer here need a defragmentation, too."
+    if alarmed:
+        known = {one.member.id: name_of(one) for one in members}
+        names = [known.get(member_id, f"{member_id:x}") for member_id in alarmed]
+        evidence.insert(0, f"The alarm NOSPACE is raised for {', '.join(names)}.")
+        commands.append(shell.ctl("alarm", "disarm"))
+        summary = "The quota was exceeded, so the cluster refuses puts"
+        yield Trouble("action", "quota", names[0], summary, " ".join(evidence), advice, commands)
+    else:
+        level: Level = "action" if share >= limits.QUOTA_ACTION_SHARE else "warning"
+        summary = "The quota is nearly full"
+        yield Trouble(level, "quota", name_of(full), summary, " ".join(evidence), advice, commands)
+
+
+def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
+    """Yield a finding if many leases have no keys, long before they fill the quota."""
+    most = max(members, key=lambda one: one.keyless_leases)
+    if most.keyless_leases >= limits.LEAKED_LEASES:
+        find = [shell.ctl("top", "--once")] if most.is_kvorum else []
+        yield Trouble(
+            "warning",
+            "leases",
+            "",
+            "A client seems to leak leases",
+            f"{'' if most.is_kvorum else 'At least '}{most.keyless_leases:,} leases have no keys."
+            " Each takes memory and space until it expires.",
+            f"Find the client that calls LeaseGrant, and let it reuse or revoke its leases. {_ABOUT_PRUNE}",
+            [*find, shell.ctl("lease", "prune")],
+        )
+
+
+def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:
+    """Yield a finding if the history is long, and nothing seems to compact it."""
+    revision = max((one.status.revision for one in members if one.status), default=0)
+    known = [one for one in members if one.status and "history" not in one.unchecked]
+    compacted = max((one.compact_revision for one in known), default=0)
+    idle_seconds = min((one.uncompacted_seconds for one in known), default=0.0)
+    kept = revision - compacted
+    if kept < limits.LONG_HISTORY_REVISIONS or idle_seconds <= (
+        limits.UNCOMPACTED_SECONDS if compacted else 0
+    ):
+        return
+    last = f"The last compaction was at revision {compacted}." if compacted else "It was never compacted."
+    yield Trouble(
+        "warning",
+        "history",
+        "",
+        "Nothing compacts the history",
+        f"The history has {kept:,} revisions. {last}",
+        "Start the members with --auto-compaction-retention=1h. To compact once:",
+        [shell.ctl("compaction", str(revision - limits.KEPT_REVISIONS))],
+    )
+
+
+def _quota_share(one: MemberFacts) -> float:
+    return one.used_bytes / one.quota_bytes if one.quota_bytes else 0.0

@@ -1,0 +1,144 @@
+"""Reports the failures of those parts of a member that cannot reach its list of problems themselves.
+
+Log outputs and the audit log write in other threads. Certificates and keys are loaded before the node exists.
+Each of them keeps the cause of its last failure, and this module reads those once a second.
+"""
+
+import asyncio
+from collections.abc import Callable
+from itertools import count
+from typing import Final, final
+
+from kvorum.api.audit.file import AuditFile
+from kvorum.member.security import Security
+from kvorum.member.tokens import Tokens
+from kvorum.server.node import Node
+from kvorum.telemetry.log_outputs import FdOutput, FileOutput, RotatingFileOutput
+from kvorum.telemetry.logging import Logger
+
+_PERIOD_SECONDS: Final = 1.0
+_RETRY_PERIODS: Final = 5
+"""How often the TLS files and a failed log output are tried, also if no connection or line needs them."""
+_V2_IS_OPEN: Final = (
+    "the v2 API accepts requests without credentials, also after 'auth enable', because --enable-v2 or"
+    " ETCD_ENABLE_V2 is set; remove that setting, or enable the authentication of the v2 API"
+)
+_TEXTS: Final = {
+    "audit-log": (
+        "The audit log loses lines",
+        "Free or repair the disk of --audit-log. Writing resumes with the next line.",
+        True,
+    ),
+    "log-output": (
+        "The log loses lines",
+        "Free or repair the disk of --log-outputs, or restart the program that reads the log.",
+        False,
+    ),
+    "log-rotation": (
+        "Old log files cannot be compressed or deleted",
+        "Check the disk and the permissions of their directory. The next rotation retries.",
+        False,
+    ),
+    "tls-files": (
+        "The changed TLS files cannot be loaded",
+        "Correct the files. The old certificate stays in use, but the member would not start again.",
+        True,
+    ),
+    "revocation-list": (
+        "The certificate revocation list cannot be loaded",
+        "Correct the file. Until then, the port refuses connections.",
+        True,
+    ),
+    "jwt-keys": (
+        "The changed keys of --auth-token cannot be loaded",
+        "Correct the files. The old keys stay in use, but the member would not start again.",
+        True,
+    ),
+    "v2-tree": (
+        "The member has missed v2 writes, so it refuses requests for v2 keys",
+        "It recovers when all other members answer, or one of them sends a complete v2 tree.",
+        False,
+    ),
+}
+"""The summary, the advice and the urgency of each kind of problem."""
+
+
+@final
+class JobChecks:
+    """The checks of one member, from their creation until ``stop``."""
+
+    def __init__(
+        self,
+        node: Node,
+        log: Logger,
+        security: Security,
+        tokens: Tokens,
+        audit: AuditFile | None,
+        ignores_v3_auth: Callable[[], bool] | None,
+    ) -> None:
+        """``ignores_v3_auth`` is that of the v2 API, or None if the member does not serve it."""
+        self._node: Final = node
+        self._log: Final = log
+        self._tokens: Final = tokens
+        self._audit: Final = audit
+        self._ignores_v3_auth: Final = ignores_v3_auth
+        self._was_exposed: bool | None = None
+        ports = [tls for tls in (security.clients, security.peers) if tls is not None]
+        self._contexts: Final = [tls.context for tls in ports]
+        if security.peers is not None:
+            self._contexts.append(security.to_peers.source())
+        self._revoked: Final = [tls.revoked for tls in ports]
+        self._outputs: Final = [
+            one for one in log.outputs if isinstance(one, FdOutput | FileOutput | RotatingFileOutput)
+        ]
+        self._warn_of_open_v2()
+        self._task: Final = asyncio.get_running_loop().create_task(self._run())
+
+    def stop(self) -> None:
+        """End the checks."""
+        self._task.cancel()
+
+    async def _run(self) -> None:
+        problems = self._node.problems
+        for period in count(1):
+            await asyncio.sleep(_PERIOD_SECONDS)
+            if period % _RETRY_PERIODS == 0:
+                await self._retry()
+            for kind, causes in self._causes().items():
+                summary, advice, is_urgent = _TEXTS[kind]
+                if cause := "; ".join(dict.fromkeys(filter(None, causes))):
+                    problems.report(kind, summary, cause, advice, is_urgent=is_urgent)
+                elif causes:
+                    problems.clear(kind)
+            self._warn_of_open_v2()
+
+    async def _retry(self) -> None:
+        for context in self._contexts:
+            await context.fresh()
+        for revoked in self._revoked:
+            await revoked.fresh()
+        if any(one.failure for one in self._outputs):
+            self._log.warn("lost lines of the log", lost_total=sum(one.dropped for one in self._outputs))
+
+    def _causes(self) -> dict[str, list[str]]:
+        """Return for each kind one text per part that the member has. It is empty if the part works."""
+        audits = [] if self._audit is None else [self._audit]
+        files = [*self._outputs, *(audit.output for audit in audits)]
+        v2_cause = "" if self._node.v2.is_complete else "no other member has sent its v2 tree yet"
+        return {
+            "audit-log": [audit.failure for audit in audits],
+            "log-output": [one.failure for one in self._outputs],
+            "log-rotation": [one.cleanup_failure for one in files if isinstance(one, RotatingFileOutput)],
+            "tls-files": [source.failure for source in self._contexts],
+            "revocation-list": [source.latest.problem for source in self._revoked],
+            "jwt-keys": [self._tokens.failure],
+            "v2-tree": [] if self._ignores_v3_auth is None else [v2_cause],
+        }
+
+    def _warn_of_open_v2(self) -> None:
+        """Warn at the start, and whenever authentication begins to protect only the v3 API."""
+        ignores = self._ignores_v3_auth is not None and self._ignores_v3_auth()
+        is_exposed = ignores and self._node.auth.store.enabled
+        if (ignores and self._was_exposed is None) or (is_exposed and not self._was_exposed):
+            self._log.warn(_V2_IS_OPEN, v3_auth_enabled=is_exposed)
+        self._was_exposed = is_exposed
