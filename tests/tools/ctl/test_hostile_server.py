@@ -123,6 +123,7 @@ lease grant 5
 lease revoke 5
 lease timetolive 5 --keys
 lease list
+lease prune --yes
 lease keep-alive 5 --once
 alarm list
 alarm disarm
