@@ -7,7 +7,7 @@ PIP    := $(BIN)/python -m pip -q --disable-pip-version-check
 INTO   := installed
 SOURCE := pyproject.toml scripts/compile_modules.py $(shell find src -name '*.py' -o -path '*/static/*')
 
-.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev test-compiled bench bench-archive bench-console sim soak proto reference lock peers differential ecosystem clean help
+.PHONY: run test test-long test-guides test-kubernetes test-portable test-windows test-lowest test-browser screenshot slow check install dev wheels test-compiled bench bench-archive bench-console sim soak proto reference lock peers differential ecosystem clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /\1\t/' | expand -t 15
@@ -38,6 +38,13 @@ dist/unpacked: dist/compiled
 	rm -rf $@ $@.new
 	$(BIN)/python -m zipfile -e dist/compiled/*.whl $@.new
 	mv $@.new $@
+
+# auditwheel gives the compiled package the tag "manylinux", without which package indexes refuse it.
+wheels: dist/compiled ## write two packages to dist: one for any machine, and one compiled for this kind of machine
+	$(PIP) install --require-hashes -r requirements-wheels.lock
+	rm -f dist/*.whl
+	$(PIP) wheel --no-deps --no-build-isolation -w dist .
+	PATH=$(BIN):$$PATH auditwheel repair -w dist dist/compiled/*.whl
 
 # Runs what `make install` installed, unless the source is newer. On a terminal, the log is text for a person.
 run: READABLE = $(if $(ETCD_LOG_FORMAT),,$(if $(MAKE_TERMERR), --log-format console))
@@ -177,6 +184,7 @@ lock: ## pin the newest allowed versions of all dependencies
 	$(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras --extra full --extra build --extra dev --extra tracing --extra s3 --extra age -o requirements-dev.lock pyproject.toml
 	printf 'mypy[mypyc]\ntypes-protobuf\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-compile.lock -
 	printf 'pdoc\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-reference.lock -
+	printf 'auditwheel\npatchelf\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-wheels.lock -
 	printf 'playwright\naxe-playwright-python\n' | $(VENV)-lock/bin/pip-compile -q --upgrade --generate-hashes --allow-unsafe --no-emit-find-links --no-emit-index-url --no-emit-trusted-host --strip-extras -c requirements-dev.lock -o requirements-browser.lock -
 	rm -rf $(VENV)-lock
 

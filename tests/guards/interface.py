@@ -107,7 +107,12 @@ def metric():
     yield from (" ".join(["metric", one.name, one.type, *one.labels]) for one in CATALOGUE.values())
 
 
-KINDS = python, command, route, metric
+def make():
+    text = (Path(__file__).parents[2] / "Makefile").read_text()
+    yield from (f"make {target}" for target in re.findall(r"^([a-z][\w/-]*):", text, re.M))
+
+
+KINDS = python, command, route, metric, make
 
 if __name__ == "__main__":
     sys.stdout.writelines(f"{line}\n" for kind in KINDS for line in sorted(set(kind())))

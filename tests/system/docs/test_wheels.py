@@ -5,7 +5,6 @@ compile or measure time, and ``make test-guides`` the others.
 """
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -62,9 +61,9 @@ def check_member(home: Path, directory: Path, build: str) -> None:
 
 @compiles
 def test_both_packages_serve_and_pip_prefers_the_compiled_one(tmp_path: Path) -> None:
-    run("make", "dist/compiled")
-    wheels = shutil.copytree(ROOT / "dist" / "compiled", tmp_path / "wheels")
-    run(sys.executable, "-m", "pip", "-q", "wheel", "--no-deps", "--no-build-isolation", "-w", wheels, ROOT)
+    run("make", "wheels")
+    wheels = ROOT / "dist"
+    assert len(list(wheels.glob("*manylinux*.whl"))) == 1
     (pure,) = wheels.glob("*-py3-none-any.whl")
     home = tmp_path / "environment"
     run(sys.executable, "-m", "venv", home)
