@@ -59,7 +59,7 @@ def test_only_the_files_of_the_pages_are_served(alone: Console) -> None:
         "/console/app.js": 200,
         "/console/server.py": 404,
     }
-    for path, status in (statuses | {"/console/..%2fserver.py": 301, "/console/..\\server.py": 404}).items():
+    for path, status in (statuses | {"/console/..%2fserver.py": 307, "/console/..\\server.py": 404}).items():
         with alone.request("GET", path) as response:
             assert response.status == status, path
             assert response.headers["Content-Security-Policy"].startswith("default-src 'none';")

@@ -5,6 +5,7 @@ import gzip
 import http.client
 import json
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -130,13 +131,12 @@ def test_answers_are_those_of_etcd(server: Serving, start_member: StartMember) -
         assert ours == theirs, (method, path)
 
 
-@pytest.mark.parametrize(
-    ("method", "path"), [("GET", "//version"), ("GET", "/a/../health"), ("POST", "//version")]
-)
-def test_redirects_are_those_of_etcd(server: Serving, etcd: Member, method: str, path: str) -> None:
-    """etcd built with Go before 1.26; later ones redirect with 307."""
-    theirs, ours = (without_date(ask(port, path, method)) for port in (etcd.client_port, server.port))
-    assert ours == theirs
+def test_redirects_keep_the_method_like_those_of_etcd(server: Serving, tmp_path: Path) -> None:
+    """After 301, which etcd sent before Go 1.26, many clients repeat a POST as a GET."""
+    with Member(process.etcd37(), tmp_path / "etcd") as etcd:
+        for method, path in (("GET", "//version"), ("GET", "/a/../health?a=b"), ("POST", "//version")):
+            theirs, ours = (without_date(ask(port, path, method)) for port in (etcd.client_port, server.port))
+            assert (ours, ours[0]) == (theirs, 307)
 
 
 def test_version_before_the_members_agree() -> None:

@@ -143,10 +143,10 @@ def test_a_slow_body_does_not_delay_other_clients(client: Connection, member: Me
 @pytest.mark.parametrize(
     ("target", "status", "location"),
     [
-        (b"/v2/keys/a/../../../etc/passwd", 301, "/etc/passwd"),
-        (b"/v2/keys/%2e%2e/%2e%2e/members", 301, "/members"),
-        (b"/v2/keys/a/./b", 301, "/v2/keys/a/b"),
-        (b"/v2/keys/../stats/self", 301, "/v2/stats/self"),
+        (b"/v2/keys/a/../../../etc/passwd", 307, "/etc/passwd"),
+        (b"/v2/keys/%2e%2e/%2e%2e/members", 307, "/members"),
+        (b"/v2/keys/a/./b", 307, "/v2/keys/a/b"),
+        (b"/v2/keys/../stats/self", 307, "/v2/stats/self"),
     ],
 )
 def test_paths_with_dots_stay_inside_the_api(

@@ -169,8 +169,8 @@ def test_requests_get_the_same_answers_as_from_etcd(scene: Scene) -> None:
                 headers = {name: value for name, value in {**good, **other}.items() if value}
                 theirs = await asyncio.to_thread(ask, scene.member.peer_port, method, path, headers, body)
                 ours = await asyncio.to_thread(ask, int(local.url.port), method, path, headers, body)
-                if theirs.status == 307 and ours.status == 301:
-                    continue  # etcd built with Go before 1.26 redirects like Kvorum
+                if theirs.status == 301 and ours.status == 307:
+                    continue  # etcd redirects like Kvorum only if it is built with Go 1.26 or newer
                 if ours != theirs:
                     differences.append(f"{method} {path} {other} {body!r}\n  etcd {theirs}\n  ours {ours}")
         return differences

@@ -362,7 +362,7 @@ def test_a_deleted_users_token_is_rejected(v3: Inside) -> None:
 )
 def test_old_and_invented_routes_do_not_exist(v3: Inside, path: str) -> None:
     for method in ("GET", "POST", "PUT", "DELETE"):
-        assert http_call(method, f"http://{v3.endpoint}{path}", b"{}", {})[0] in (301, 404, 405)
+        assert http_call(method, f"http://{v3.endpoint}{path}", b"{}", {})[0] in (307, 404, 405)
 
 
 def test_renewals_of_a_large_lease_do_not_block_the_loop(tmp_path: Path) -> None:

@@ -173,9 +173,9 @@ def clean_path(path: str) -> str:
 
 
 def redirect(method: str, path: str, query: str) -> HttpResponse:
-    """Return a permanent redirect, as Go's ``http.Redirect`` sends it."""
+    """Return a redirect after which clients keep the method and the body, as Go's ``ServeMux`` sends it."""
     location = quote(path, safe="/$&+,:;=@!~*'()", errors="surrogateescape") + query
     if method not in ("GET", "HEAD"):
-        return HttpResponse(301, b"", (("Location", location),))
-    body = f'<a href="{escape(location)}">Moved Permanently</a>.\n\n'.encode()
-    return HttpResponse(301, body, (("Content-Type", "text/html; charset=utf-8"), ("Location", location)))
+        return HttpResponse(307, b"", (("Location", location),))
+    body = f'<a href="{escape(location)}">Temporary Redirect</a>.\n\n'.encode()
+    return HttpResponse(307, body, (("Content-Type", "text/html; charset=utf-8"), ("Location", location)))
