@@ -74,6 +74,25 @@ def test_events_with_long_keys_are_written_in_several_turns(inside: Inside) -> N
     turns.check()
 
 
+def test_each_event_is_one_chunk(inside: Inside) -> None:
+    """Some clients parse chunk by chunk. Two clients share the measuring of a long event."""
+    values = ["short", "é\n" * 100_000, "x" * 70_000, "short"]
+    store = inside.node.v2.store
+    first = inside.call(lambda: [store.set("/1/chunks", False, value, 0) for value in values])[0].index
+    request = b"GET /v2/keys/chunks?wait=true&stream=%b&waitIndex=%d" + HOST + b"\r\n"
+    with ExitStack() as stack:
+        waits = [(b"true", first, values), (b"true", first, values), (b"false", first + 1, values[1:2])]
+        clients = [stack.enter_context(asked(inside, request % wait[:2])) for wait in waits]
+        for client, (_, _, expected) in zip(clients, waits, strict=True):
+            answer = stack.enter_context(client.makefile("rb"))
+            while answer.readline() != b"\r\n":
+                pass
+            for value in expected:
+                chunk = answer.read(int(answer.readline(), 16))
+                assert (json.loads(chunk)["node"]["value"], answer.readline()) == (value, b"\r\n")
+        assert answer.readline() == b"0\r\n"
+
+
 def test_unread_listings_have_a_common_limit(inside: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
     """The connections that hold most are closed."""
     store = inside.node.v2.store

@@ -4,7 +4,8 @@ The headers are sent at once, so that the client knows the index from which it w
 their log entry is applied. They are written at the end of the event loop's turn. The JSON of an event is
 created once for all clients.
 
-An event with a long value is written in pieces, one in each step.
+Each event is one HTTP chunk, as in etcd, because some clients parse chunk by chunk. An event with a long
+value is first measured and then written, one piece in each step.
 
 If a streaming client doesn't read, its events stay in the watcher. Their values count for the limit on
 answers that are not read. A watcher with too many events is closed. Then the response ends, and the client
@@ -18,6 +19,7 @@ continues from the last index that it has seen.
 from collections import deque
 from collections.abc import Iterator
 from typing import Final, final
+from weakref import WeakValueDictionary
 
 from kvorum.api.v2.responses import KEYS, V2Responses
 from kvorum.net.http1.types import HttpRequest
@@ -43,6 +45,8 @@ class LongPolls:
         self.lane: Final = lanes().events
         self._last: V2Event | None = None
         self._last_json = b""
+        self._lengths: Final[WeakValueDictionary[int, LineLength]] = WeakValueDictionary()
+        """Those of the long events that are being written, by the identity of the event."""
 
     def begin(self, request: HttpRequest, parsed: V2Request) -> None:
         """Start a long poll.
@@ -77,6 +81,29 @@ class LongPolls:
         if event is not self._last:
             self._last, self._last_json = event, event.to_json(KEYS, "\n")
         return self._last_json
+
+    def length(self, event: V2Event) -> "LineLength":
+        """Return the length of a long event's line. The clients that write it share the measuring."""
+        return self._lengths.setdefault(id(event), LineLength(event))
+
+
+@final
+class LineLength:
+    """The bytes of an event's line. ``size`` is complete when ``unmeasured`` has ended."""
+
+    def __init__(self, event: V2Event) -> None:
+        self.event: Final = event
+        self.unmeasured: Final = event.in_pieces(KEYS)
+        self.size = len(b"\n")
+
+
+def _as_one_chunk(length: LineLength, request: HttpRequest) -> Iterator[str]:
+    """Yield an empty piece for each step of measuring an event, and then its JSON."""
+    for piece in length.unmeasured:
+        length.size += len(piece.encode())
+        yield ""
+    request.chunk_size = length.size
+    yield from length.event.in_pieces(KEYS)
 
 
 @final
@@ -115,7 +142,10 @@ class LongPoll:
 
     def abort(self) -> None:
         """End the response after an internal error, so that the client can retry."""
-        self._end(b"")
+        if self._request.chunk_rest:
+            self._request.abort()
+        else:
+            self._end(b"")
 
     def write_events(self) -> None:
         """Write the events until the client stops reading, or the turn is over."""
@@ -125,7 +155,7 @@ class LongPoll:
             if watcher.closed and not watcher.events and self._pieces is None:
                 self._end(piece)
                 return
-            if not request.send(piece):
+            if piece and not request.send(piece):
                 request.on_writable = self._resume
                 self._note_unsent()
                 return
@@ -141,7 +171,8 @@ class LongPoll:
             event = self._watcher.take()
             if event is None or event.value_size < LONG_VALUE:
                 return None if event is None else self._polls.json(event)
-            self._pieces, self._held = event.in_pieces(KEYS), event.value_size
+            self._pieces = _as_one_chunk(self._polls.length(event), self._request)
+            self._held = event.value_size
         self._polls.lane.spend()
         piece = next(self._pieces, None)
         if piece is None:

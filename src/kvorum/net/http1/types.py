@@ -105,7 +105,8 @@ class HttpRequest:
 
     ``cancelled`` becomes True when the client no longer waits for the answer. Then ``on_cancel``, if set, is
     called once, and answers are dropped. ``waits`` is True while a stream of events is the answer (`begin`).
-    If `send` returned False, ``on_writable``, if set, is called when the client has read enough.
+    If `send` returned False, ``on_writable``, if set, is called when the client has read enough. Each piece
+    is one chunk, unless the handler sets ``chunk_size``: then the next pieces of that total size form one.
 
     ``observer``, if set, is called with the answer, also with one that is dropped, and with None when the
     request is cancelled. A handler may leave its ``outcome`` for it.
@@ -116,6 +117,8 @@ class HttpRequest:
         "_query",
         "body",
         "cancelled",
+        "chunk_rest",
+        "chunk_size",
         "early_answer",
         "entry",
         "expects_continue",
@@ -154,10 +157,12 @@ class HttpRequest:
         self.on_cancel: Callable[[], None] | None = None
         self.on_writable: Callable[[], None] | None = None
         self.waits = False
+        self.chunk_size = 0
         self.observer: Callable[[HttpRequest, HttpResponse | None], None] | None = None
         self.outcome: object = None
         self.user = ""  # set by the handler that has checked the credentials
         # Used by the connection only.
+        self.chunk_rest = 0  # the bytes that the open chunk still needs
         self.size = 0  # the memory of headers and body
         self.received = bytearray()  # not a list, because a client can send a body in pieces of one byte
         self.route: Any = None

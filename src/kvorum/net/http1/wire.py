@@ -73,7 +73,14 @@ def framed(request: HttpRequest, piece: bytes, *, last: bool = False) -> bytes:
     """Return a piece of a stream as a chunk, or unchanged for HTTP/1.0. ``last`` adds the end."""
     if request.version == "1.0":
         return piece
-    chunk = b"%x\r\n%b\r\n" % (len(piece), piece) if piece else b""
+    if not piece:
+        chunk = b""
+    elif request.chunk_size or request.chunk_rest:
+        size, request.chunk_size = request.chunk_size, 0
+        request.chunk_rest += size - len(piece)
+        chunk = b"".join((b"%x\r\n" % size if size else b"", piece, b"" if request.chunk_rest else b"\r\n"))
+    else:
+        chunk = b"%x\r\n%b\r\n" % (len(piece), piece)
     return chunk + b"0\r\n\r\n" if last else chunk
 
 
