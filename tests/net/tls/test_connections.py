@@ -302,7 +302,9 @@ def test_a_refused_session_cannot_be_resumed(authority: Authority, server_pair: 
                 refusals(server, " revoked", attempt)
 
 
-@pytest.mark.parametrize("end", ["by the server", "with close_notify", "inside a record", "refused name"])
+@pytest.mark.parametrize(
+    "end", ["by the server", "with close_notify", "inside a record", "refused name", "revoked"]
+)
 def test_few_sessions_are_cached(
     authority: Authority, server_pair: Pair, client_pair: Pair, end: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -313,13 +315,14 @@ def test_few_sessions_are_cached(
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_TICKET
     names = ("another",) if end == "refused name" else ()
-    tls = ServerTls.load(info(authority, server_pair, allowed_cns=names), Logger([]))
+    crl = str(authority.revoke([client_pair], Encoding.DER, "cached.crl")) if end == "revoked" else ""
+    tls = ServerTls.load(info(authority, server_pair, allowed_cns=names, crl_file=crl), Logger([]))
     with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
         for _ in range(limit + 50):
             if end == "by the server":
                 assert who(server, context) == b"None"
                 continue
-            with secure(server, context) as connection, suppress(OSError):
+            with suppress(OSError), secure(server, context) as connection:
                 if end == "inside a record":
                     os.write(connection.fileno(), b"\x17\x03\x03\x10\x00half")
                 else:
@@ -559,6 +562,23 @@ def test_allowed_names_apply_to_outgoing_connections(
     asyncio.run(dial(server, allowing(name), "localhost"))
     with pytest.raises(HandshakeError, match="client certificate authentication failed"):
         asyncio.run(dial(server, allowing("another"), "localhost"))
+    refusals(server, '"error":"remote error: tls: bad certificate"')
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["1.2", "1.3"])
+def test_a_client_with_a_refused_name_gets_an_alert(
+    authority: Authority, server_pair: Pair, client_pair: Pair, version: ssl.TLSVersion
+) -> None:
+    """The refused member logs "remote error: tls: bad certificate", as etcd does, and not only "EOF"."""
+    tls = ServerTls.load(info(authority, server_pair, allowed_cns=("alice",)), Logger([]))
+    stranger = authority.context(authority.issue("eve", hosts=["eve.test"], common_name="eve"))
+    friend = authority.context(client_pair)
+    stranger.maximum_version = friend.maximum_version = version
+    with serving(routes, url="https://127.0.0.1:0", listener_options={"tls": tls}) as server:
+        with pytest.raises(ssl.SSLError, match="ALERT_BAD_CERTIFICATE"), secure(server, stranger) as client:
+            client.recv(1)
+        refusals(server, '"dns-names":["eve.test"],"error":"client certificate authentication failed"')
+        assert who(server, friend) == b"None"
 
 
 def test_a_unix_socket_has_no_address(

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.net.tls import TlsError, TlsInfo
+from kvorum.net.tls import TlsError, TlsInfo, certificate_policy
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.certificate_policy import address_refusal, name_refusal
 from kvorum.net.tls.client_hello import ClientHello, NotTlsError, is_elliptic, is_whole, parse
@@ -155,8 +155,30 @@ def test_an_address_with_several_names(tmp_path: Path, monkeypatch: pytest.Monke
         try:
             assert asyncio.run(address_refusal(Certificate.parse(der), "10.0.0.9")) == ""
             assert asyncio.run(address_refusal(Certificate.parse(der), "10.0.0.8")) != ""
+            for hosts in (["e0.peers.test"], ["unknown.test", "*.peers.test"]):  # no forward lookup succeeds
+                der = Authority(tmp_path).issue("x", hosts=hosts).certificate.public_bytes(Encoding.DER)
+                assert asyncio.run(address_refusal(Certificate.parse(der), "10.0.0.9")) == ""
         finally:
             dns.resolver.restore_system_resolver()
+
+
+def test_all_names_in_the_hosts_file_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The system's resolver returns only the first name of the first line."""
+    hosts = tmp_path / "hosts"
+    hosts.write_text(
+        "bad line\n127.0.0.1 one\tone.alias.test # one.comment.test\n"
+        "127.0.0.2 two.other.test\n127.0.0.1 one.line.test.\n0:0::1 six six.line.test\n"
+    )
+    monkeypatch.setattr(certificate_policy, "HOSTS_FILE", str(hosts))
+    authority = Authority(tmp_path)
+
+    def is_accepted(name: str, address: str = "127.0.0.1") -> bool:
+        der = authority.issue("x", hosts=[name]).certificate.public_bytes(Encoding.DER)
+        return not asyncio.run(address_refusal(Certificate.parse(der), address))
+
+    assert all(map(is_accepted, ["*.alias.test", "*.line.test", "one.alias.test"]))
+    assert is_accepted("*.line.test", "::1")
+    assert not any(map(is_accepted, ["*.comment.test", "*.other.test"]))
 
 
 def test_allowed_names(tmp_path: Path) -> None:

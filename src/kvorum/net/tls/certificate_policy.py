@@ -9,7 +9,9 @@ connection comes from. It must not be revoked (``revocation.py``). Order and tex
 import socket
 import ssl
 from collections.abc import Sequence
-from typing import Any, Final, cast
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Any, Final, cast, final
 
 from kvorum.base.golang import quote
 from kvorum.net.host_names import addresses, look_up
@@ -18,6 +20,16 @@ from kvorum.net.tls.info import TlsInfo
 
 _DER: Final = 2
 """``_ssl.ENCODING_DER``."""
+HOSTS_FILE = "/etc/hosts"  # not final: tests change it
+
+
+@final
+class NameRefusedError(ssl.SSLError):
+    """A handshake has failed because the names in the peer's ``certificate`` are not allowed."""
+
+    def __init__(self, reason: str, certificate: Certificate) -> None:
+        super().__init__(0, reason)
+        self.certificate: Final = certificate
 
 
 def shown_chain(session: ssl.SSLObject | ssl.SSLSocket) -> list[bytes]:
@@ -48,6 +60,17 @@ def name_refusal(info: TlsInfo, certificate: Certificate) -> str:
     return "" if allowed else "client certificate authentication failed"
 
 
+def check_names(info: TlsInfo, der: bytes) -> None:
+    """Raise ssl.SSLError if the names in a verified certificate are not allowed."""
+    if info.allowed_cns or info.allowed_hostnames:
+        try:
+            certificate = Certificate.parse(der)
+        except ValueError:
+            raise ssl.SSLError(0, "malformed certificate") from None
+        if refusal := name_refusal(info, certificate):
+            raise NameRefusedError(refusal, certificate)
+
+
 async def address_refusal(certificate: Certificate, host: str) -> str:
     """Return why a certificate is not valid for the address of its connection, or "" if it is.
 
@@ -70,11 +93,14 @@ async def address_refusal(certificate: Certificate, host: str) -> str:
 async def _is_host_of(host: str, names: Sequence[str]) -> tuple[bool, str]:
     suffixes = tuple(name[1:] for name in names if name.startswith("*."))
     plain = [name for name in names if not name.startswith("*.")]
-    problem = ""
+
+    def match(own: Sequence[str]) -> bool:
+        return any(name in plain or name.endswith(suffixes) for name in own)
+
+    problem, may_have_more = "", False
     try:
-        own, _ = await look_up(socket.getnameinfo, (host, 0), socket.NI_NAMEREQD | socket.NI_NUMERICSERV)
-        own = own.rstrip(".")
-        if own in plain or (suffixes and own.endswith(suffixes)):
+        own, may_have_more = await look_up(_first_names, host)
+        if match(own):
             return True, ""
     except OSError:
         problem = f"lookup {host}: no such host"
@@ -86,9 +112,24 @@ async def _is_host_of(host: str, names: Sequence[str]) -> tuple[bool, str]:
             continue
         if any(address[0] == host for *_, address in found):
             return True, ""
-    if suffixes and not problem:
-        return any(own.endswith(suffixes) for own in await look_up(_dns_names, host)), ""
-    return False, problem
+    return may_have_more and match(await look_up(_dns_names, host)), problem
+
+
+def _first_names(address: str) -> tuple[list[str], bool]:
+    """Return names of an address, and whether DNS may have more. Raises OSError if it has no name.
+
+    As in Go, all names on all lines of the hosts file count, and DNS is asked only if there are none.
+    """
+    wanted, names = ip_address(address), []
+    with suppress(OSError), open(HOSTS_FILE, errors="replace") as file:
+        for words in (line.partition("#")[0].split() for line in file):
+            with suppress(ValueError):
+                if words and ip_address(words[0]) == wanted:
+                    names += [name.removesuffix(".") for name in words[1:]]
+    if names:
+        return names, False
+    name, _ = socket.getnameinfo((address, 0), socket.NI_NAMEREQD | socket.NI_NUMERICSERV)
+    return [name.removesuffix(".")], True
 
 
 def _dns_names(address: str) -> list[str]:

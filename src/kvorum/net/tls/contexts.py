@@ -63,7 +63,7 @@ def _server_context(info: TlsInfo) -> ServerContext:
         from kvorum.net.tls.verification import verify_clients  # loads cryptography
 
         context.options |= ssl.OP_NO_TICKET
-        verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH))
+        verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH), info)
     return context
 
 
@@ -79,7 +79,7 @@ def client_context(info: TlsInfo, protocol: str = "http/1.1") -> ssl.SSLContext:
     if not info.empty:
         load_pair(context, *info.client_files)
     if isinstance(context, ClientContext):
-        context.authorities = _authorities(context, info, ssl.Purpose.SERVER_AUTH)
+        context.authorities, context.info = _authorities(context, info, ssl.Purpose.SERVER_AUTH), info
     elif info.trusted_ca_file:
         _authorities(context, info, ssl.Purpose.SERVER_AUTH)
     context.set_alpn_protocols([protocol])

@@ -6,7 +6,6 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, cast, final
 
-from kvorum.net.tls.certificate_policy import name_refusal, shown_certificates
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.contexts import check_pairs, client_context
 from kvorum.net.tls.go_error_texts import explain
@@ -26,8 +25,7 @@ class HandshakeError(ConnectionError):
 class ClientTls:
     """The certificate and authorities for outgoing connections. `load` creates one from files."""
 
-    def __init__(self, info: TlsInfo, source: Callable[[], FileSource[ssl.SSLContext]]) -> None:
-        self._info: Final = info
+    def __init__(self, source: Callable[[], FileSource[ssl.SSLContext]]) -> None:
         self.domain = ""
         """If not empty, every server's certificate must be for this name, instead of its host."""
         self._make: Final = source
@@ -45,7 +43,7 @@ class ClientTls:
                      error=error)  # fmt: skip
 
         files = (cert_file, key_file, info.trusted_ca_file)
-        tls = ClientTls(info, lambda: FileSource(files, lambda: client_context(info), failed))
+        tls = ClientTls(lambda: FileSource(files, lambda: client_context(info), failed))
         if not info.empty:
             check_pairs(info)
         if any(files):
@@ -55,7 +53,7 @@ class ClientTls:
     @staticmethod
     def of(context: ssl.SSLContext) -> "ClientTls":
         """Return a ClientTls for a fixed context, without files."""
-        return ClientTls(TlsInfo(), lambda: FileSource((), lambda: context, lambda error: None))
+        return ClientTls(lambda: FileSource((), lambda: context, lambda error: None))
 
     def source(self) -> FileSource[ssl.SSLContext]:
         """Return the source of contexts. Raises TlsError if files cannot be used."""
@@ -66,7 +64,7 @@ class ClientTls:
     async def new_handshake(self, server_name: str, address: str) -> "ClientHandshake":
         """Return the protocol for a new connection to ``address``. ``server_name`` is that server's host."""
         context, step = await self.source().fresh(), partial(self._step, address)
-        return ClientHandshake(context, self.domain or server_name, self._info, step)
+        return ClientHandshake(context, self.domain or server_name, step)
 
     async def _step(self, address: str, channel: Channel, data: bytes) -> bool:
         """Continue a handshake in a thread, after the other steps for this server. Raises OSError."""
@@ -86,12 +84,10 @@ class ClientHandshake(asyncio.Protocol):
         self,
         context: ssl.SSLContext,
         server_name: str,
-        info: TlsInfo,
         step: Callable[[Channel, bytes], Coroutine[Any, Any, bool]],
     ) -> None:
         """Raises ValueError for an invalid server name. A dot at its end is ignored, as in Go."""
         name = server_name.removesuffix(".") if context.check_hostname else server_name
-        self._info: Final = info
         self._channel: Final = Channel(context, server_side=False, server_name=name)
         self._run_step: Final = step
         self._step: asyncio.Task[bool] | None = None
@@ -162,23 +158,8 @@ class ClientHandshake(asyncio.Protocol):
             self._transport.write(output)
         if not is_done:
             self._transport.resume_reading()
-        elif refusal := self._name_refusal():
-            self._fail(refusal)
         else:
             self._done.set_result(None)  # reading stays paused until `secured` has set the protocol
-
-    def _name_refusal(self) -> str:
-        """Return why the names in the server's certificate are not allowed, or "" if they are.
-
-        With ``--peer-auto-tls`` no certificate is verified, and no name is checked, as in etcd.
-        """
-        if self._info.self_signed or not (self._info.allowed_cns or self._info.allowed_hostnames):
-            return ""
-        try:
-            shown = shown_certificates(self._channel.session)
-        except ValueError:
-            return "x509: malformed certificate"
-        return name_refusal(self._info, shown[0])
 
     def _fail(self, reason: str) -> None:
         if not self._done.done():

@@ -3,6 +3,7 @@
 import ssl
 from typing import Final
 
+from kvorum.net.tls.certificate_policy import NameRefusedError
 from kvorum.net.tls.client_hello import ClientHello
 
 _ALERTS: Final = {
@@ -66,9 +67,11 @@ def explain(error: BaseException, *, server_side: bool, hello: ClientHello | Non
         if not text.startswith("x509: "):  # OpenSSL has refused, not chains.py
             text = f"x509: {_VERIFICATION.get(error.verify_code, text)}"
         return f"tls: failed to verify client certificate: {text}" if server_side else text
+    if isinstance(error, NameRefusedError):
+        return str(error)
     if not isinstance(error, ssl.SSLError):
         return _connection_error(error)
-    reason = error.reason or ""
+    reason = getattr(error, "reason", None) or ""
     before, alert, name = reason.partition("_ALERT_")
     if alert and before.startswith(("SSLV3", "TLSV1")):
         return f"remote error: tls: {_ALERTS.get(name, name.lower().replace('_', ' '))}"

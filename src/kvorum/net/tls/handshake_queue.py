@@ -28,7 +28,12 @@ from typing import Final, cast, final
 from kvorum.base import limits
 from kvorum.base.urls import UNIX_CLIENT, format_remote_address, split_host_port
 from kvorum.net.tls.certificate import Certificate
-from kvorum.net.tls.certificate_policy import address_refusal, name_refusal, shown_certificates
+from kvorum.net.tls.certificate_policy import (
+    NameRefusedError,
+    address_refusal,
+    name_refusal,
+    shown_certificates,
+)
 from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
@@ -372,6 +377,8 @@ class PendingHandshake(asyncio.Protocol):
         try:
             is_done = result()
         except ssl.SSLError as error:
+            if isinstance(error, NameRefusedError):
+                self._certificates = (error.certificate,)
             self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
             return
         except OSError as error:
@@ -394,7 +401,7 @@ class PendingHandshake(asyncio.Protocol):
             return
         self._certificates = certificates
         refusal = name_refusal(tls.info, certificates[0]) if certificates else ""
-        if refusal:
+        if refusal:  # a resumed session has no Certificate message, at which ``verification.py`` refuses
             self.refuse(refusal)
         elif certificates and tls.check_addresses and self._address != UNIX_CLIENT:
             transport.pause_reading()

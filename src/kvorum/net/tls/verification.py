@@ -16,9 +16,10 @@ from functools import lru_cache
 from typing import Any, Final, cast, final
 
 from kvorum.base.urls import split_host_port
-from kvorum.net.tls.certificate_policy import shown_chain
+from kvorum.net.tls.certificate_policy import check_names, shown_chain
 from kvorum.net.tls.chain_link import EXPIRED
 from kvorum.net.tls.chains import WRONG_USAGE, Authorities
+from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.pem import Block, as_file, text_of
 
 _HANDSHAKE: Final = 22
@@ -31,6 +32,8 @@ _NO_COMPRESSED_CERTIFICATES: Final = 1 << 34
 """``SSL_OP_NO_RX_CERTIFICATE_COMPRESSION`` of OpenSSL 3.2."""
 _TRUSTED_AS_CLIENT: Final = bytes.fromhex("300c300a06082b06010505070302")
 """What ``openssl x509 -addtrust clientAuth`` appends. OpenSSL then ignores the key usage, as Go does."""
+_REJECTED_AS_CLIENT: Final = bytes.fromhex("300ca00a06082b06010505070302")
+"""The same for ``-addreject clientAuth``. OpenSSL then sends the alert "bad certificate", as Go does."""
 _CACHED_CONTEXTS: Final = 64
 
 
@@ -53,8 +56,10 @@ class _ClientSession(ssl.SSLObject):
     def _verify(self) -> None:
         if self._is_verified:
             return
+        context, shown = cast("ClientContext", self.context), shown_chain(self)
         try:
-            cast("ClientContext", self.context).authorities.verify_server(shown_chain(self), self.names)
+            context.authorities.verify_server(shown, self.names)
+            check_names(context.info, shown[0])
         except ssl.SSLError:
             self.outgoing.read()  # this server does not get the client's certificate
             self.outgoing.write(_BAD_CERTIFICATE_ALERT)
@@ -78,6 +83,8 @@ class ClientContext(ssl.SSLContext):
     sslobject_class = _ClientSession
     sslsocket_class = _ClientSocket
     authorities: Authorities
+    info: TlsInfo
+    """It has the allowed names."""
 
     def wrap_bio(
         self,
@@ -108,6 +115,7 @@ class _ServerSession(ssl.SSLObject):
     _authorities: Authorities | None = None
     _accepted: list[bytes] | None = None
     _refusal = ""
+    _name_refusal: ssl.SSLError | None = None
     _needs_own_key = False
 
     def do_handshake(self) -> None:
@@ -115,6 +123,11 @@ class _ServerSession(ssl.SSLObject):
         try:
             super().do_handshake()
         except ssl.SSLCertVerificationError as error:
+            if self._name_refusal is not None:
+                try:
+                    raise self._name_refusal from None
+                finally:
+                    self._name_refusal = None  # a cycle: its traceback refers to this session
             error.verify_message = self._refusal or error.verify_message
             raise
         if (shown := shown_chain(self)) != self._accepted:
@@ -136,6 +149,13 @@ class _ServerSession(ssl.SSLObject):
             if not self._refusal.startswith((EXPIRED, WRONG_USAGE)):  # OpenSSL has exact alerts for these
                 self.context = _trusting_only()
             return
+        try:
+            check_names(cast("Any", self.context).info, chain[0])
+        except ssl.SSLError as error:
+            self._name_refusal = error
+            with suppress(OSError):  # then the connection is refused after its handshake
+                self.context = _trusting_only(chain[0], trust=_REJECTED_AS_CLIENT)
+            return
         self._accepted = shown
         if self._needs_own_key:
             return  # a key exchange with RSA still needs the private key in the listener's context
@@ -145,9 +165,12 @@ class _ServerSession(ssl.SSLObject):
             self.context = _trusting_only(*trusted)
 
 
-def verify_clients(context: Any, authorities: Authorities) -> None:
-    """Let a server's context require certificates of these authorities, in the sessions of ``wrap_bio``."""
-    context.authorities = authorities
+def verify_clients(context: Any, authorities: Authorities, info: TlsInfo) -> None:
+    """Let a server's context require certificates of these authorities, with the names that ``info`` allows.
+
+    This holds for the sessions of ``wrap_bio``.
+    """
+    context.authorities, context.info = authorities, info
     context.verify_mode = ssl.CERT_REQUIRED
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     context.sslobject_class = _ServerSession
@@ -157,12 +180,12 @@ def verify_clients(context: Any, authorities: Authorities) -> None:
 
 
 @lru_cache(_CACHED_CONTEXTS)
-def _trusting_only(*certificates: bytes) -> ssl.SSLContext:
+def _trusting_only(*certificates: bytes, trust: bytes = _TRUSTED_AS_CLIENT) -> ssl.SSLContext:
     """Return a context for the rest of a server's handshake. The session keeps its options and its cache."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.verify_mode = ssl.CERT_REQUIRED
     if certificates:
-        blocks = [Block("TRUSTED CERTIFICATE", der + _TRUSTED_AS_CLIENT) for der in certificates]
+        blocks = [Block("TRUSTED CERTIFICATE", der + trust) for der in certificates]
         with as_file(text_of(blocks)) as path:
             context.load_verify_locations(path)
     return context
