@@ -17,7 +17,7 @@ from kvorum.client.limits import (
     KEEPALIVE_TIMEOUT_SECONDS,
 )
 from kvorum.client.security import context_of, server_name_of
-from kvorum.net import host_names
+from kvorum.net import forward_proxy, host_names
 from kvorum.net.http2.client import ClientCall, ClientEngine
 from kvorum.net.http2.frames import encode_fields
 
@@ -92,6 +92,8 @@ class MemberConnection(asyncio.Protocol):
             if os.name == "nt":
                 raise OSError("asyncio has no Unix sockets on Windows")
             return await cls._open(address, options, "")
+        if proxy := forward_proxy.proxy_for(address.host, address.port):
+            return await cls._open(address, options, proxy)
         failures: list[OSError] = []
         for *_, found in await host_names.addresses(address.host, address.port):
             try:
@@ -103,8 +105,10 @@ class MemberConnection(asyncio.Protocol):
         raise next(accepted, failures[0])
 
     @classmethod
-    async def _open(cls, address: Address, options: ConnectionOptions, host: str) -> "MemberConnection":
-        """Connect to ``host``, which is one address of the member, or to its Unix socket."""
+    async def _open(
+        cls, address: Address, options: ConnectionOptions, host: str | forward_proxy.Proxy
+    ) -> "MemberConnection":
+        """Connect to ``host``, which is one address of the member or a proxy, or to its Unix socket."""
         loop = asyncio.get_running_loop()
         connection = cls(address, options)
         try:
@@ -119,6 +123,12 @@ class MemberConnection(asyncio.Protocol):
                     await loop.create_unix_connection(
                         lambda: connection, address.path, ssl=context, server_hostname=name
                     )
+                elif isinstance(host, forward_proxy.Proxy):
+                    tunnel = await forward_proxy.open_tunnel(host, address.host, address.port)
+                    with host_names.handing_over(tunnel):
+                        await loop.create_connection(
+                            lambda: connection, sock=tunnel, ssl=context, server_hostname=name
+                        )
                 else:
                     await loop.create_connection(
                         lambda: connection, host, address.port, ssl=context, server_hostname=name
@@ -132,7 +142,8 @@ class MemberConnection(asyncio.Protocol):
         except BaseException as error:  # also if the member was ready, and the client was closed meanwhile
             connection._abort("the member does not answer")
             if isinstance(error, TimeoutError):
-                raise TimeoutError("the member does not answer") from None
+                through = " through the proxy of HTTPS_PROXY" * isinstance(host, forward_proxy.Proxy)
+                raise TimeoutError(f"the member does not answer{through}") from None
             raise
         if options.keepalive_without_calls:
             connection._watch_silence()

@@ -19,6 +19,7 @@ from kvorum.config.flags import BOOL, DURATION, STRING, Flag, FlagError, Value, 
 from kvorum.console import ROOT, limits
 from kvorum.console.clusters import ShownCluster
 from kvorum.console.server import ConsoleServer
+from kvorum.net import forward_proxy
 from kvorum.net.http1.server import HttpServer
 from kvorum.runtime.system import kept_files
 from kvorum.telemetry.redaction import without_credentials
@@ -66,6 +67,7 @@ def run(arguments: Sequence[str]) -> int:
         host, port = _parse_listen_address(str(line.values.get("listen-addr", FLAGS["listen-addr"].default)))
         server = ConsoleServer(_shown_clusters(line.values), secrets.token_urlsafe(16))
         kept_files.keep()
+        forward_proxy.use_environment()
         with suppress(KeyboardInterrupt):
             asyncio.run(_serve(server, host, port))
     except (ValueError, OSError) as error:

@@ -14,6 +14,7 @@ from kvorum.client.address import Address
 from kvorum.client.security import context_for, server_name_of
 from kvorum.client.session import MORE_FIELDS
 from kvorum.diagnosis import limits
+from kvorum.net import forward_proxy
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.client_connection import Headers, ResponseHead
 from kvorum.net.http1.forms import FORM_TYPE
@@ -74,7 +75,9 @@ async def request(
             security = await _security(address, tls)
             scheme = ("unix" if address.path else "http") + ("s" if security else "")
             url = Url(scheme, address.path or address.authority)
-            with closing(HttpClient(tls=security, connect_seconds=None)) as client:
+            with closing(
+                HttpClient(tls=security, connect_seconds=None, connect=forward_proxy.connect)
+            ) as client:
                 response = await client.open(method, url, target, headers=headers, body=form.encode())
                 secured = response.connection.extra_info("ssl_object")
                 certificate = secured.getpeercert(True) if secured else b""

@@ -5,9 +5,11 @@ import errno
 import io
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
+from itertools import chain
 from typing import Any, NamedTuple
 
 from kvorum.config.flags import Flag
@@ -104,6 +106,8 @@ class Tool:
             return 0
         self.prepare(line)
         command = next(command for command in self.commands if command.name == " ".join(path))
+        paths = line.words if "BACKUP" in command.words or "DIRECTORY" in command.words else []
+        _choose_temporary_directory([*paths, *(text for name, text in line.flags if name == "data-dir")])
         return self.call(command, line, values_of(line.flags, node.options)) or 0
 
     @cached_property
@@ -133,6 +137,28 @@ class Tool:
 
     def _options(self, own: Options) -> list[Flag]:
         return [*own(), *self.options()]
+
+
+def _choose_temporary_directory(paths: Sequence[str]) -> None:
+    """Set TMPDIR if the usual places are read-only, as in many containers. etcd's tools need no such place.
+
+    The volume with the command's files is preferred to shared memory, which is often small.
+    """
+    usual = (*map(os.environ.get, ("TMPDIR", "TEMP", "TMP")), "/tmp", "/var/tmp")  # noqa: S108
+    given = (path if os.path.isdir(path) else os.path.dirname(path) for path in _existing(paths))
+    for folder in chain(usual, given, (os.curdir, "/dev/shm")):  # noqa: S108
+        if folder and os.access(folder, os.W_OK | os.X_OK):
+            if folder not in usual:
+                os.environ["TMPDIR"] = os.path.abspath(folder)
+            return
+
+
+def _existing(paths: Sequence[str]) -> Iterator[str]:
+    """Yield the files, and the directories with content. The target of a restore must stay empty."""
+    for path in paths:
+        with suppress(OSError, ValueError):
+            if os.path.isfile(path) or os.listdir(path):
+                yield os.path.realpath(path)
 
 
 def program_name(names: Sequence[str]) -> str:

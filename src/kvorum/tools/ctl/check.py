@@ -19,6 +19,7 @@ from kvorum.base.golang import quote
 from kvorum.base.key_range import prefix_end
 from kvorum.client.security import Tls, context_for
 from kvorum.config.flags import BOOL, STRING, Flag
+from kvorum.net import forward_proxy
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_FEATURE, EXIT_ERROR, EXIT_INVALID_INPUT, CtlError
 from kvorum.tools.cli.terminal import ProgressLine, coloured
@@ -231,6 +232,11 @@ def _memory(session: Session, when: str) -> float:
                 Tls(settings.cacert, settings.cert, settings.key, verify=verify), "http/1.1"
             )
             connection = HTTPSConnection(address, timeout=connection.timeout, context=context)
+        if proxy := forward_proxy.proxy_for(*(server := (connection.host, connection.port))):
+            connection.host, connection.port = proxy.host, proxy.port
+            connection.set_tunnel(
+                *server, {"Proxy-Authorization": proxy.authorization} if proxy.authorization else {}
+            )
         connection.request("GET", "/metrics")
         for line in connection.getresponse().read().splitlines():
             if line.startswith(_MEMORY):

@@ -20,6 +20,7 @@ from kvorum.client.portal import Portal
 from kvorum.client.security import Tls, context_of
 from kvorum.client.session import ClientSession, ClientSettings, decode
 from kvorum.errors import CANCELLED, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED
+from kvorum.net import forward_proxy
 from kvorum.runtime.system.regular_files import check_readable
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_CONNECTION, CtlError
 from kvorum.tools.ctl.errors import CallError
@@ -95,6 +96,7 @@ class Client:
 
     def __init__(self, settings: Settings) -> None:
         self._settings: Final = settings
+        forward_proxy.use_environment()
         self._portal: Final = Portal(brief=True)
         self._malformed: Final[list[str]] = []
         addresses: dict[Address, None] = {}
