@@ -24,7 +24,7 @@ groups:
           summary: "{{ $labels.instance }} has no leader."
 
       - alert: KvorumFrequentElections
-        expr: increase(etcd_server_leader_changes_seen_total{job=~"kvorum.*"}[15m]) > 4
+        expr: increase(etcd_server_leader_changes_seen_total{job=~"kvorum.*"}[15m]) >= 4
         for: 5m
         labels: {severity: warning}
         annotations:
