@@ -8,6 +8,7 @@ from urllib.request import urlopen
 
 from kvorum.archive.catalogue import read_histories
 from kvorum.archive.errors import ArchiveError
+from kvorum.archive.names import hashes_in
 from tests.support.waiting import wait_until
 
 
@@ -33,6 +34,16 @@ def wait_archived(url, revision, histories=1):
         return ended[-1] if ended and len(found) == histories else None
 
     return wait_until(has_it, f"revision {revision} is archived", poll_seconds=0.05)
+
+
+def wait_hashed(url, revision):
+    """Wait until the archive ends at this revision, and has a hash of its last change."""
+
+    def has_it():
+        history = wait_archived(url, revision)
+        return any(each.position.mark == history.end.mark for each in hashes_in(history.listed))
+
+    wait_until(has_it, f"revision {revision} is hashed", poll_seconds=0.05)
 
 
 def restored_hash(kvorumutl, url, folder, *target):

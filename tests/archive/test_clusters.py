@@ -73,7 +73,7 @@ def test_each_revision_survives_killed_leaders_a_stopped_store_and_the_loss_of_a
             shutil.rmtree(member.data_dir)
 
         assert span.start.revision == first
-        assert kvorumutl("archive", "verify", url).status == 0
+        assert kvorumutl("archive", "verify", url, "--restore").status == 0
         for revision in revisions:
             found = restored_hash(kvorumutl, url, tmp_path / "past", "--to-revision", str(revision))
             assert found == (revision, hashes[revision])

@@ -16,7 +16,14 @@ from kvorum.archive.encryption import Identities, Recipients
 from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.stores import open_store
-from tests.archive.support import archiving, contents, restored_hash, unpack_sample, wait_archived
+from tests.archive.support import (
+    archiving,
+    contents,
+    restored_hash,
+    unpack_sample,
+    wait_archived,
+    wait_hashed,
+)
 from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member
@@ -53,7 +60,7 @@ def running(tmp_path_factory):
             wait_archived(folder, client.put(b"key", value).header.revision)
         member.flags = archiving(folder, f"--archive-recipient={NEW.to_public()},{SPARE.to_public()}")
         member.restart()
-        wait_archived(folder, client.put(b"key", b"4").header.revision)
+        wait_hashed(folder, client.put(b"key", b"4").header.revision)
         hashes = {revision: (revision, client.hash_kv(revision).hash) for revision in (2, 4)}
         copy = shutil.copytree(folder, root / "copy")
         yield SimpleNamespace(**locals())
@@ -107,6 +114,14 @@ def test_verify_says_what_it_could_not_check_and_needs_no_key_for_damage(
     assert done.status == 1
     assert f"{change.name} is damaged" in done.stdout
     assert f"{block.name} is missing" in done.stdout
+
+
+def test_a_drill_needs_the_secret_key(running, identity, kvorumutl):
+    done = kvorumutl("archive", "verify", running.copy, "--restore", identity(SPARE))
+    assert (done.status, "match the hash" in done.stdout) == (0, True)
+    done = kvorumutl("archive", "verify", running.copy, "--restore")
+    assert (done.status, "the restore failed" in done.stdout) == (1, True)
+    assert "--archive-identity" in done.stdout
 
 
 def test_a_wrong_ciphertext_under_a_right_checksum_is_damage(tmp_path):

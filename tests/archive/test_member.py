@@ -7,7 +7,15 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from kvorum.archive.catalogue import read_histories
-from tests.archive.support import archiving, contents, metric, restore_member, restored_hash, wait_archived
+from tests.archive.support import (
+    archiving,
+    contents,
+    metric,
+    restore_member,
+    restored_hash,
+    wait_archived,
+    wait_hashed,
+)
 from tests.support import process
 from tests.support.process import Member
 from tests.support.waiting import wait_until
@@ -40,6 +48,7 @@ def test_a_stop_and_a_crash_leave_no_gap_and_an_idle_member_uploads_nothing(
     assert span.start.revision == 1
     client.put(b"last", b"")
     wait_until(lambda: wait_archived(folder, 4).snapshots[-1].position.revision == 4)
+    wait_hashed(folder, 4)
     idle = contents(folder)
     for revision in (2, 3):
         found = restored_hash(kvorumutl, folder, tmp_path / str(revision), "--to-revision", str(revision))
@@ -68,6 +77,7 @@ def test_a_long_outage_costs_a_gap_and_nothing_else(folder, start_member, connec
     assert f"the first moment after it is revision {last} at" in refused.stderr
     assert restored_hash(kvorumutl, folder, tmp_path / "new") == (last, client.hash_kv().hash)
 
+    wait_hashed(folder, last)
     shutil.rmtree(folder)
     last = client.put(b"after the archive was deleted", b"").header.revision
     member.wait_log("is gone: mount its disk")

@@ -9,6 +9,7 @@ from kvorum.archive.planner import (
     Listing,
     Note,
     Planner,
+    RecordHash,
     RemoveExpired,
     Schedule,
     Situation,
@@ -42,6 +43,7 @@ class Member:
         self.planner = Planner(Schedule(5, 6 * HOUR, 7 * DAY), note, 0)
         usual = Situation(0, 0, 0, 3, 1, None, 0, 1 << 20)
         self.at = usual._replace(**situation)
+        self.hash_steps = 1
 
     def run(self, seconds, step=0.5):
         """Return the actions other than listings, each with its time."""
@@ -61,6 +63,8 @@ class Member:
             tip = self.archive and self.archive.tip
             is_own = bool(tip) and action.known is None and tip.end.mark.entry >= self.at.first_kept
             self.planner.listed(self.at, self.archive, is_own)
+        if isinstance(action, RecordHash) and RecordHash not in self.fails:
+            self.planner.hashed(self.at.now, self.archive.tip.end.mark.entry, self.hash_steps)
         self.planner.ended(self.at.now, action, "refused" if isinstance(action, self.fails) else None)
 
     @property
@@ -157,3 +161,28 @@ def test_an_idle_member_notices_that_the_store_is_back():
     assert (member.run(10), member.failures) == ([], {Job.LISTING: "refused"})
     member.fails = ()
     assert (member.run(5), member.failures) == ([], {})
+
+
+@pytest.mark.parametrize(("steps", "pause"), [(1, 60), (1000, 200)])
+def test_the_uploader_hashes_new_changes_and_a_large_store_less_often(steps, pause):
+    member = Member(listing(5, snapshot(5, 0)))
+    member.hash_steps, times = steps, []
+    assert member.run(10) == []
+    for entry in (6, 7):
+        member.archive = listing(entry, snapshot(5, 0))
+        member.planner.uploaded(member.at, "history", member.archive.tip)
+        ((now, action),) = member.run(10 if entry == 6 else 1000)
+        assert action == RecordHash("history")
+        times.append(now)
+    assert pause <= times[1] - times[0] <= pause + 1
+
+
+def test_a_hash_follows_each_snapshot_and_its_failure_is_reported_until_a_retry_succeeds():
+    member = Member(listing(5, snapshot(5, 0)))
+    member.run(1)
+    member.fails = (RecordHash,)
+    member.planner.ended(member.at.now, UploadSnapshot("history"), None)
+    assert {action for _, action in member.run(60)} == {RecordHash("history")}
+    assert member.failures == {Job.HASH: "refused"}
+    member.fails = ()
+    assert (len(member.run(1000)), member.failures) == (1, {})

@@ -27,7 +27,8 @@ def test_writes_and_compactions_between_the_steps_do_not_change_the_hash(tmp_pat
         next(steps)
         for number in range(2000, 2400):
             write(store, v2, number)
-            next(steps)
+            if not number % 50:
+                next(steps)
         store.compact(store.revision)
         store.compaction_step(60, time.monotonic)
         store.compaction_step(60, time.monotonic)

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, final
 
-from kvorum.archive import listings, names, snapshots
+from kvorum.archive import hashes, listings, names, snapshots
 from kvorum.archive.backlog import Backlog
 from kvorum.archive.batches import AppliedBatch
 from kvorum.archive.encryption import Recipients
@@ -26,6 +26,7 @@ from kvorum.archive.planner import (
     Listing,
     Note,
     Planner,
+    RecordHash,
     RemoveExpired,
     Schedule,
     Situation,
@@ -33,6 +34,7 @@ from kvorum.archive.planner import (
     UploadSnapshot,
 )
 from kvorum.archive.precautions import Precautions
+from kvorum.archive.refused_learners import without_refused_learners
 from kvorum.archive.reports import Reports
 from kvorum.archive.stores import ArchiveStore
 from kvorum.archive.surroundings import Surroundings, replace_text
@@ -119,6 +121,7 @@ class Archiver:
             current = self._current()
             is_late = now.monotonic - current.monotonic > _LATE_SECONDS
             earliest_ms = min(current.earliest_ms, now.earliest_ms) if is_late else now.earliest_ms
+        entries = without_refused_learners(entries, self._node.cluster)
         batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.revision)
         self._backlog.add(batch, self._node.timers.time(), name_ms)
 
@@ -216,6 +219,8 @@ class Archiver:
                     await self._upload_snapshot(self._files(history))
                 case RemoveExpired(history, kept):
                     await self._remove_before(self._files(history), kept)
+                case RecordHash(history):
+                    await self._record_hash(self._files(history))
         except EtcdError:
             cause = ""  # there is no quorum
         except Exception as error:
@@ -326,6 +331,13 @@ class Archiver:
             size = await snapshots.upload(files, exported, snapshot, self._beside)
         self._bytes_total += size
         self._log.info("archived a full snapshot", revision=position.revision, size_bytes=size)
+
+    async def _record_hash(self, files: HistoryFiles) -> None:
+        if (found := await hashes.compute(self._node, self._backlog)) is not None:
+            tag = self._surroundings.random_hex(4)
+            size = await self._beside(partial(hashes.write, files, found, tag))
+            self._bytes_total += size
+            self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
     async def _remove_before(self, files: HistoryFiles, kept: FullSnapshot) -> None:
         if count := await self._beside(partial(snapshots.remove_before, files, kept)):

@@ -6,8 +6,6 @@ The body of a file is JSON: the member's ID, and the parts of ``state_hash.py``.
 """
 
 import json
-import secrets
-import time
 from functools import partial
 from typing import Final, NamedTuple, final
 
@@ -16,13 +14,10 @@ from kvorum.archive.errors import DamagedError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import HashFile, Position
 from kvorum.archive.state_hash import V2_KEYS, StateHash, hash_state
-from kvorum.archive.surroundings import beside_loop
 from kvorum.server.node import Node
 from kvorum.storage.mvcc.backend import BackendError, SnapshotExpiredError
 from kvorum.storage.mvcc.store import Store
 from kvorum.storage.v2.tables import Records
-
-_STEP_SECONDS: Final = 0.001
 
 
 class RecordedHash(NamedTuple):
@@ -32,29 +27,37 @@ class RecordedHash(NamedTuple):
     parts: StateHash
 
 
+class LiveHash(NamedTuple):
+    """A hash of a member's store, the state that it belongs to, and the number of steps that it took."""
+
+    body: RecordedHash
+    position: Position
+    steps: int
+
+
 @final
 class _Job:
     """Hashes the present state in steps, for ``Hashes.run``. It has no result if it was interrupted."""
 
-    def __init__(self, store: Store, backlog: Backlog) -> None:
+    def __init__(self, member_id: int, backlog: Backlog, store: Store) -> None:
         self._store: Final = store
+        self._member: Final = f"{member_id:x}"
+        self._count = 0
         self._generation: Final = store.generation
         self._position: Final = backlog.newest if backlog.last == store.consistent_index else None
         self._has_v2: Final = Records(store).load_lacks_after() is None
         self._steps: Final = hash_state(store)
-        self.result: tuple[Position, StateHash] | Exception | None = None
+        self.result: LiveHash | Exception | None = None
 
     def step(self) -> bool:
         if self._position is None or self._store.generation != self._generation:
             return True
-        until = time.perf_counter() + _STEP_SECONDS
+        self._count += 1
         try:
             next(self._steps)
-            while time.perf_counter() < until:
-                next(self._steps)
         except StopIteration as end:
             parts = {name: part for name, part in end.value.items() if self._has_v2 or name != V2_KEYS}
-            self.result = self._position, parts
+            self.result = LiveHash(RecordedHash(self._member, parts), self._position, self._count)
         except SnapshotExpiredError:
             pass
         except BackendError:
@@ -69,26 +72,25 @@ class _Job:
         self._steps.close()
 
 
-async def record(files: HistoryFiles, node: Node, backlog: Backlog) -> tuple[Position, int] | None:
-    """Hash the member's store in short steps, and upload the hash.
+async def compute(node: Node, backlog: Backlog) -> LiveHash | None:
+    """Hash the member's store in short steps, between which it serves requests.
 
     Returns:
-        The state that was hashed, and the size of the file. None if the database was replaced or had to grow
-        meanwhile, or if the backlog did not know the state; a later call will succeed then.
+        None if the database was replaced or had to grow meanwhile, or if the backlog did not know the state.
+        A later call will succeed then.
 
     Raises:
-        ArchiveError: the upload failed.
         EtcdError: the member stops.
     """
-    found = await node.background_jobs.hashes.run(partial(_Job, node.store, backlog))
+    found = await node.background_jobs.hashes.run(partial(_Job, node.member_id, backlog))
     if isinstance(found, Exception):
         raise found
-    if found is None:
-        return None
-    position, parts = found
-    body = json.dumps(RecordedHash(f"{node.member_id:x}", parts)._asdict()).encode()
-    name = HashFile(position, secrets.token_hex(4)).name
-    return position, await beside_loop(partial(files.write, name, [body]))
+    return found
+
+
+def write(files: HistoryFiles, found: LiveHash, tag: str) -> int:
+    """Upload a hash, and return the size of its file. It blocks, and raises ArchiveError."""
+    return files.write(HashFile(found.position, tag).name, [json.dumps(found.body._asdict()).encode()])
 
 
 def read(files: HistoryFiles, file: HashFile) -> RecordedHash:

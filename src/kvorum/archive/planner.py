@@ -41,7 +41,11 @@ _SNAPSHOT_WAIT: Final = 6.0
 """The turn of each member to upload a missing snapshot, while no changes arrive."""
 _PATIENCE: Final = 12.0
 """After this time, a round that has not ended or a snapshot that is long overdue counts as a failure."""
+_HASH_WAIT: Final = 12.0
+"""The least time between two hashes of the store, unless a snapshot needs one."""
 
+_PAUSE_PER_HASH_STEP_SECONDS: Final = 0.2
+"""A large store is hashed less often. A step takes 1 to 2 ms, so hashing takes at most 1% of a CPU."""
 _TAKEOVER_SHARE: Final = 1 / 12
 """A member's turn for a snapshot while changes do arrive, as a share of ``--archive-snapshot-interval``."""
 _LONGEST_PAUSE_SECONDS: Final = 600.0
@@ -69,6 +73,7 @@ class Job(Enum):
     CHANGES = "changes"
     SNAPSHOT = "snapshot"
     RETENTION = "retention"
+    HASH = "hash"
 
 
 @dataclass(frozen=True)
@@ -137,12 +142,19 @@ class RemoveExpired(NamedTuple):
     kept: FullSnapshot
 
 
-Action: TypeAlias = ListHistory | UploadChanges | UploadSnapshot | RemoveExpired
+class RecordHash(NamedTuple):
+    """Upload a hash of the member's store, with which a drill can check a restore."""
+
+    history: str
+
+
+Action: TypeAlias = ListHistory | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash
 JOB_OF: Final[dict[type, Job]] = {
     ListHistory: Job.LISTING,
     UploadChanges: Job.CHANGES,
     UploadSnapshot: Job.SNAPSHOT,
     RemoveExpired: Job.RETENTION,
+    RecordHash: Job.HASH,
 }
 
 
@@ -188,6 +200,10 @@ class Planner:
         """The newest snapshot after the last gap."""
         self._snapshot_seen_at = now
         self._snapshot_due_at = inf
+        self._hashed_entry = 0
+        self._hash_due_at = -inf
+        self._has_taken_snapshot = False
+        """Whether this member has completed a snapshot since its last hash."""
 
     @property
     def is_attached(self) -> bool:
@@ -257,6 +273,8 @@ class Planner:
         may_remove = self.state is not State.FOLLOWING or not at.rank or self._jobs[Job.RETENTION].failures
         if may_remove and (kept := self._retention.due(at.now)):
             due.append(RemoveExpired(self.listing.history, kept))
+        if self.is_attached and self._is_hash_due(at) and not self._jobs[Job.CHANGES].failures:
+            due.append(RecordHash(self.listing.history))
         jobs = [self._jobs[JOB_OF[type(action)]] for action in due]
         return [
             one for one, job in zip(due, jobs, strict=True) if job.began is None and at.now > job.not_before
@@ -272,6 +290,16 @@ class Planner:
         # The member that uploads the changes may be unable to export its database.
         lag, interval = self._schedule.max_lag_seconds, self._schedule.snapshot_seconds
         return late >= turn * max(_SNAPSHOT_WAIT * lag, _TAKEOVER_SHARE * interval)
+
+    def _is_hash_due(self, at: Situation) -> bool:
+        """Return whether this member has uploaded a snapshot or changes that no hash of its own follows."""
+        if self._jobs[Job.HASH].failures:
+            return True
+        is_uploader = self.state is State.UPLOADING
+        if self._snapshot is None or self.note is None or not (is_uploader or self._has_taken_snapshot):
+            return False
+        is_new = is_uploader and self.note.mark.entry > self._hashed_entry and at.now >= self._hash_due_at
+        return is_new or self._snapshot.position.mark.entry > self._hashed_entry
 
     def failures(self, at: Situation) -> dict[Job, str]:
         """Return the cause of each job that fails at present."""
@@ -317,6 +345,12 @@ class Planner:
         self._note_tip()
         self._plan_snapshot(at)
 
+    def hashed(self, now: float, entry: int, steps: int) -> None:
+        """Take the hash that this member has written: the index of its entry, and the steps that it took."""
+        pause = max(_HASH_WAIT * self._schedule.max_lag_seconds, steps * _PAUSE_PER_HASH_STEP_SECONDS)
+        self._hashed_entry, self._hash_due_at = entry, now + pause
+        self._has_taken_snapshot = False
+
     def ended(self, now: float, action: Action, cause: str | None) -> None:
         """Take the end of an action. ``cause`` is None after a success, and "" if there was no quorum."""
         job = JOB_OF[type(action)]
@@ -337,6 +371,8 @@ class Planner:
         attempts.not_before = now + pause
         if cause is None and isinstance(action, RemoveExpired):
             self._retention.removed_before(action.kept)
+        if cause is None and job is Job.SNAPSHOT:
+            self._has_taken_snapshot = True
 
     def _forget(self, job: Job) -> None:
         """End a job's failure, because another member has done the work."""

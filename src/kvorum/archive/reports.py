@@ -39,6 +39,12 @@ _TEXTS: Final = {
         "Expired files cannot be removed from the archive",
         f"Let the member delete files, or set --archive-retention to 0 to keep them all. {_RETRIES}",
     ),
+    Job.HASH: _Text(
+        "hash",
+        "Hashes of the data do not reach the archive",
+        "A restore is not affected, but kvorumutl archive verify --restore cannot check the newer changes."
+        f" {_RETRIES}",
+    ),
 }
 
 

@@ -13,7 +13,7 @@ member then chooses its own salt. A short TTL is raised to a minimum that follow
 timeout, so all TTLs up to the largest such minimum count as equal.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from hashlib import sha256
 from typing import Final, TypeAlias
 
@@ -31,7 +31,9 @@ StateHash: TypeAlias = dict[str, str]
 """The hash of each part, by its name."""
 V2_KEYS: Final = "v2 keys"
 
-_CHUNK_RECORDS: Final = 250
+_Records: TypeAlias = Iterator[tuple[bytes, bytes]]
+
+_STEP_RECORDS: Final = 250
 _LARGEST_MINIMUM_TTL: Final = minimum_ttl(MAX_ELECTION_MS, 1)
 _SUM_BITS: Final = 128
 
@@ -39,8 +41,8 @@ _SUM_BITS: Final = 128
 def hash_state(store: Store) -> Steps[StateHash]:
     """Hash the state that the store has at the first step. Writes may continue between the steps.
 
-    Many steps take only one record. The first step commits, so the store must not be paused then. The steps
-    must be closed before the store is, and are useless after a snapshot has replaced its contents.
+    The first step commits, so the store must not be paused then. The steps must be closed before the store
+    is, and are useless after a snapshot has replaced its contents.
 
     Raises:
         SnapshotExpiredError: the database had to grow meanwhile.
@@ -50,9 +52,11 @@ def hash_state(store: Store) -> Steps[StateHash]:
     with store.hash_kv_job() as keys:
         with store.backend.snapshot() as view:
             parts = {
-                "users": (yield from _sum(_users(view))),
-                "leases": (yield from _sum(map(_lease, _values(view, b"lease")))),
-                V2_KEYS: (yield from _sum(client_node_checksums(_records(view, NODE_TABLE)))),
+                "users": (
+                    yield from _sum(view, {b"auth": _settings, b"authUsers": _users, b"authRoles": _roles})
+                ),
+                "leases": (yield from _sum(view, {b"lease": _leases})),
+                V2_KEYS: (yield from _sum(view, {NODE_TABLE: client_node_checksums})),
             }
         while not keys.step():
             yield
@@ -60,43 +64,42 @@ def hash_state(store: Store) -> Steps[StateHash]:
     return {"keys": f"{found.hash_revision}/{found.compact_revision}/{found.hash}", **parts}
 
 
-def _sum(items: Iterable[bytes]) -> Steps[str]:
-    """Return a hash that does not depend on the order of the items. Empty items do not count."""
-    total = 0
-    for item in items:
-        if item:
-            total += int.from_bytes(sha256(item).digest(), "big")
-        yield
+def _sum(view: BackendSnapshot, tables: Mapping[bytes, Callable[[_Records], Iterator[bytes]]]) -> Steps[str]:
+    """Hash the items that a function makes of each table, in any order. Empty items do not count."""
+    total, has_read = 0, False
+
+    def records(table: bytes) -> _Records:
+        nonlocal has_read
+        after = b""
+        while table in view.tables and (chunk := view.chunk(table, after, _STEP_RECORDS)):
+            after, has_read = chunk[-1][0], True
+            yield from chunk
+
+    for table, items in tables.items():
+        for item in items(records(table)):
+            if item:
+                total += int.from_bytes(sha256(table + item).digest(), "big")
+            if has_read:
+                has_read = False
+                yield
     return f"{total % (1 << _SUM_BITS):032x}"
 
 
-def _records(view: BackendSnapshot, table: bytes) -> Iterator[tuple[bytes, bytes]]:
-    after = b""
-    while table in view.tables and (chunk := view.chunk(table, after, _CHUNK_RECORDS)):
-        yield from chunk
-        after = chunk[-1][0]
+def _settings(records: _Records) -> Iterator[bytes]:
+    return (key + value for key, value in records)
 
 
-def _values(view: BackendSnapshot, table: bytes) -> Iterator[bytes]:
-    return (value for _, value in _records(view, table))
+def _users(records: _Records) -> Iterator[bytes]:
+    for _, record in records:
+        user = parse_from_go(User, record)
+        yield repr((user.name, list(user.roles), user.options.no_password, bool(user.password))).encode()
 
 
-def _users(view: BackendSnapshot) -> Iterator[bytes]:
-    yield from (key + value for key, value in _records(view, b"auth"))
-    kinds: dict[bytes, Callable[[bytes], bytes]] = {b"authUsers": _user, b"authRoles": _role}
-    for table, canonical in kinds.items():
-        yield from (table + canonical(value) for value in _values(view, table))
+def _roles(records: _Records) -> Iterator[bytes]:
+    return (Role.FromString(record).SerializeToString(deterministic=True) for _, record in records)
 
 
-def _user(record: bytes) -> bytes:
-    user = parse_from_go(User, record)
-    return repr((user.name, list(user.roles), user.options.no_password, bool(user.password))).encode()
-
-
-def _role(record: bytes) -> bytes:
-    return Role.FromString(record).SerializeToString(deterministic=True)
-
-
-def _lease(record: bytes) -> bytes:
-    lease = Lease.FromString(record)
-    return b"%d %d" % (lease.ID, max(lease.TTL, _LARGEST_MINIMUM_TTL))
+def _leases(records: _Records) -> Iterator[bytes]:
+    for _, record in records:
+        lease = Lease.FromString(record)
+        yield b"%d %d" % (lease.ID, max(lease.TTL, _LARGEST_MINIMUM_TTL))

@@ -114,9 +114,9 @@ class Hashes:
         """Hash the whole backend, after the running compactions. Raises EtcdError: ERR_STOPPED."""
         return await self._run(self._store.hash_job, self.backend_seconds, client, after_compactions=True)
 
-    async def run(self, begin: Callable[[], Job[R]]) -> R:
+    async def run(self, begin: Callable[[Store], Job[R]]) -> R:
         """Compute another kind of hash, which etcd's metrics do not count. Raises EtcdError: ERR_STOPPED."""
-        return await self._run(begin, None, None)
+        return await self._run(partial(begin, self._store), None, None)
 
     async def _run(
         self,
