@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from kvorum.client import Client, EtcdError
+from kvorum.embed import Cluster
 from kvorum.proto import rpc_pb2 as pb
 from tests.api.http.test_endpoints import ask as ask_http
 from tests.console.operating import CHEAP_PASSWORDS, STEADY, raise_alarm
@@ -28,7 +29,6 @@ from tests.support.cluster import LOOSE, forming
 from tests.support.console import Console, ServedConsole
 from tests.support.ports import free_port
 from tests.support.process import Member
-from tests.support.waiting import wait_until
 from tests.system.cluster.test_corruption import SOON, replace, with_a_value
 
 pytestmark = pytest.mark.long
@@ -131,7 +131,7 @@ def test_a_corrupt_leader_is_replaced(tmp_path, doctor):
         assert finding["member"] == member.name
         replace_as_advised(finding, member)
         wait_healthy(partial(doctor, at(member)), 1)
-        assert cluster.client(member).get(b"colour").value == b"genuine"
+        assert cluster.client(member).get(b"colour") == b"genuine"
 
 
 def test_an_alarm_alone_is_no_reason_to_remove_a_member(kvorum, doctor):
@@ -189,7 +189,7 @@ def test_a_history_that_nothing_compacts(start_member, doctor):
 
 
 @slow
-def test_a_slow_disk_a_lag_and_frequent_elections(tmp_path, doctor):
+def test_a_slow_disk_and_frequent_elections(tmp_path, doctor):
     failpoints = {2: "wal_before_fsync=sleep(0.3)"}
     with forming(tmp_path, [process.kvorum()] * 3, STEADY, failpoints=failpoints) as cluster:
         first, second, bad = cluster.members
@@ -202,18 +202,26 @@ def test_a_slow_disk_a_lag_and_frequent_elections(tmp_path, doctor):
         paste(wait_finding(ask, "disk", "move-leader")["commands"])
         assert cluster.wait_leader() is not bad
         paste(wait_finding(ask, "disk", "requests that it delays")["commands"])
-        bad.stop()
-        bad.start(failpoints="wal_before_fsync=sleep(3)")
-        paste(wait_until(partial(lag_after_a_put, cluster.client(first), ask), "a lag")["commands"])
         for one in cluster.members:  # with a good disk, and without the memory of the elections
             one.kill()
         cluster.heal()
         wait_healthy(ask, 1)
 
 
-def lag_after_a_put(client, ask):
-    client.put(b"k", b"v")
-    return next((one for one in ask()["findings"] if one["check"] == "lag"), None)
+@slow
+def test_a_member_behind_a_broken_network_lags_and_is_then_cut_off(doctor):
+    with Cluster(3, flags={"election-timeout": 10_000}) as cluster:
+        leader = cluster.leader()
+        apart = next(one for one in cluster.members if one is not leader)
+        ask = partial(doctor, at(leader))
+        cluster.partition(apart)
+        with Client(leader.endpoint) as client:
+            client.put("k", "v")
+        paste(wait_finding(ask, "lag")["commands"])
+        finding = wait_finding(ask, "member", "is cut off")
+        cluster.heal()
+        paste(finding["commands"])
+        wait_healthy(ask, 1)
 
 
 @slow
@@ -223,7 +231,22 @@ def test_open_ports(tmp_path, doctor):
     with member:
         commands = wait_finding(partial(doctor, at(member)), "access")["commands"]
         paste([r"printf 'secret\nsecret\n' | " + commands[0], *commands[1:]])
-        wait_healthy(partial(doctor, at(member), "--user=root:secret"), 0)
+        ask = partial(doctor, at(member), "--user=root:secret")
+        wait_healthy(ask, 0)
+        member.flags += (f"--listen-peer-urls=http://0.0.0.0:{member.peer_port}",)
+        member.restart()
+        assert "--peer-client-cert-auth" in wait_finding(ask, "access", "peer port")["advice"]
+        authority = Authority(tmp_path, ends=90 * DAY)
+        pair = authority.issue("peer", ends=90 * DAY)
+        member.flags += (
+            f"--listen-peer-urls=https://0.0.0.0:{member.peer_port}",
+            f"--peer-cert-file={pair.cert}",
+            f"--peer-key-file={pair.key}",
+            f"--peer-trusted-ca-file={authority.path}",
+            "--peer-client-cert-auth",
+        )
+        member.restart()
+        wait_healthy(ask, 0)
 
 
 def test_the_commands_of_both_consoles_reach_their_cluster_with_tls(tmp_path):

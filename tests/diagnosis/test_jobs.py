@@ -92,13 +92,13 @@ def test_automatic_defragmentation_fails(start_member, doctor):
         "--election-timeout=200",
         "--heartbeat-interval=20",
     ]
-    member = start_member(process.kvorum(), flags=flags, failpoints="defragdbFail=return")
+    member = start_member(process.kvorum(), flags=flags, failpoints="defragdbFail=enospc")
     with Client(member.endpoint) as client:
         for _ in range(5):
             client.put("k", bytes(1_000_000))
         client.delete("k")
         client.compact(client.maintenance.status().revision, physical=True)
-        wait_finding(partial(doctor, at(member)), "defragment", "defragdbFail")
+        wait_finding(partial(doctor, at(member)), "defragment", "No space")
         for number in range(5):  # the free pages are used again
             client.put(f"{number}", bytes(900_000))
     wait_healthy(partial(doctor, at(member)), 0)

@@ -62,11 +62,13 @@ async def stream(
             call.cancel()
 
 
-async def vitals(client: AsyncClient, endpoint: str | None) -> VitalsResponse:
+async def vitals(
+    client: AsyncClient, endpoint: str | None, seconds: float = limits.STATUS_SECONDS
+) -> VitalsResponse:
     """Return what the member at an endpoint, or any member, reports about itself. Raises as ``ask``."""
     answers = stream(client, endpoint, "Checkup/Vitals", VitalsRequest(), VitalsResponse)
     with suppress(TimeoutError):
-        async with asyncio.timeout(limits.STATUS_SECONDS), aclosing(answers):
+        async with asyncio.timeout(seconds), aclosing(answers):
             async for answer in answers:
                 return answer
     raise error_of(DEADLINE_EXCEEDED, "it does not answer in time")

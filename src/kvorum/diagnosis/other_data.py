@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, final
 
 from kvorum.base.golang import human_bytes
 from kvorum.client import AsyncClient, EtcdError
-from kvorum.diagnosis import inspect
+from kvorum.diagnosis import inspect, limits
 from kvorum.errors import PERMISSION_DENIED
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.checkup_pb2 import VitalsResponse
@@ -52,9 +52,9 @@ async def measure(client: AsyncClient) -> Sequence[OtherData]:
         EtcdError: No member answers.
     """
     with suppress(inspect.NeedsKvorumError):
-        return in_vitals(await inspect.vitals(client, None))
+        return in_vitals(await inspect.vitals(client, None, limits.SIZES_SECONDS))
     try:
-        return await of_etcd(client, None)
+        return await of_etcd(client.with_timeout(limits.SIZES_SECONDS), None)
     except EtcdError as error:
         if error.code == PERMISSION_DENIED:
             return []
