@@ -272,27 +272,32 @@ class Wal:
         self._offset = reader.offset
         self._last_index = reader.last_index
         if self._writable:
-            self._settle_tail(tail, data, reader.tail_is_dirty)
+            self._rewrite_tail(tail, data)
+            self._clear_tail(tail, len(data), reader.tail_is_dirty)
         return metadata, reader.state, reader.entries
 
-    def _settle_tail(self, tail: Segment, data: bytes, is_dirty: bool) -> None:
-        """Zero everything after the end of the log, and make the last segment durable as it was read.
+    def _rewrite_tail(self, tail: Segment, data: bytes) -> None:
+        """Write the last segment again as it was read, so that the sync of ``_clear_tail`` covers all of it.
+
+        After a failed sync, Linux keeps the unwritten pages in its cache and marks them clean, so they can be
+        read, but no later sync writes them. Nothing tells this process which pages those are. Earlier
+        segments have none, because a segment is cut only after a successful sync.
+        """
+        if not self._unsafe_no_fsync:
+            self._disk.rewrite(tail.handle, data[: self._offset])
+
+    def _clear_tail(self, tail: Segment, size: int, is_dirty: bool) -> None:
+        """Zero everything after the end of the log, and sync the log.
 
         If half of the old data were overwritten by new records, a reader would continue into the other half.
         The sync includes the segment's name. If a process is killed between a write and its sync, the kernel
         may not have synced either; but from now on this member acts on these entries.
-
-        A sync alone is not enough. After a failed sync, Linux keeps the unwritten pages in its cache and
-        marks them clean, so they can be read, but no later sync writes them. Nothing tells this process which
-        pages those are, so it writes the whole segment again. A segment is cut only after a successful sync.
         """
-        size = len(data)
         if is_dirty:
             self._disk.truncate(tail.handle, self._offset)
         if is_dirty or size < self._segment_bytes:
             self._disk.preallocate(tail.handle, max(size, self._segment_bytes))
         if not self._unsafe_no_fsync:
-            self._disk.rewrite(tail.handle, data[: self._offset])
             self._disk.fdatasync(tail.handle)
             self._disk.sync_dir(self._directory)
 
