@@ -216,7 +216,8 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
         RECENT_SYNC_SECONDS, vitals.slow_syncs, vitals.slow_sync_seconds, vitals.stalled_seconds
     )
     facts.elections, facts.problems = vitals.elections, list(vitals.problems)
-    facts.quota_bytes, facts.used_bytes = vitals.quota_bytes, status.size_in_use_bytes
+    facts.quota_bytes = vitals.quota_bytes
+    facts.used_bytes = vitals.quota_used_bytes or status.size_in_use_bytes
     facts.is_kvorum, facts.is_v2_open = True, vitals.is_auth_enabled and vitals.v2_ignores_auth
     facts.other_data, facts.keyless_leases = other_data.in_vitals(vitals), vitals.keyless_leases
     facts.lost_audit_lines = vitals.lost_audit_lines

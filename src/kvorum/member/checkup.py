@@ -103,6 +103,7 @@ class CheckupService:
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
             quota_bytes=config.quota_bytes,
+            quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,
             uncompacted_seconds=0 if config.compaction_retention() else now - compacted,
             slow_syncs=len(slow),

@@ -1,6 +1,10 @@
 """Data that fits in etcd's quota fits in Kvorum's, although it takes more pages there."""
 
+import json
+import subprocess
+import sys
 import urllib.request
+from pathlib import Path
 
 import pytest
 
@@ -35,3 +39,7 @@ def test_a_member_that_joins_a_nearly_full_etcd_raises_no_alarm(tmp_path):
         assert not status.errors
         assert status.dbSize >= status.dbSizeInUse > QUOTA
         assert 425 * 4200 < metric(joined, "kvorum_quota_used_bytes") <= cluster.client(etcd).status().dbSize
+        doctor = [Path(sys.executable).with_name("kvorumctl"), f"--endpoints={joined.endpoint}", "doctor"]
+        report = json.loads(subprocess.run([*doctor, "-w", "json"], capture_output=True).stdout)
+        (seen,) = [one for one in report["members"] if one["name"] == joined.name]
+        assert 425 * 4200 < seen["used_bytes"] < 0.6 * QUOTA
