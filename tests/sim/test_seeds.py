@@ -38,6 +38,16 @@ def test_a_storm_with_routine_care() -> None:
     assert verdict.terms > 1
 
 
+def test_a_storm_with_an_archive() -> None:
+    """The store fails and the clocks step, while members restart."""
+    profile = Profile(archive=True, think_seconds=0.4, watchers=0, faults=("kill", "stop"), fault_seconds=3.0)
+    lines: list[str] = []
+    verdict = run(1, profile, echo=lines.append)
+    assert not verdict.checker, verdict.what
+    assert verdict.starts > 3
+    assert re.search(r"the clock of m. steps.*archive: [1-9]\d* of 20 times were found", " ".join(lines))
+
+
 def test_a_storm_with_many_faults() -> None:
     """This storm takes longest, so it must have had several terms and restarts."""
     profile = adjusted(Profile(), {"members": 5, "faults": draw(3).faults, "snapshot_count": 15})

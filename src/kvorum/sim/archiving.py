@@ -58,6 +58,8 @@ class SimulatedArchive:
         self._archivers: Final[dict[str, Archiver]] = {}
         self._clock_errors: Final[dict[str, float]] = {}
         self._written_ms: Final[dict[str, int]] = {}
+        self._in_flight: Final[list[tuple[float, int]]] = []
+        """When each member ended, and its last entry, which may count from then though applied later."""
         self._calm: Final = asyncio.Event()
         self._times: Final = [0.0]
         self._revisions: Final = [1]
@@ -102,9 +104,10 @@ class SimulatedArchive:
         """Stop a member's archiver in order."""
         await self._archivers[member.name].stop()
 
-    def wrote_log(self, member: "SimulatedMember") -> None:
+    def wrote_log(self, member: "SimulatedMember", last_index: int) -> None:
         """Record the time of a member's log file. The member has ended, and may have written to the last."""
         self._written_ms[member.name] = max(1, int(1000 * self._wall_seconds(member)))
+        self._in_flight.append((self._cluster.loop.now, last_index))
 
     def applied(self, index: int) -> None:
         """Record the true time of an entry that the model has just applied."""
@@ -233,6 +236,10 @@ class SimulatedArchive:
                 self._revisions[max(0, bisect_right(self._times, now + margin) - 1)]
                 for margin in (-_TOLERANCE_SECONDS, _TOLERANCE_SECONDS)
             )
+            logged = max(
+                (index for at, index in self._in_flight if at <= now + _TOLERANCE_SECONDS), default=0
+            )
+            high = max(high, self._revisions[min(logged, len(self._revisions) - 1)])
             if not low <= (found := self._revisions[target.entry]) <= high:
                 raise ViolationError(CHECKER, f"{now:.1f} s gives revision {found}, not {low} to {high}")
             answered += 1

@@ -16,6 +16,8 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv
 from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.queues import Queues
+from kvorum.archive import moments
+from kvorum.archive.retention import Retention
 from kvorum.cluster import reconfigure
 from kvorum.cluster.forward import LeaderClient
 from kvorum.cluster.request_ids import RequestIdGenerator
@@ -29,6 +31,7 @@ from kvorum.server import propose, publish
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
 from kvorum.server.node import Node
+from kvorum.server.observe.wall_clock import WallClock
 from kvorum.server.propose import Proposals
 from kvorum.server.reads import linearizable as reads
 from kvorum.server.reads.linearizable import LinearizableReads
@@ -102,6 +105,11 @@ def run_with(
         return run(seed, bug.profile_with(changes), echo=echo)
 
 
+_ARCHIVE: Final = {
+    "archive": True, "members": 1, "seconds": 15.0, "clients": 1, "readers": 0, "leases": 0, "watchers": 0,
+    "think_seconds": 0.2,
+}  # fmt: skip
+_TRUST_CLOCK: Final = (WallClock, "_step", bug_patches.do_nothing)
 _ELECTIONS: Final = {
     "members": 5, "seconds": 12.0, "clients": 2, "readers": 0, "leases": 0, "watchers": 0,
     "faults": ("kill", "isolate", "split", "transfer", "delay"), "fault_seconds": 0.4, "delay_seconds": 0.02,
@@ -687,6 +695,16 @@ BUGS: Final[dict[str, Bug]] = {
         "a member continues without the tick or round for which it had no memory",
         ((process, "has_ended_callback", bug_patches.always_false),),
         ("liveness",), 40, {**_NO_MEMORY, "clients": 0, "fault_seconds": 0.1},
+    ),
+    "expire-by-the-wall-clock": Bug(
+        "the archive expires snapshots by their names and the wall clock alone",
+        ((Retention, "listed", storage_patches.trust_the_times_of_snapshots), _TRUST_CLOCK),
+        ("archive",), 20, _ARCHIVE,
+    ),
+    "archive-trusts-the-clock": Bug(
+        "a restore to a time stops at the first batch that claims to be later",
+        ((moments, "candidates_at", storage_patches.stop_at_the_first_later_time),),
+        ("archive",), 20, _ARCHIVE,
     ),
 }  # fmt: skip
 """All deliberate bugs, by name."""

@@ -152,3 +152,23 @@ def save_hard_state_on_stop(original: Function) -> Function:
 def only_schedule_round(_original: Function) -> Function:
     """Write a commit index only together with later entries."""
     return lambda loop: loop.schedule_round()
+
+
+def trust_the_times_of_snapshots(original: Function) -> Function:
+    """Take the age of a snapshot from the wall clock alone."""
+
+    def listed(retention: Any, snapshots: Any, now: float, wall_ms: int) -> None:
+        retention._made_by = dict.fromkeys(snapshots, float("-inf"))
+        original(retention, snapshots, now, wall_ms)
+
+    return listed
+
+
+def stop_at_the_first_later_time(_original: Function) -> Function:
+    """Search for a time as if recorded times never went back."""
+
+    def candidates_at(_earliest: Any, latest: Any, time_ms: int) -> tuple[int, int]:
+        first = next((at for at, each in enumerate(latest) if each > time_ms), len(latest)) - 1
+        return first, first
+
+    return candidates_at
