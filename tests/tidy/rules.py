@@ -39,6 +39,7 @@ CORES: Final = (
         IO | TIME_AND_CHANCE,
         "the protocol is a sans-IO core",
     ),
+    Core(("archive/planner", "archive/retention"), IO | TIME_AND_CHANCE, "the decisions are a pure function"),
     Core(("state/apply/",), IO | TIME_AND_CHANCE, "apply is the same on every member"),
     Core(
         ("storage/mvcc/",),
