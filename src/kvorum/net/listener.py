@@ -224,9 +224,9 @@ class Listener:
         for task in list(self._connecting):
             task.cancel()
         await asyncio.gather(*self._connecting, return_exceptions=True)
+        await asyncio.gather(self.http1.shutdown(grace_seconds), self.http2.shutdown(grace_seconds))
         if self._overflow is not None:
             await self._overflow.shutdown(0)
-        await asyncio.gather(self.http1.shutdown(grace_seconds), self.http2.shutdown(grace_seconds))
         if self._sweeper is not None:
             self._sweeper.cancel()
             self._sweeper = None
