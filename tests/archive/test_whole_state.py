@@ -7,7 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.archive.catalogue import read_histories
+from kvorum.archive.catalogue import ArchivedHistory, Target, read_histories
+from kvorum.archive.files import HistoryFiles
+from kvorum.archive.names import FullSnapshot, Position, mark_of
+from kvorum.archive.stores import open_store
 from kvorum.cluster.membership import Cluster as Members
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.state.apply.alarms import Alarms
@@ -180,3 +183,9 @@ def test_members_that_are_restored_from_their_own_folders_form_one_cluster(
         assert nodes[0]["modifiedIndex"] > v2_get(new[1], "/colour")["modifiedIndex"]
         with Client(new[1].endpoint) as client:
             assert client.put(b"key", b"next", prev_kv=True).prev_kv.value == b"value"
+
+
+def test_a_revision_that_a_gap_divides_is_restored_from_its_later_part(tmp_path):
+    before, after = (FullSnapshot(Position(entry, 2, mark_of(entry, b"x")), "0" * 8) for entry in (5, 9))
+    history = ArchivedHistory(HistoryFiles(open_store(str(tmp_path)), "h"), [before.name, after.name])
+    assert history.span_at(Target(revision=2)).snapshots == [after]
