@@ -121,7 +121,9 @@ async def open_tunnel(proxy: Proxy, host: str, port: int) -> socket.socket:
             connected.close()
             raise
     except OSError as error:
-        reason = os.strerror(error.errno).lower() if (error.errno or 0) > 0 else error.strerror or error
+        reason = (
+            os.strerror(error.errno).lower() if error.errno and error.errno > 0 else error.strerror or error
+        )
         address = join_host_port(proxy.host, str(proxy.port))
         raise OSError(f"the proxy {address} of HTTPS_PROXY: {reason}") from None
     return connected

@@ -39,6 +39,9 @@ class Near:
 
 def normal(answer: Answer, base: int, *, is_sorted: bool) -> tuple[object, ...]:
     """Return a response whose indexes count from ``base``."""
+    if answer.status == 301:  # Go before 1.26; Kvorum redirects like etcd 3.7
+        body = answer.body.replace(b"Moved Permanently", b"Temporary Redirect")
+        answer = Answer(307, "Temporary Redirect", answer.headers, body)
     headers = [
         (name, _header(name, value, base)) for name, value in answer.headers if name.lower() not in _DROPPED
     ]
