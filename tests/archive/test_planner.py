@@ -4,10 +4,9 @@ import pytest
 
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position, mark_of
 from kvorum.archive.planner import (
-    Job,
+    HistoryListing,
     ListHistory,
-    Listing,
-    Note,
+    NotedTip,
     Planner,
     RecordHash,
     RemoveExpired,
@@ -16,6 +15,7 @@ from kvorum.archive.planner import (
     State,
     UploadChanges,
     UploadSnapshot,
+    Work,
 )
 from kvorum.archive.retention import Retention
 
@@ -32,7 +32,7 @@ def snapshot(entry, second):
 
 
 def listing(entry, *snapshots):
-    return Listing("history", ChangesFile(position(entry, 0), position(1, 0).mark, 0), list(snapshots))
+    return HistoryListing("history", ChangesFile(position(entry, 0), position(1, 0).mark, 0), list(snapshots))
 
 
 class Member:
@@ -89,7 +89,7 @@ def test_the_leader_uploads_first_and_each_follower_later_than_the_one_before():
     ],
 )
 def test_only_the_noted_tip_is_continued_after_a_gap(noted, state, upload):
-    member = Member(listing(5), Note("history", position(noted, 0).mark), first_kept=9, waiting_since=0)
+    member = Member(listing(5), NotedTip("history", position(noted, 0).mark), first_kept=9, waiting_since=0)
     now, action = member.run(60)[0]
     assert (member.planner.state, action) == (state, upload)
     assert now >= 10, "the other members had their turn"
@@ -98,11 +98,13 @@ def test_only_the_noted_tip_is_continued_after_a_gap(noted, state, upload):
 def test_a_full_store_loses_its_expired_files_also_after_a_gap():
     old = [snapshot(number + 1, -10 * DAY + number * 6 * HOUR) for number in range(40)]
     archive = listing(50, *old)
-    member = Member(archive, Note("history", archive.tip.end.mark), first_kept=99, waiting_since=0, rank=2)
+    member = Member(
+        archive, NotedTip("history", archive.tip.end.mark), first_kept=99, waiting_since=0, rank=2
+    )
     member.fails = (UploadChanges,)
     removals = [action for _, action in member.run(60) if isinstance(action, RemoveExpired)]
     assert removals[0] == RemoveExpired("history", old[11])
-    assert member.failures == {Job.CHANGES: "refused"}, "listings that work do not end the failure"
+    assert member.failures == {Work.CHANGES: "refused"}, "listings that work do not end the failure"
 
 
 def test_the_history_of_another_cluster_is_never_pruned():
@@ -139,7 +141,7 @@ def test_a_failing_snapshot_is_reported_until_any_member_has_written_one():
     times = [now for now, _ in member.run(2 * HOUR, step=5)]
     assert HOUR <= times[0] < HOUR + 60, "a follower takes over"
     assert times[-1] - times[-2] >= 600
-    assert member.failures == {Job.SNAPSHOT: "refused"}
+    assert member.failures == {Work.SNAPSHOT: "refused"}
     member.archive = listing(9, snapshot(9, 2 * HOUR))
     member.run(700, step=5)
     assert member.failures == {}
@@ -149,16 +151,16 @@ def test_work_that_hangs_is_reported():
     member = Member(listing(9, snapshot(5, -13 * HOUR)))
     member.hangs = (UploadSnapshot,)
     member.run(70)
-    assert "no member has completed one since revision 5" in member.failures[Job.SNAPSHOT]
+    assert "no member has completed one since revision 5" in member.failures[Work.SNAPSHOT]
     member.hangs = (ListHistory,)
     member.run(HOUR, step=5)
-    assert "has not responded" in member.failures[Job.LISTING]
+    assert "has not responded" in member.failures[Work.LISTING]
 
 
 def test_an_idle_member_notices_that_the_store_is_back():
     member = Member(listing(5, snapshot(5, 0)))
     member.fails = (ListHistory,)
-    assert (member.run(10), member.failures) == ([], {Job.LISTING: "refused"})
+    assert (member.run(10), member.failures) == ([], {Work.LISTING: "refused"})
     member.fails = ()
     assert (member.run(5), member.failures) == ([], {})
 
@@ -183,6 +185,6 @@ def test_a_hash_follows_each_snapshot_and_its_failure_is_reported_until_a_retry_
     member.fails = (RecordHash,)
     member.planner.ended(member.at.now, UploadSnapshot("history"), None)
     assert {action for _, action in member.run(60)} == {RecordHash("history")}
-    assert member.failures == {Job.HASH: "refused"}
+    assert member.failures == {Work.HASH: "refused"}
     member.fails = ()
     assert (len(member.run(1000)), member.failures) == (1, {})

@@ -22,9 +22,9 @@ from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Mark
 from kvorum.archive.planner import (
     Action,
+    HistoryListing,
     ListHistory,
-    Listing,
-    Note,
+    NotedTip,
     Planner,
     RecordHash,
     RemoveExpired,
@@ -35,7 +35,7 @@ from kvorum.archive.planner import (
 )
 from kvorum.archive.precautions import Precautions
 from kvorum.archive.refused_learners import without_refused_learners
-from kvorum.archive.reports import Reports
+from kvorum.archive.reports import FailureReports
 from kvorum.archive.stores import ArchiveStore
 from kvorum.archive.surroundings import Surroundings, replace_text
 from kvorum.base import limits
@@ -95,7 +95,7 @@ class Archiver:
         self._surroundings: Final = surroundings
         self._precautions: Final = precautions
         self._beside: Final = surroundings.beside_loop
-        self._reports: Final = Reports(node.problems)
+        self._reports: Final = FailureReports(node.problems)
         self._backlog: Final = Backlog(node.memory.archive)
         self._last_old_entry: Final = raft.last_index
         self._created = self._last_batch = clock.read()
@@ -235,7 +235,7 @@ class Archiver:
 
     # --- reading the archive -----------------------------------------------------------------------------
 
-    async def _list(self, known: Listing | None) -> bool:
+    async def _list(self, known: HistoryListing | None) -> bool:
         """Learn what the archive has, and release those entries. Returns whether the member can continue."""
         if known is None:
             listing, is_own = await self._find_history()
@@ -248,7 +248,7 @@ class Archiver:
         await self._save_note()
         return self.planner.is_attached
 
-    async def _find_history(self) -> tuple[Listing | None, bool]:
+    async def _find_history(self) -> tuple[HistoryListing | None, bool]:
         """Return the history that has this member's entries and True, or else one that ends before them."""
         histories = sorted(await self._beside(self._store.folders), reverse=True)
         last, note = None, self.planner.note
@@ -267,12 +267,12 @@ class Archiver:
             await self._node.catch_up()
         return tip is not None and self._backlog.has(tip.end.mark)
 
-    def _read_note(self) -> Note | None:
+    def _read_note(self) -> NotedTip | None:
         with suppress(OSError, ValueError):
             url, entry, digest = self._options.history_file.read_text().rsplit(maxsplit=2)
             archive, _, history = url.rpartition("/")
             if archive == self._store.url:
-                return Note(history, Mark(int(entry), digest))
+                return NotedTip(history, Mark(int(entry), digest))
         return None
 
     async def _save_note(self) -> None:
@@ -287,7 +287,7 @@ class Archiver:
 
     # --- writing it --------------------------------------------------------------------------------------
 
-    async def _upload_changes(self, known: Listing | None, is_gap: bool = False) -> bool:
+    async def _upload_changes(self, known: HistoryListing | None, is_gap: bool = False) -> bool:
         """Upload one file, if there is a request to upload. Without ``known``, it begins a history."""
         former = self.planner.note
         if known is None and former is None:  # otherwise a missing folder means that its disk is not mounted

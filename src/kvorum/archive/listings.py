@@ -3,10 +3,10 @@
 from kvorum.archive import names
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile
-from kvorum.archive.planner import Listing
+from kvorum.archive.planner import HistoryListing
 
 
-def list_from(files: HistoryFiles, known: ChangesFile | None) -> Listing:
+def list_from(files: HistoryFiles, known: ChangesFile | None) -> HistoryListing:
     """List a history from its known tip on, or from its last snapshot on if that tip is gone. It blocks."""
     listed = files.names(names.changes_from(known.end.time_ms) if known else names.SNAPSHOTS)
     if known is None or known.name not in listed:
@@ -16,4 +16,4 @@ def list_from(files: HistoryFiles, known: ChangesFile | None) -> Listing:
                 break
     changes = names.changes_in(listed)
     tip = max(changes, key=lambda each: (each.end.mark.entry, each == known), default=None)
-    return Listing(files.name, tip, names.snapshots_in(listed))
+    return HistoryListing(files.name, tip, names.snapshots_in(listed))

@@ -66,7 +66,7 @@ class State(Enum):
     DETACHED = "detached"
 
 
-class Job(Enum):
+class Work(Enum):
     """A kind of work. ``LISTING`` and ``CHANGES`` make a round, and the others run beside the rounds."""
 
     LISTING = "listing"
@@ -101,7 +101,7 @@ class Situation(NamedTuple):
     limit_bytes: int
 
 
-class Listing(NamedTuple):
+class HistoryListing(NamedTuple):
     """What a member has seen of a history."""
 
     history: str
@@ -109,7 +109,7 @@ class Listing(NamedTuple):
     snapshots: list[FullSnapshot]
 
 
-class Note(NamedTuple):
+class NotedTip(NamedTuple):
     """The last tip that a member has found in its own log. It outlasts a restart."""
 
     history: str
@@ -119,13 +119,13 @@ class Note(NamedTuple):
 class ListHistory(NamedTuple):
     """List a history from its known tip on. Without ``known``, search all histories of the cluster."""
 
-    known: Listing | None
+    known: HistoryListing | None
 
 
 class UploadChanges(NamedTuple):
     """Upload the entries after the tip of ``known``. After a gap or in a new history, upload the newest."""
 
-    known: Listing | None
+    known: HistoryListing | None
     is_gap: bool = False
 
 
@@ -149,12 +149,12 @@ class RecordHash(NamedTuple):
 
 
 Action: TypeAlias = ListHistory | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash
-JOB_OF: Final[dict[type, Job]] = {
-    ListHistory: Job.LISTING,
-    UploadChanges: Job.CHANGES,
-    UploadSnapshot: Job.SNAPSHOT,
-    RemoveExpired: Job.RETENTION,
-    RecordHash: Job.HASH,
+JOB_OF: Final[dict[type, Work]] = {
+    ListHistory: Work.LISTING,
+    UploadChanges: Work.CHANGES,
+    UploadSnapshot: Work.SNAPSHOT,
+    RemoveExpired: Work.RETENTION,
+    RecordHash: Work.HASH,
 }
 
 
@@ -182,15 +182,15 @@ class _Step(Enum):
 class Planner:
     """Call ``decide`` often, run its actions, and report the end of each with ``ended``."""
 
-    def __init__(self, schedule: Schedule, note: Note | None, now: float) -> None:
+    def __init__(self, schedule: Schedule, note: NotedTip | None, now: float) -> None:
         self.state = State.SEARCHING
         self.note = note
-        self.listing: Listing | None = None
+        self.listing: HistoryListing | None = None
         self.unprotected_since: float | None = now
         """Since when the newest changes lack a snapshot, so that they cannot be restored."""
         self._schedule: Final = schedule
         self._retention: Final = Retention(schedule.retention_seconds, schedule.snapshot_seconds)
-        self._jobs: Final = {job: _Attempts() for job in Job}
+        self._jobs: Final = {job: _Attempts() for job in Work}
         self._step = _Step.LIST
         self._listed_at = -inf
         """When the last successful listing began."""
@@ -214,7 +214,7 @@ class Planner:
 
     def decide(self, at: Situation) -> list[Action]:
         """Return the actions to start now."""
-        if any(self._jobs[job].began is not None for job in (Job.LISTING, Job.CHANGES)):
+        if any(self._jobs[job].began is not None for job in (Work.LISTING, Work.CHANGES)):
             return []
         actions: list[Action] = []
         if self._step is _Step.UPLOAD:
@@ -225,8 +225,8 @@ class Planner:
             due = self._due_jobs(at)  # also after a failed upload, because the store may be full
             actions = [one for one in due if self._listed_at > self._jobs[JOB_OF[type(one)]].not_before]
             is_busy = self.state is State.UPLOADING and self._has_due_changes(at)
-            pause = _LEADER_WAIT if self._jobs[Job.CHANGES].failures else 0 if is_busy else _RANK_WAIT
-            self._jobs[Job.LISTING].not_before = at.now + pause * self._schedule.max_lag_seconds
+            pause = _LEADER_WAIT if self._jobs[Work.CHANGES].failures else 0 if is_busy else _RANK_WAIT
+            self._jobs[Work.LISTING].not_before = at.now + pause * self._schedule.max_lag_seconds
         elif self._step is _Step.LIST and self._needs_round(at):
             actions = [ListHistory(self.listing if self.is_attached else None)]
         for action in actions:
@@ -234,9 +234,9 @@ class Planner:
         return actions
 
     def _needs_round(self, at: Situation) -> bool:
-        if at.now < self._jobs[Job.LISTING].not_before:
+        if at.now < self._jobs[Work.LISTING].not_before:
             return False
-        if self._has_due_changes(at) or self._due_jobs(at) or self._jobs[Job.LISTING].failures:
+        if self._has_due_changes(at) or self._due_jobs(at) or self._jobs[Work.LISTING].failures:
             return True
         if self.unprotected_since is not None:
             return self._has_waited(at, self._listed_at, _LEADER_WAIT)
@@ -268,12 +268,12 @@ class Planner:
         if self.listing is None or self.state is State.DETACHED:
             return []
         due: list[Action] = []
-        if self.is_attached and self._is_snapshot_turn(at) and not self._jobs[Job.CHANGES].failures:
+        if self.is_attached and self._is_snapshot_turn(at) and not self._jobs[Work.CHANGES].failures:
             due.append(UploadSnapshot(self.listing.history))
-        may_remove = self.state is not State.FOLLOWING or not at.rank or self._jobs[Job.RETENTION].failures
+        may_remove = self.state is not State.FOLLOWING or not at.rank or self._jobs[Work.RETENTION].failures
         if may_remove and (kept := self._retention.due(at.now)):
             due.append(RemoveExpired(self.listing.history, kept))
-        if self.is_attached and self._is_hash_due(at) and not self._jobs[Job.CHANGES].failures:
+        if self.is_attached and self._is_hash_due(at) and not self._jobs[Work.CHANGES].failures:
             due.append(RecordHash(self.listing.history))
         jobs = [self._jobs[JOB_OF[type(action)]] for action in due]
         return [
@@ -283,7 +283,7 @@ class Planner:
     def _is_snapshot_turn(self, at: Situation) -> bool:
         """Return whether a snapshot is due, and this member's turn for it has come."""
         late, turn = at.now - self._snapshot_due_at, 1 + at.rank
-        if late < 0 or self.state is State.UPLOADING or self._jobs[Job.SNAPSHOT].failures:
+        if late < 0 or self.state is State.UPLOADING or self._jobs[Work.SNAPSHOT].failures:
             return late >= 0
         if self._snapshot is None and self._has_waited(at, self._quiet_since, turn * _SNAPSHOT_WAIT):
             return True
@@ -293,7 +293,7 @@ class Planner:
 
     def _is_hash_due(self, at: Situation) -> bool:
         """Return whether this member has uploaded a snapshot or changes that no hash of its own follows."""
-        if self._jobs[Job.HASH].failures:
+        if self._jobs[Work.HASH].failures:
             return True
         is_uploader = self.state is State.UPLOADING
         if self._snapshot is None or self.note is None or not (is_uploader or self._has_taken_snapshot):
@@ -301,31 +301,31 @@ class Planner:
         is_new = is_uploader and self.note.mark.entry > self._hashed_entry and at.now >= self._hash_due_at
         return is_new or self._snapshot.position.mark.entry > self._hashed_entry
 
-    def failures(self, at: Situation) -> dict[Job, str]:
+    def failures(self, at: Situation) -> dict[Work, str]:
         """Return the cause of each job that fails at present."""
         causes = {job: attempts.cause for job, attempts in self._jobs.items() if attempts.failures}
         patience = _PATIENCE * self._schedule.max_lag_seconds
-        for job in (Job.LISTING, Job.CHANGES):
+        for job in (Work.LISTING, Work.CHANGES):
             if self._has_waited(at, self._jobs[job].began, _PATIENCE):
                 causes.setdefault(job, f"the store has not responded for more than {patience:g} s")
         # This follows from the names alone, so it also shows a snapshot that hangs or ends the process.
         last, interval = self._snapshot, self._schedule.snapshot_seconds
         is_old = last is not None and at.wall_ms - last.position.time_ms >= 2000 * interval
         if last is not None and is_old and at.now - self._snapshot_due_at >= patience:
-            causes.setdefault(Job.SNAPSHOT, f"no member has completed one since {last.position}")
+            causes.setdefault(Work.SNAPSHOT, f"no member has completed one since {last.position}")
         return causes
 
     # --- events ------------------------------------------------------------------------------------------
 
-    def listed(self, at: Situation, listing: Listing | None, is_own: bool) -> None:
+    def listed(self, at: Situation, listing: HistoryListing | None, is_own: bool) -> None:
         """Take a listing. ``is_own`` says that its tip is new, and is an entry in the member's log."""
         tip = listing.tip if listing else None
         is_unchanged = self.is_attached and self.listing is not None and tip == self.listing.tip
-        self.listing, began = listing, self._jobs[Job.LISTING].began
+        self.listing, began = listing, self._jobs[Work.LISTING].began
         self._listed_at = at.now if began is None else began
         if is_own:
             self.state, self._quiet_since = State.FOLLOWING, inf
-            self._forget(Job.CHANGES)
+            self._forget(Work.CHANGES)
         elif not is_unchanged:
             self._detach()
         self._note_tip()
@@ -333,7 +333,7 @@ class Planner:
         self._quiet_since = min(self._quiet_since, at.now)
         self._retention.listed(listing.snapshots if listing else [], at.now, at.wall_ms)
         if self._retention.due(at.now) is None or self.state is State.DETACHED:
-            self._forget(Job.RETENTION)
+            self._forget(Work.RETENTION)
         self._plan_snapshot(at)
 
     def uploaded(self, at: Situation, history: str, changes: ChangesFile) -> None:
@@ -341,7 +341,7 @@ class Planner:
         snapshots = self.listing.snapshots if self.listing and self.listing.history == history else []
         if not snapshots:
             self._retention.listed([], at.now, at.wall_ms)
-        self.state, self.listing = State.UPLOADING, Listing(history, changes, snapshots)
+        self.state, self.listing = State.UPLOADING, HistoryListing(history, changes, snapshots)
         self._note_tip()
         self._plan_snapshot(at)
 
@@ -360,27 +360,27 @@ class Planner:
             attempts.failures = 0
         elif cause:
             attempts.failures, attempts.cause = attempts.failures + 1, cause
-        if job in (Job.LISTING, Job.CHANGES):
+        if job in (Work.LISTING, Work.CHANGES):
             if cause is not None:
                 self._quiet_since = inf
-                self._jobs[Job.LISTING].not_before = now + _LEADER_WAIT * lag
-            elif job is Job.LISTING:
+                self._jobs[Work.LISTING].not_before = now + _LEADER_WAIT * lag
+            elif job is Work.LISTING:
                 self._step = _Step.UPLOAD
             return
         pause = 0.0 if cause is None else backoff(max(0, attempts.failures - 1), lag, _LONGEST_PAUSE_SECONDS)
         attempts.not_before = now + pause
         if cause is None and isinstance(action, RemoveExpired):
             self._retention.removed_before(action.kept)
-        if cause is None and job is Job.SNAPSHOT:
+        if cause is None and job is Work.SNAPSHOT:
             self._has_taken_snapshot = True
 
-    def _forget(self, job: Job) -> None:
+    def _forget(self, job: Work) -> None:
         """End a job's failure, because another member has done the work."""
         self._jobs[job].failures = 0
 
     def _note_tip(self) -> None:
         if self.is_attached and self.listing and self.listing.tip:
-            self.note = Note(self.listing.history, self.listing.tip.end.mark)
+            self.note = NotedTip(self.listing.history, self.listing.tip.end.mark)
 
     def _detach_if_dropped(self, at: Situation) -> None:
         if self.is_attached and self.note and at.first_kept > self.note.mark.entry + 1:
@@ -390,7 +390,7 @@ class Planner:
         if self.is_attached:
             self._quiet_since = inf
         seen = self.listing
-        is_noted = seen and seen.tip and self.note == Note(seen.history, seen.tip.end.mark)
+        is_noted = seen and seen.tip and self.note == NotedTip(seen.history, seen.tip.end.mark)
         self.state = State.AFTER_GAP if is_noted else State.DETACHED
 
     def _plan_snapshot(self, at: Situation) -> None:
@@ -402,7 +402,7 @@ class Planner:
             last = None
         if last != self._snapshot or tip is None:
             self._snapshot, self._snapshot_seen_at, self._snapshot_due_at = last, at.now, inf
-            self._forget(Job.SNAPSHOT)
+            self._forget(Work.SNAPSHOT)
         due_at = inf if tip is None else at.now
         if last is not None and tip is not None:
             self.unprotected_since = None

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple, final
 
 from kvorum.archive.names import Position
-from kvorum.archive.planner import Job
+from kvorum.archive.planner import Work
 from kvorum.telemetry.problems import Problems
 
 _LOSS_SECONDS: Final = 3600.0
@@ -19,27 +19,27 @@ class _Text(NamedTuple):
 
 
 _TEXTS: Final = {
-    Job.LISTING: _Text(
+    Work.LISTING: _Text(
         "changes", "The archive cannot be reached", f"Check the store, its address and its keys. {_RETRIES}"
     ),
-    Job.CHANGES: _Text(
+    Work.CHANGES: _Text(
         "changes",
         "Changes cannot be written to the archive",
         "If the store is full, enlarge it, shorten --archive-retention, or use kvorumutl archive prune."
         f" {_RETRIES}",
     ),
-    Job.SNAPSHOT: _Text(
+    Work.SNAPSHOT: _Text(
         "snapshot",
         "Full snapshots do not reach the archive",
         "Until one does, nothing expires and a restore takes longer each day. A snapshot needs room in the"
         f" store, and for a copy of the database on the member's disk. {_RETRIES}",
     ),
-    Job.RETENTION: _Text(
+    Work.RETENTION: _Text(
         "retention",
         "Expired files cannot be removed from the archive",
         f"Let the member delete files, or set --archive-retention to 0 to keep them all. {_RETRIES}",
     ),
-    Job.HASH: _Text(
+    Work.HASH: _Text(
         "hash",
         "Hashes of the data do not reach the archive",
         "A restore is not affected, but kvorumutl archive verify --restore cannot check the newer changes."
@@ -49,14 +49,14 @@ _TEXTS: Final = {
 
 
 @final
-class Reports:
+class FailureReports:
     """Turns the planner's failures into problems of the member."""
 
     def __init__(self, problems: Problems) -> None:
         self._problems: Final = problems
         self._ends: Final[dict[str, float]] = {}
 
-    def show(self, failures: Mapping[Job, str], now: float) -> None:
+    def show(self, failures: Mapping[Work, str], now: float) -> None:
         """Report these failures, and clear all others."""
         for job, (work, summary, advice) in _TEXTS.items():
             kind = f"archive-{job.value}"

@@ -20,7 +20,7 @@ from kvorum.archive.archiver import ArchiveOptions, Archiver
 from kvorum.archive.catalogue import ArchivedHistory, Target
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
-from kvorum.archive.planner import Job, Schedule
+from kvorum.archive.planner import Schedule, Work
 from kvorum.archive.surroundings import Surroundings
 from kvorum.base.limits import CLOCK_TOLERANCE_MS
 from kvorum.errors import EtcdError
@@ -188,7 +188,7 @@ class SimulatedArchive:
             await asyncio.sleep(1)
 
     def _problems(self) -> list[str]:
-        kinds = {f"archive-{job.value}" for job in Job}
+        kinds = {f"archive-{job.value}" for job in Work}
         problems = (each for one in self._cluster.up for each in one.require().node.problems.current())
         return [f"{each.kind}: {each.cause}" for each in problems if each.kind in kinds]
 
