@@ -69,5 +69,7 @@ TICKET_HEADER: Final = "Console-Ticket"
 BROWSER_HEADER: Final = "x-forwarded-for"
 """The browser's address in a request that a member has relayed, and in the calls that it causes."""
 SCHEME_HEADER: Final = "X-Forwarded-Proto"
+CONSOLE_FIELD: Final = ("kvorum-console", "1")
+"""The header of all calls to members. They count these calls apart (``api/load/observer.py``)."""
 HOST_HEADER: Final = "X-Forwarded-Host"
 """The browser's ``Host`` in a request that a member has relayed."""

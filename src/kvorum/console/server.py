@@ -18,6 +18,7 @@ from typing import Final, TypeAlias, final
 from kvorum.client import EtcdError
 from kvorum.console import (
     BROWSER_HEADER,
+    CONSOLE_FIELD,
     HOST_HEADER,
     LOGIN_HEADER,
     ROOT,
@@ -104,8 +105,10 @@ class ConsoleServer:
 
     def _add_call(self, name: str, handler: _Handler, *, writes: bool = False) -> None:
         async def answer(request: HttpRequest) -> HttpResponse:
+            fields = [CONSOLE_FIELD]
             if self.access_key is None and (browser := request.header(BROWSER_HEADER)):
-                member_http.call_for(BROWSER_HEADER, browser)
+                fields.append((BROWSER_HEADER, browser))
+            member_http.call_with(fields)
             try:
                 if ticket := request.header(TICKET_HEADER):
                     self._tickets.use(ticket)

@@ -21,7 +21,7 @@ from kvorum.net.http1.forms import FORM_TYPE
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.tls.dial import ClientTls
 
-_BROWSER: Final[ContextVar[Headers]] = ContextVar("browser", default=())
+_MORE_HEADERS: Final[ContextVar[Headers]] = ContextVar("more_headers", default=())
 
 
 @final
@@ -45,10 +45,10 @@ class MemberResponse(NamedTuple):
     """That of the member, as DER. It is empty without TLS."""
 
 
-def call_for(header: str, browser: str) -> None:
-    """Let all requests and gRPC calls of the current task name a browser's address (``api/caller.py``)."""
-    _BROWSER.set([(header, browser)])
-    MORE_FIELDS.set(encode_fields([(header, browser)]))
+def call_with(fields: list[tuple[str, str]]) -> None:
+    """Add header fields to all requests and gRPC calls of the current task."""
+    _MORE_HEADERS.set(fields)
+    MORE_FIELDS.set(encode_fields(fields))
 
 
 async def request(
@@ -66,7 +66,7 @@ async def request(
     Raises:
         NoResponseError: There is no response.
     """
-    headers = (*headers, *_BROWSER.get())
+    headers = (*headers, *_MORE_HEADERS.get())
     if form:
         headers = (*headers, ("Content-Type", FORM_TYPE))
     client = None

@@ -94,6 +94,19 @@ async def _ask(client: AsyncClient, member: LocatedMember) -> pb.TopResponse | s
         return "it does not answer in time"
 
 
+def split_consoles(reports: Reports) -> tuple[Reports, Reports]:
+    """Return the reports without the calls of consoles, and with only these calls."""
+
+    def part(*, is_console: bool) -> Reports:
+        answers = []
+        for name, whole in reports.answers:
+            rows = [row for row in whole.rows if row.is_console == is_console]
+            answers.append((name, pb.TopResponse(seconds=whole.seconds, rows=rows)))
+        return Reports(answers, reports.problems)
+
+    return part(is_console=False), part(is_console=True)
+
+
 def grouped(reports: Reports, by: Collection[str] = COLUMNS, order: str = "load") -> list[GroupLoad]:
     """Return the sums over all members for some of ``COLUMNS``, the largest first by one of ``ORDERS``."""
     groups: dict[tuple[bytes, ...], list[tuple[str, float, pb.LoadRow]]] = defaultdict(list)

@@ -23,7 +23,7 @@ class TopResponse(_message.Message):
     def __init__(self, seconds: _Optional[float] = ..., rows: _Optional[_Iterable[_Union[LoadRow, _Mapping]]] = ..., certificates: _Optional[_Iterable[bytes]] = ..., certificates_name_users: _Optional[bool] = ...) -> None: ...
 
 class LoadRow(_message.Message):
-    __slots__ = ("user", "certificate", "host", "method", "prefix", "address", "requests", "refused", "received_bytes", "sent_bytes", "watches", "is_estimate")
+    __slots__ = ("user", "certificate", "host", "method", "prefix", "address", "requests", "refused", "received_bytes", "sent_bytes", "watches", "is_estimate", "is_console")
     USER_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     HOST_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class LoadRow(_message.Message):
     SENT_BYTES_FIELD_NUMBER: _ClassVar[int]
     WATCHES_FIELD_NUMBER: _ClassVar[int]
     IS_ESTIMATE_FIELD_NUMBER: _ClassVar[int]
+    IS_CONSOLE_FIELD_NUMBER: _ClassVar[int]
     user: bytes
     certificate: bytes
     host: bytes
@@ -48,4 +49,5 @@ class LoadRow(_message.Message):
     sent_bytes: int
     watches: int
     is_estimate: bool
-    def __init__(self, user: _Optional[bytes] = ..., certificate: _Optional[bytes] = ..., host: _Optional[bytes] = ..., method: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., address: _Optional[bytes] = ..., requests: _Optional[int] = ..., refused: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., watches: _Optional[int] = ..., is_estimate: _Optional[bool] = ...) -> None: ...
+    is_console: bool
+    def __init__(self, user: _Optional[bytes] = ..., certificate: _Optional[bytes] = ..., host: _Optional[bytes] = ..., method: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., address: _Optional[bytes] = ..., requests: _Optional[int] = ..., refused: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., watches: _Optional[int] = ..., is_estimate: _Optional[bool] = ..., is_console: _Optional[bool] = ...) -> None: ...

@@ -173,4 +173,6 @@ def test_certificates_are_counted_limited_and_checked_for_users(tmp_path):
             "unchecked": 0,
             "silent": [],
         }
-        assert {row["certificate"] for row in console.call("top")["clients"]} == {"api", "root"}
+        assert {row["certificate"] for row in console.call("top")["clients"]} == {
+            "api"
+        }  # root is the console

@@ -38,6 +38,8 @@ _PROBES: Final = {"/etcdserverpb.KV/Range": b"\n\x06health", "/etcdserverpb.Main
 """The requests of ``endpoint health``."""
 _EVENT_STREAMS: Final = frozenset({WATCH, "/v3electionpb.Election/Observe"})
 """Other clients cause their answers, so these take nothing from a budget."""
+_CONSOLE_FIELD: Final = ("kvorum-console", "1")
+"""Each call of a console has this header. It only separates rows, and gives no permission or budget."""
 _NAME_CHARACTERS: Final = 128
 _REPORTS_PER_SECOND: Final = 1000
 
@@ -46,10 +48,11 @@ _REPORTS_PER_SECOND: Final = 1000
 class CountedCall:
     """A call that is counted. Its answers are taken from ``budgets``."""
 
-    __slots__ = ("budgets", "caller", "has_prefix", "method", "prefix", "uncounted", "weight")
+    __slots__ = ("budgets", "caller", "has_prefix", "is_console", "method", "prefix", "uncounted", "weight")
 
-    def __init__(self, caller: Caller, method: str, prefix: bytes, weight: int) -> None:
+    def __init__(self, caller: Caller, method: str, prefix: bytes, weight: int, is_console: bool) -> None:
         self.caller = caller
+        self.is_console: Final = is_console
         self.method: Final = method
         self.prefix = prefix
         self.has_prefix = False
@@ -60,10 +63,15 @@ class CountedCall:
         """The size of an HTTP request until it is counted. Its user is known only with the answer."""
 
 
-def key_of(caller: Caller, method: str, prefix: bytes) -> RowKey:
+def key_of(caller: Caller, method: str, is_console: bool, prefix: bytes) -> RowKey:
     """Return the key of a row. Its size has a bound."""
     most = _NAME_CHARACTERS
-    return caller.user[:most], caller.certificate[:most], caller.host[:most], method, prefix
+    return caller.user[:most], caller.certificate[:most], caller.host[:most], method, is_console, prefix
+
+
+def is_of_console(request: HttpRequest) -> bool:
+    """Return whether a console has made a request of the v2 API."""
+    return request.header(_CONSOLE_FIELD[0]) is not None
 
 
 def v2_prefix(request: HttpRequest) -> bytes:
@@ -91,7 +99,7 @@ class LoadObserver:
         self._reported.clear()
 
     def _row(self, entry: CountedCall, weight: int) -> Counts:
-        row = self.tables[-1].row(key_of(entry.caller, entry.method, entry.prefix))
+        row = self.tables[-1].row(key_of(entry.caller, entry.method, entry.is_console, entry.prefix))
         row.address = entry.caller.address[:_NAME_CHARACTERS]
         if weight > 1:
             row.is_estimate = True
@@ -105,7 +113,7 @@ class LoadObserver:
             row.refused += weight
 
     def _report(self, entry: CountedCall) -> None:
-        key = key_of(entry.caller, entry.method, b"")
+        key = key_of(entry.caller, entry.method, False, b"")
         if key not in self._reported and len(self._reported) < _REPORTS_PER_SECOND:
             self._reported[key] = None
             self.on_refused(entry.caller, entry.method)
@@ -132,7 +140,8 @@ class LoadObserver:
         """Count a unary call, and return whether to serve it."""
         path = call.request.path
         prefix = prefix_of_request(path, message) if weight else b""
-        entry = CountedCall(self._callers.of_call(call), path, prefix, weight)
+        is_console = _CONSOLE_FIELD in call.request.fields
+        entry = CountedCall(self._callers.of_call(call), path, prefix, weight, is_console)
         is_free = not self._budgets.rules or path in _EXEMPT or _PROBES.get(path) == message
         is_admitted = is_free or self._admit(entry, len(message))
         if weight:
@@ -143,15 +152,17 @@ class LoadObserver:
 
     def answered(self, call: UnaryCall, size: int) -> None:
         """Count the answer to a unary call."""
-        entry: CountedCall = call.entry or CountedCall(self._callers.of_call(call), call.method, b"", 0)
+        entry: CountedCall = call.entry or CountedCall(
+            self._callers.of_call(call), call.method, b"", 0, _CONSOLE_FIELD in call.request.fields
+        )
         if not entry.weight and size >= LARGE_BYTES:
             entry.prefix = prefix_of_request(call.method, call.message)
         self._count_sent(entry, size, 1 if size >= LARGE_BYTES else entry.weight)
 
     def opened(self, call: StreamCall) -> bool:
         """Return whether to serve a new stream. A stream of watches is limited by its watches."""
-        path = call.method
-        call.entry = entry = CountedCall(self._callers.of_call(call), path, b"", 1)
+        path, is_console = call.method, _CONSOLE_FIELD in call.request.fields
+        call.entry = entry = CountedCall(self._callers.of_call(call), path, b"", 1, is_console)
         if not self._budgets.rules or path in _EXEMPT or path == WATCH or self._admit(entry, 0):
             return True
         self._count(entry, 0, 1, False)
@@ -163,7 +174,8 @@ class LoadObserver:
         if not entry.caller.user:  # its token may have been too new
             entry.caller = self._callers.of_call(call)
         prefix = prefix_of_request(entry.method, message)
-        self._count(CountedCall(entry.caller, entry.method, prefix, weight), len(message), weight, True)
+        request = CountedCall(entry.caller, entry.method, prefix, weight, entry.is_console)
+        self._count(request, len(message), weight, True)
         if not entry.has_prefix:
             entry.prefix = prefix
 
@@ -173,7 +185,7 @@ class LoadObserver:
         if not entry.caller.user:
             entry.caller = self._callers.of_call(call)
         if self._budgets.rules and not self._admit(entry, len(key)):
-            self._row(CountedCall(entry.caller, WATCH, prefix_of(key), 1), 1).refused += 1
+            self._row(CountedCall(entry.caller, WATCH, prefix_of(key), 1, entry.is_console), 1).refused += 1
             return False
         if not entry.has_prefix:
             entry.prefix, entry.has_prefix = prefix_of(key), True
@@ -220,7 +232,8 @@ class LoadObserver:
         method = f"v2 {request.method[:8]}"
         if not request.path.startswith(V2_KEYS):
             method += " " + request.path.split("/", 3)[2]
-        return CountedCall(self._callers.of_request(request), method, v2_prefix(request), weight)
+        caller = self._callers.of_request(request)
+        return CountedCall(caller, method, v2_prefix(request), weight, is_of_console(request))
 
     def _count_request(self, request: HttpRequest, entry: CountedCall, is_admitted: bool) -> None:
         if entry.uncounted >= 0:

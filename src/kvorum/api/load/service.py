@@ -11,7 +11,7 @@ from kvorum.api.caller import Callers
 from kvorum.api.gate import LOAD
 from kvorum.api.load.budgets import Budgets, follow_file
 from kvorum.api.load.limit_file import Rules
-from kvorum.api.load.observer import WATCH, CountedCall, LoadObserver, key_of, v2_prefix
+from kvorum.api.load.observer import WATCH, CountedCall, LoadObserver, is_of_console, key_of, v2_prefix
 from kvorum.api.load.prefixes import prefix_of
 from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v3.service import Methods
@@ -98,7 +98,7 @@ class LoadService:
         is_hidden = hides_v2()
         for key, row in self._rows():
             if is_hidden and key[3].startswith("v2 "):
-                total.row(("", *key[1:4], b"")).add(row)
+                total.row(("", *key[1:5], b"")).add(row)
             else:
                 total.row(key).add(row)
             if key[1] and len(names) < LOAD_ROWS:
@@ -128,17 +128,22 @@ class LoadService:
             request = connection.current if isinstance(connection, HttpConnection) else None
             if request is not None and request.waits and request.path.startswith(_V2):
                 caller = self._callers.of_request(request)
-                yield key_of(caller, "v2 GET", v2_prefix(request)), _watching(caller.address, 1, False)
+                key = key_of(caller, "v2 GET", is_of_console(request), v2_prefix(request))
+                yield key, _watching(caller.address, 1, False)
 
 
 def _watches_of(stream: WatchStream) -> list[tuple[RowKey, Counts]]:
-    caller, count = cast("CountedCall", stream.caller).caller, stream.live_watchers
+    entry = cast("CountedCall", stream.caller)
+    caller, count = entry.caller, stream.live_watchers
     seen = Counter(prefix_of(one.key) for one in islice(stream.watchers.values(), _WATCHES_SEEN))
     shares = {prefix: count * number // seen.total() for prefix, number in seen.most_common()}
     for first in islice(shares, 1):
         shares[first] += count - sum(shares.values())
     return [
-        (key_of(caller, WATCH, prefix), _watching(caller.address, share, count > _WATCHES_SEEN))
+        (
+            key_of(caller, WATCH, entry.is_console, prefix),
+            _watching(caller.address, share, count > _WATCHES_SEEN),
+        )
         for prefix, share in shares.items()
     ]
 
@@ -163,7 +168,8 @@ def _encoded(key: RowKey, row: Counts) -> pb.LoadRow:
         certificate=certificate,
         host=host,
         method=method.rpartition(b"/")[2],
-        prefix=key[4],
+        is_console=key[4],
+        prefix=key[5],
         address=_bytes_of(row.address),
         requests=row.requests,
         refused=row.refused,

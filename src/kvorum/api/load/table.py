@@ -6,10 +6,10 @@ from typing import Final, TypeAlias, final
 from kvorum.api.load.prefixes import parent_of
 from kvorum.base.limits import LOAD_ROWS
 
-RowKey: TypeAlias = tuple[str, str, str, str, bytes]
-"""User, certificate, host, method and prefix."""
+RowKey: TypeAlias = tuple[str, str, str, str, bool, bytes]
+"""User, certificate, host, method, whether a console has made the calls, and prefix."""
 
-OTHERS: Final[RowKey] = ("", "", "", "", b"")
+OTHERS: Final[RowKey] = ("", "", "", "", False, b"")
 """The row for all clients that have too little load for a row of their own."""
 
 _PREFIXES_OF_CLIENT: Final = 16
@@ -63,9 +63,9 @@ class LoadTable:
 
     def shrink(self) -> None:
         """Free half of the table: join small prefixes, and then the smallest rows."""
-        groups: dict[tuple[str, str, str, str], dict[bytes, Counts]] = defaultdict(dict)
+        groups: dict[tuple[str, str, str, str, bool], dict[bytes, Counts]] = defaultdict(dict)
         for key, row in self.rows.items():
-            groups[key[:4]][key[4]] = row
+            groups[key[:-1]][key[-1]] = row
         rows = {(*who, prefix): row for who, own in groups.items() for prefix, row in _joined(own).items()}
         if len(rows) > LOAD_ROWS // 2:
             others = rows.pop(OTHERS, None) or Counts()
