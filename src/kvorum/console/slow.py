@@ -3,7 +3,7 @@
 from kvorum.console.calls import Answer
 from kvorum.console.clusters import PageCall
 from kvorum.console.members import locate
-from kvorum.diagnosis.slow import slow_requests
+from kvorum.diagnosis.slow import grouped, slow_requests
 
 
 async def list_slow(call: PageCall) -> Answer:
@@ -13,9 +13,11 @@ async def list_slow(call: PageCall) -> Answer:
     ``address``, ``result``, ``response_bytes`` and ``seconds``. ``steps`` has the seconds in ``queue``,
     ``consensus``, ``disk``, ``apply`` and ``sending``, and ``cause`` names the longest. A member has its
     ``name``, the ``total`` of its slow requests, its ``threshold_seconds``, and a ``problem`` or "".
+    ``groups`` has the fields of ``diagnosis.slow.SlowGroup`` for each caller and method.
     """
     found = await slow_requests(call.client, await locate(call))
     return {
         "requests": [one._asdict() for one in found.requests],
+        "groups": [one._asdict() for one in grouped(found.requests)],
         "members": [one._asdict() for one in found.members],
     }

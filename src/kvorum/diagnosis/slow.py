@@ -1,6 +1,7 @@
 """Why was that slow? The recent slow requests of all members, with the time of each step."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
@@ -48,6 +49,39 @@ class SlowRequests(NamedTuple):
 
     requests: list[SlowRequest]
     members: list[AskedMember]
+
+
+@final
+class SlowGroup(NamedTuple):
+    """The requests of one caller with one method, by their ``positions`` in a list.
+
+    A caller is a user, a certificate and a host, because each connection has another port. ``seconds`` is the
+    sum of the requests, and ``cause`` is the step that has the largest part of it.
+    """
+
+    user: str
+    certificate: str
+    host: str
+    method: str
+    positions: list[int]
+    seconds: float
+    longest_seconds: float
+    cause: str
+
+
+def grouped(requests: Sequence[SlowRequest]) -> list[SlowGroup]:
+    """Return the groups of some requests, beginning with the one that took the most time."""
+    positions: dict[tuple[str, str, str, str], list[int]] = defaultdict(list)
+    for at, one in enumerate(requests):
+        host = (one.address.rpartition(":")[0] or one.address).strip("[]")
+        positions[one.user, one.certificate, host, one.method].append(at)
+    groups = []
+    for key, own in positions.items():
+        seconds = [requests[at].seconds for at in own]
+        steps = {step: sum(requests[at].steps[step] for at in own) for step in STEPS}
+        cause = max(steps, key=steps.__getitem__)
+        groups.append(SlowGroup(*key, own, round(sum(seconds), 6), max(seconds), cause))
+    return sorted(groups, key=lambda group: -group.seconds)
 
 
 async def slow_requests(client: AsyncClient, located: Sequence[LocatedMember]) -> SlowRequests:

@@ -1,9 +1,11 @@
 """All pages, as a member serves them."""
 
+import re
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from kvorum.client import Client
 from tests.client.root import enable_root
@@ -13,7 +15,7 @@ from tests.support.cluster import LOOSE, forming
 from tests.support.console import console_of
 from tests.support.process import Member
 from tests.system.browser import sample
-from tests.system.browser.pages import PLACES
+from tests.system.browser.pages import PLACES, Place, go_to
 from tests.system.browser.steps import check_layout, log_in, open_page, use_dark_phone, visit
 from tests.system.browser.tour import Tour
 
@@ -35,6 +37,36 @@ def test_each_feature_is_used(size: int, has_users: bool, page: Page, tmp_path: 
         open_page(page, "Keys")
         with Client(member.endpoint, user="root", password="secret") as client:
             Tour(page, cluster, member, client, has_users).run()
+
+
+WITHOUT_OUTLINE = """(buttons) => buttons.filter((button) => {
+    const { borderTopStyle, borderTopColor } = getComputedStyle(button);
+    return borderTopStyle === "none" || borderTopColor === "rgba(0, 0, 0, 0)";
+}).map((button) => button.outerHTML)"""
+OUTLINED = "button:visible:not(.primary, .row, .version, .notes *)"
+"""A primary button is filled, and the others are rows of lists."""
+
+
+def test_all_pages_have_the_same_times_sizes_and_buttons(browser: Browser, tmp_path: Path) -> None:
+    flags = f"--audit-log={tmp_path / 'audit.log'}", "--warning-unary-request-duration=1ns", "--enable-v2"
+    places = PLACES | {"watch": Place("watch?from=2", "main tbody a")}
+    hours = {datetime.now(UTC).hour}
+    with (
+        Member(process.kvorum(), tmp_path / "data", flags=flags) as member,
+        Client(member.endpoint) as client,
+        browser.new_page(timezone_id="Asia/Tokyo") as page,
+    ):
+        sample.fill(client, member.url)
+        for name, place in places.items():
+            go_to(page, f"{member.url}/console/", place)
+            if name in ("slow", "audit", "keys", "deleted", "watch", "raft", "charts"):
+                expect(page.locator("main")).to_contain_text(re.compile(r"\d UTC"))
+            text = page.locator("main").inner_text()
+            hours.add(datetime.now(UTC).hour)
+            for hour, zone in re.findall(r"(?<![\d.])(\d\d):\d\d:\d\d[.\d]*(.{0,4})", text):
+                assert (int(hour) in hours, zone) == (True, " UTC"), name
+            assert not re.search(r"\d (bytes?|[KMG]iB)\b", text), name
+            assert page.locator(OUTLINED).evaluate_all(WITHOUT_OUTLINE) == [], name
 
 
 def test_the_pages_explain_an_empty_store_on_a_phone(page: Page, kvorum: Member) -> None:

@@ -84,10 +84,14 @@ def a_disk_is_slow(page, shop):
     expect(page.get_by_role("heading", name="Action: The disk of m3 is slow")).to_be_visible()
     assert "config/web/colour" in ask(shop, "slow")[1]
     open_page(page, "Slow requests")
-    request = page.locator("slow-page tbody tr", has_text="config/web/colour").first
-    expect(request).to_contain_text("user deploy")
-    expect(request.locator("td").nth(8)).to_have_class("number cause")
-    expect(page.locator("slow-page th").nth(8)).to_have_text("Disk")
+    group = page.locator("slow-page tbody tr", has_text="user deploy").filter(has_text="Put")
+    expect(group).to_contain_text("Disk")
+    group.get_by_role("button", name="3 requests").click()
+    requests = page.get_by_role("group", name="Put requests of user deploy")
+    expect(requests.locator("tbody tr", has_text="config/web/colour")).to_have_count(3)
+    expect(requests.locator("td").nth(7)).to_have_class("number cause")
+    expect(requests.locator("th").nth(7)).to_have_text("Disk")
+    check_layouts(page)
     shop.members[1].start()
     shop.members[2].kill()
 

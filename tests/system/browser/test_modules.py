@@ -6,6 +6,7 @@ from typing import Any
 
 from playwright.sync_api import Page
 
+from kvorum.base.golang import human_bytes
 from tests.support.console import Console
 from tests.system.browser.steps import visit
 
@@ -26,6 +27,12 @@ def test_keys_and_hex_are_read_as_they_are_shown(page: Page, console: Console) -
     keys = [b"".join(chance.choices(parts, k=chance.randrange(20))).decode("latin-1") for _ in range(3000)]
     function = "(key) => [m.parseKey(m.showKey(key)), m.parseHex(m.toHex(key))]"
     assert results(page, console, "lib/bytes.js", function, keys) == [[key, key] for key in keys]
+
+
+def test_sizes_are_written_as_by_the_commands(page: Page, console: Console) -> None:
+    chance = random.Random(3)
+    sizes = [*range(1100), *range(9900, 13_000, 50), *(chance.getrandbits(n % 50) for n in range(2000))]
+    assert results(page, console, "texts/common.js", "m.bytes", sizes) == list(map(human_bytes, sizes))
 
 
 def random_json(chance: random.Random, depth: int) -> object:

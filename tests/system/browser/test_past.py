@@ -82,11 +82,11 @@ def test_a_time_leads_to_its_revision(page: Page, console: Console, client: Clie
     revision = client.put("colour", "green").revision
     visit(page, console)
     press(page, "As of…")
-    page.get_by_label("Local time").fill("2001-01-01T12:00:01")
+    page.get_by_label("Time in UTC").fill("2001-01-01T12:00:01")
     press(page, "Show time")
     expect(page.get_by_role("alert")).to_contain_text("There is no revision for this time")
     check_layout(page)
     wait_until(lambda: console.call("revision_at", time=4 * 10**12)["revision"] == revision, "the record")
-    page.get_by_label("Local time").fill("2090-01-01T12:00:01")
+    page.get_by_label("Time in UTC").fill("2090-01-01T12:00:01")
     press(page, "Show time")
     expect(page.locator("past-banner")).to_contain_text(f"As of revision {revision}, ")

@@ -1,7 +1,7 @@
 """The page of Raft."""
 
 import re
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from playwright.sync_api import Locator, Page, expect
@@ -169,7 +169,7 @@ def test_slow_motion_waits_for_messages_and_is_bounded(page: Page, console: Cons
 
 def test_events_have_the_time_of_the_console(page: Page, console: Console) -> None:
     """The browser may read the first message late. That must not move the times of all events."""
-    late = datetime.now().astimezone() + timedelta(hours=6)
+    late = datetime.now(UTC) + timedelta(hours=6)
     page.clock.set_fixed_time(late.replace(minute=30))
     visit(page, console)
     open_page(page, "Raft")

@@ -35,10 +35,8 @@ def test_a_branch_without_siblings_opens_by_itself(page: Page, console: Console,
     page.reload()  # a branch with one child opens, too
     opened = ["/5,001", "registry/5,001", "pods/5,000", "secrets/1", "compact_rev_key", "other/2"]
     expect(rows(page)).to_have_text(opened)
-    expect(row(page, "pods/")).to_have_attribute("data-size", re.compile(r"1\d\d\.\d KiB"))
-    expect(row(page, "compact_rev_key")).to_have_attribute(
-        "title", re.compile(r"4\.0 KiB. History: 2\.0 KiB")
-    )
+    expect(row(page, "pods/")).to_have_attribute("data-size", re.compile(r"1\d\d kB"))
+    expect(row(page, "compact_rev_key")).to_have_attribute("title", re.compile(r"4\.1 kB. History: 2\.1 kB"))
 
 
 def test_a_key_with_very_many_separators_opens_only_some(
@@ -141,7 +139,7 @@ def test_counts_follow_the_store_without_a_new_listing(page: Page, console: Cons
     page.on("request", lambda request: calls.append(request.url))
     client.txn(then=[Put("a/2", ""), Put("a/3/x", "x" * 2048), Put("a/1", "again"), Delete("b/1")])
     expect(rows(page)).to_have_text(["a/3", "b/1"])
-    expect(row(page, "a/")).to_have_attribute("data-size", "2.0 KiB")
+    expect(row(page, "a/")).to_have_attribute("data-size", "2.1 kB")
     # The browser loads the icon at any time, and the sizes follow the changes.
     assert not [url for url in calls if "/api/" in url and "/api/sizes" not in url]
     client.delete("b/2")

@@ -164,7 +164,7 @@ class Tour:
 
     def read_a_chart(self) -> None:
         open_page(self.page, "Charts")
-        sizes = [re.compile(rf"{one.name}[\d.]+ [KM]iB") for one in self.cluster.members]
+        sizes = [re.compile(rf"{one.name}[\d.]+ [kM]B") for one in self.cluster.members]
         expect(chart(self.page, "Database size").locator(".reading")).to_have_text(sizes)
 
     def follow_raft(self) -> None:

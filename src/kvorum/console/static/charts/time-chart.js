@@ -9,9 +9,9 @@ const STEP_MS = 5000;
 const GAP_MS = 2.5 * STEP_MS;
 const MINUTE_MS = 60_000;
 /** The place of the lines in the drawing, and the least distance of two labels of times, in pixels. */
-const [LEFT, RIGHT, TOP, BOTTOM, LABEL_WIDTH] = [64, 4, 8, 104, 64];
+const [LEFT, RIGHT, TOP, BOTTOM, LABEL_WIDTH] = [64, 4, 8, 104, 96];
 /** The least distance of two grid lines, by unit. */
-const LEAST_STEPS = { rate: 0.5, seconds: 0.0001, bytes: 1024, count: 1 };
+const LEAST_STEPS = { rate: 0.5, seconds: 0.0001, bytes: 1000, count: 1 };
 /** How far each key moves the cursor. */
 const MOVES = {
   ArrowLeft: -STEP_MS,
@@ -140,12 +140,12 @@ export class TimeChart extends HTMLElement {
 
   #timeAxis() {
     const fits = (minutes) => this.#x(this.#from + minutes * MINUTE_MS) - LEFT >= LABEL_WIDTH;
-    const step = ([1, 2, 5, 10, 15].find(fits) ?? 20) * MINUTE_MS;
+    const step = ([1, 2, 5, 10, 15, 20].find(fits) ?? 30) * MINUTE_MS;
     const parts = [];
     for (let time = Math.ceil(this.#from / step) * step; time <= this.#to; time += step) {
       const x = this.#x(time);
       parts.push(svg("path", { class: "grid", d: `M${x},${BOTTOM}v4` }));
-      parts.push(label(Math.min(x, this.#width - 18), BOTTOM + 16, "middle", texts.minute(time)));
+      parts.push(label(Math.min(x, this.#width - 32), BOTTOM + 16, "middle", texts.minute(time)));
     }
     return parts;
   }
@@ -180,8 +180,7 @@ function label(x, y, anchor, text) {
 /** Return at most five round values, from 0 to at least `highest`. */
 function gridLevels(highest, unit) {
   const least = Math.max(highest / 4, LEAST_STEPS[unit]);
-  const base = unit === "bytes" ? 2 : 10;
-  const power = base ** Math.floor(Math.log(least) / Math.log(base));
+  const power = 10 ** Math.floor(Math.log10(least));
   const step = power * [1, 2, 5, 10, 20].find((factor) => factor * power >= least);
   return Array.from({ length: Math.max(Math.ceil(highest / step), 1) + 1 }, (_, at) => at * step);
 }

@@ -10,11 +10,12 @@ export default class ClientsPage extends Component {
     const [status, content] = [new LiveStatus(), h("div", { class: "stack" }, hint(texts.loading))];
     this.className = "page";
     fill(this, pageHeading(texts.pages.clients, texts.aboutClients, status), content);
-    const draw = ({ rows, row_count: count, problems }) =>
+    const draw = ({ rows, row_count: count, console_requests: own, problems }) =>
       fill(
         content,
         loadTable(rows),
         count > rows.length && hint(texts.andMore(count - rows.length)),
+        own > 0 && hint(texts.withoutConsoles(texts.rate(own))),
         problemsOf(problems),
       );
     repeat("top", {}, REFRESH_MS, draw, status, this.signal, (error) => fill(content, refusal(error)));

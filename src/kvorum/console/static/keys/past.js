@@ -34,8 +34,8 @@ export function chooseRevision(route) {
     required: true,
     value: route.revision,
   });
-  const localNow = new Date(Date.now() - 60_000 * new Date().getTimezoneOffset()).toISOString().slice(0, 19);
-  const time = h("input", { type: "datetime-local", step: 1, required: true, value: localNow });
+  const now = new Date().toISOString().slice(0, 19);
+  const time = h("input", { type: "datetime-local", step: 1, required: true, value: now });
   const span = h("p", { class: "hint" }, texts.loading);
   const problem = h("div");
   const showError = (error) =>
@@ -45,8 +45,7 @@ export function chooseRevision(route) {
     dialog.close();
     navigate({ page: "keys", revision: String(point.revision), time: String(point.time ?? "") });
   };
-  const goToTime = () =>
-    call("revision_at", { time: new Date(time.value).getTime() }, closed).then(go, showError);
+  const goToTime = () => call("revision_at", { time: time.valueAsNumber }, closed).then(go, showError);
   const content = [
     form(field(texts.revision, revision), texts.showRevision, () => go({ revision: revision.valueAsNumber })),
     span,

@@ -1,7 +1,7 @@
-// Recent slow requests, with the time of each step (slow.py).
+// Recent slow requests by caller and method. A group opens to show the time of each step (slow.py).
 
 import { fromText, showShortKey } from "../lib/bytes.js";
-import { Component, emptyState, fill, h, pageHeading, table } from "../lib/dom.js";
+import { button, Component, emptyState, fill, h, pageHeading, redraw, table } from "../lib/dom.js";
 import { LiveStatus, repeat } from "../lib/live.js";
 import {
   callerOf,
@@ -15,30 +15,84 @@ import {
 } from "../overview/parts.js";
 import { texts } from "../texts/diagnosis.js";
 
+const SHOWN_GROUPS = 100;
 const SHOWN_REQUESTS = 200;
+const GROUP_COLUMNS = 8;
 
 export default class SlowPage extends Component {
+  #content = h("div", { class: "stack" }, hint(texts.loading));
+  /** The names of the groups that show their requests. */
+  #open = new Set();
+  /** What is drawn. Drawing it again would end a selection, and scroll the tables back. */
+  #drawn = "";
+
   start() {
-    const [status, content] = [new LiveStatus(), h("div", { class: "stack" }, hint(texts.loading))];
+    const status = new LiveStatus();
     this.className = "page";
-    fill(this, pageHeading(texts.pages.slow, texts.aboutSlow, status), content);
-    const draw = ({ requests, members }) => fill(content, listOf(requests), problemsOf(members));
-    repeat("slow", {}, REFRESH_MS, draw, status, this.signal, (error) => fill(content, refusal(error)));
+    fill(this, pageHeading(texts.pages.slow, texts.aboutSlow, status), this.#content);
+    const showError = (error) => {
+      this.#drawn = "";
+      fill(this.#content, refusal(error));
+    };
+    repeat("slow", {}, REFRESH_MS, (answer) => this.#draw(answer), status, this.signal, showError);
+  }
+
+  #draw(answer) {
+    if (this.#drawn === (this.#drawn = JSON.stringify([answer, ...this.#open]))) return;
+    const { groups, members } = answer;
+    const columns = [
+      ...[texts.requests, texts.client, texts.address, texts.method],
+      ...[texts.total, texts.longest].map(numberTitle),
+      ...[texts.mainCause, texts.latest],
+    ];
+    const rows = groups.slice(0, SHOWN_GROUPS).flatMap((group) => this.#rowsOf(group, answer));
+    redraw(
+      this.#content,
+      groups.length ? table(texts.pages.slow, columns, h("tbody", {}, rows)) : emptyState(texts.noSlow),
+      groups.length > SHOWN_GROUPS && hint(texts.andMore(groups.length - SHOWN_GROUPS)),
+      problemsOf(members),
+    );
+  }
+
+  #rowsOf(group, answer) {
+    const { user, certificate, host, method, positions } = group;
+    const name = JSON.stringify([user, certificate, host, method]);
+    const isOpen = this.#open.has(name);
+    const toggle = () => {
+      this.#open[isOpen ? "delete" : "add"](name);
+      this.#draw(answer);
+    };
+    const caller = callerOf({ user: fromText(user), certificate: fromText(certificate) });
+    const requests = positions.map((at) => answer.requests[at]);
+    const opener = button(texts.requestCount(requests.length), toggle, { name, "aria-expanded": `${isOpen}` });
+    const summary = h(
+      "tr",
+      {},
+      h("td", {}, opener),
+      codeCell(caller),
+      codeCell(host),
+      h("td", {}, method),
+      [group.seconds, group.longest_seconds].map((seconds) => numberCell(texts.milliseconds(seconds))),
+      h("td", {}, texts.steps[group.cause]),
+      h("td", { class: "one-line" }, texts.moment(requests[0].time_ms)),
+    );
+    if (!isOpen) return [summary];
+    const list = listOf(texts.requestsOf(caller, host, method), requests);
+    return [summary, h("tr", {}, h("td", { class: "requests", colspan: GROUP_COLUMNS }, list))];
   }
 }
 
 customElements.define("slow-page", SlowPage);
 
-function listOf(requests) {
-  if (!requests.length) return emptyState(texts.noSlow);
+function listOf(name, requests) {
   const columns = [
-    ...[texts.time, texts.member, texts.client, texts.method, texts.key],
+    ...[texts.time, texts.member, texts.address, texts.key],
     ...[texts.total, ...Object.values(texts.steps)].map(numberTitle),
     texts.result,
   ];
   const more = requests.length - SHOWN_REQUESTS;
   return [
-    table(texts.pages.slow, columns, h("tbody", {}, requests.slice(0, SHOWN_REQUESTS).map(line))),
+    table(name, columns, h("tbody", {}, requests.slice(0, SHOWN_REQUESTS).map(line))),
     more > 0 && hint(texts.andMore(more)),
   ];
 }
@@ -50,14 +104,12 @@ function line(request) {
       { class: name === request.cause ? "number cause" : "number" },
       texts.milliseconds(request.steps[name]),
     );
-  const caller = callerOf({ user: fromText(request.user), certificate: fromText(request.certificate) });
   return h(
     "tr",
     {},
     h("td", {}, texts.moment(request.time_ms)),
     h("td", {}, request.member),
-    codeCell(caller, h("br"), request.address),
-    h("td", {}, request.method),
+    h("td", { class: "code one-line" }, request.address),
     codeCell(showShortKey(request.key, 80)),
     numberCell(texts.milliseconds(request.seconds)),
     Object.keys(texts.steps).map(step),

@@ -1,6 +1,6 @@
 // The texts of the charts.
 
-import { texts as common } from "./common.js";
+import { bytes, texts as common, timeOfDay } from "./common.js";
 
 const rounded = (value) =>
   value.toLocaleString("en", value < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 });
@@ -27,11 +27,11 @@ export const texts = {
   units: {
     rate: (value) => `${rounded(value)}/s`,
     seconds: (value) => (value < 1 ? `${rounded(1000 * value)} ms` : `${rounded(value)} s`),
-    bytes: (value) => common.bytes(value).replace(".0 ", " "),
+    bytes,
     count: rounded,
   },
-  minute: (time) => new Date(time).toLocaleTimeString("en-GB", { timeStyle: "short" }),
-  second: (time) => new Date(time).toLocaleTimeString("en-GB"),
+  minute: (time) => timeOfDay(time, "minutes"),
+  second: timeOfDay,
   noValue: "–",
   noPoints: "Nothing was measured in this time",
   notRecorded: (names) =>

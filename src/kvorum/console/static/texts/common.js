@@ -3,11 +3,25 @@
 export const number = (value) => value.toLocaleString("en");
 export const counted = (count, word) => `${number(count)} ${word}${count === 1 ? "" : "s"}`;
 
+const BYTE_UNITS = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
+
+/** Return a size in powers of 1000, as etcdctl, kvorumctl and the doctor's findings do (base/golang.py). */
 export function bytes(size) {
-  const units = ["KiB", "MiB", "GiB", "TiB"];
-  const power = Math.min(Math.floor(Math.log2(size) / 10), units.length);
-  return power < 1 ? counted(size, "byte") : `${(size / 1024 ** power).toFixed(1)} ${units[power - 1]}`;
+  if (size < 10) return `${Math.round(size)} B`;
+  const power = BYTE_UNITS.findLastIndex((_, at) => size >= 1000 ** at);
+  const value = Math.round((size / 1000 ** power) * 10) / 10;
+  // Go and Python round a half to the even number.
+  const whole = value % 1 === 0.5 ? 2 * Math.round(value / 2) : Math.round(value);
+  return `${value < 10 ? value.toFixed(1) : whole} ${BYTE_UNITS[power]}`;
 }
+
+// All times are in UTC, as in the members' logs and in kvorumctl. These functions take milliseconds since 1970.
+const inUtc = (time, start, end) =>
+  `${new Date(time).toJSON()?.slice(start, end).replace("T", " ") ?? "?"} UTC`;
+export const moment = (time) => inUtc(time, 0, 19);
+/** Return the time without its date, for what happens now. */
+export const timeOfDay = (time, precision = "seconds") =>
+  inUtc(time, 11, { minutes: 16, seconds: 19, milliseconds: 23 }[precision]);
 
 const TIME_UNITS = [
   ["d", 86_400],
@@ -28,6 +42,7 @@ export const texts = {
   number,
   bytes,
   duration,
+  moment,
 
   // The frame
   product: "Kvorum",

@@ -7,7 +7,6 @@ export const texts = {
   needsRoot: "Only a user with the role root can see this.",
   notAnswered: (member, problem) => `${member}: ${problem}`,
   time: "Time",
-  moment: (time) => new Date(time).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }),
   client: "Client",
   address: "Address",
   method: "Method",
@@ -74,10 +73,18 @@ export const texts = {
   rate: (value, isEstimate) =>
     (isEstimate ? "~" : "") + number(value < 10 ? +value.toFixed(1) : Math.round(value)),
   others: "all others",
+  withoutConsoles: (rate) => `Not listed: ${rate} requests/s from consoles. kvorumctl top includes them.`,
   noClients: "No client has called in the last ten seconds.",
 
   // Slow requests
-  aboutSlow: "Recent slow requests of all members, as in kvorumctl slow. The longest step is the cause.",
+  aboutSlow:
+    "Recent slow requests as in kvorumctl slow, by client and method. The group with the most time comes first.",
+  requests: "Requests",
+  requestCount: (count) => counted(count, "request"),
+  requestsOf: (client, address, method) => `${method} requests of ${client} at ${address}`,
+  longest: "Longest",
+  mainCause: "Main cause",
+  latest: "Latest",
   total: "Total",
   steps: { queue: "Queue", consensus: "Consensus", disk: "Disk", apply: "Apply", sending: "Sending" },
   milliseconds: (seconds) => `${number(Math.round(1000 * seconds))} ms`,

@@ -1,9 +1,7 @@
 // The texts about the store as of a past revision.
 
+import { moment } from "./common.js";
 import { texts as keys } from "./keys.js";
-
-const moment = (time) => new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "long" });
-const short = (time) => new Date(time).toLocaleString("en", { dateStyle: "medium", timeStyle: "medium" });
 
 export const texts = {
   ...keys,
@@ -11,13 +9,13 @@ export const texts = {
   chooseTitle: "Show the store as it was",
   showRevision: "Show revision",
   span: ({ oldest, newest }) => `The store has the revisions ${oldest} to ${newest}.`,
-  time: "Local time",
+  time: "Time in UTC",
   showTime: "Show time",
   aboutTime: "The page shows the last revision that the member has recorded up to that time.",
   noRevisionAt: (reason) => `There is no revision for this time: ${reason}`,
 
-  madeAt: (time) => short(time),
-  madeBetween: (earliest, latest) => `between ${short(earliest)} and ${short(latest)}`,
+  madeAt: moment,
+  madeBetween: (earliest, latest) => `between ${moment(earliest)} and ${moment(latest)}`,
 
   asOf: (revision, time) => `As of revision ${revision}${time ? `, ${moment(time)}` : ""}.`,
   isPast: ({ newest }) => `The store has reached revision ${newest}.`,

@@ -1,14 +1,11 @@
 // The texts of the page of Raft.
 
-import { counted, number, texts as common } from "./common.js";
+import { counted, number, texts as common, timeOfDay } from "./common.js";
 
 const list = (words) => new Intl.ListFormat("en-GB").format(words);
 const percent = (share) => `${Math.round(100 * share)} %`;
 const entries = (first, last) =>
   first < last ? `entries ${number(first)} to ${number(last)}` : `entry ${number(last)}`;
-const CLOCK = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
-const clock = new Intl.DateTimeFormat("en", CLOCK);
-const exactClock = new Intl.DateTimeFormat("en", { ...CLOCK, fractionalSecondDigits: 3 });
 
 /** For each type of message: the label of its dot, and what it says. */
 const MESSAGES = {
@@ -106,8 +103,8 @@ export const texts = {
   heartbeats: "Heartbeats",
   goLive: "Back to now",
   timeline: "Timeline",
-  time: (seconds, isLive) => (isLive ? exactClock.format(1000 * seconds) : `${seconds.toFixed(3)} s`),
-  timeOfDay: (seconds) => clock.format(1000 * seconds),
+  time: (seconds, isLive) => (isLive ? timeOfDay(1000 * seconds, "milliseconds") : `${seconds.toFixed(3)} s`),
+  timeOfDay: (seconds) => timeOfDay(1000 * seconds),
   timeOfRun: (time, end) => `${time} of ${end.toFixed(3)} s`,
   behind: (time, seconds, hasSkipped) =>
     `${hasSkipped ? "The replay was too far behind, and has skipped a part. " : ""}${time}, ${seconds.toFixed(0)} s ago`,

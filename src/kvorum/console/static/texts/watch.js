@@ -1,6 +1,6 @@
 // The texts of the watch page.
 
-import { counted, number, texts as common } from "./common.js";
+import { counted, number, texts as common, timeOfDay } from "./common.js";
 
 const revisions = (first, last) => (first === last ? `revision ${first}` : `revisions ${first} to ${last}`);
 
@@ -19,7 +19,7 @@ export const texts = {
   clear: "Clear",
   events: "Events",
   received: "Received",
-  time: (date) => date.toLocaleTimeString("en-GB"),
+  time: timeOfDay,
   summary: (shown, count) => (shown < count ? `${number(shown)} of ` : "") + counted(count, "event"),
   noEvents: "No changes yet",
   whyNoEvents: "A row appears here as soon as a client writes or deletes a key with this prefix.",

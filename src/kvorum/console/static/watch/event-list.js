@@ -63,7 +63,7 @@ export class EventList extends Component {
 
   /** Add the rows for a message of the stream. */
   add({ events = [], omitted, gap, first, after }) {
-    const time = texts.time(new Date());
+    const time = texts.time(Date.now());
     const added = events.map((event) => this.#entry(event, time));
     if (omitted) added.push(note(texts.furtherChanges(omitted, after)));
     if (gap) {
