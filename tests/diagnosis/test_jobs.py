@@ -16,6 +16,7 @@ from tests.support.certificates import DAY, Authority
 from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
+from tests.system.cluster.test_corruption import AFTER_COMPACTIONS
 
 pytestmark = pytest.mark.long
 
@@ -72,6 +73,26 @@ def test_a_log_that_cannot_be_written(tmp_path, doctor):
 
 
 @pytest.mark.slow
+def test_an_old_audit_log_that_cannot_be_deleted(tmp_path, start_member, doctor):
+    audit, old = tmp_path / "audit.log", tmp_path / "audit-2020-01-01T00-00-00.000.log"
+    old.mkdir()
+    rotation = '--audit-log-rotation-config-json={"maxsize":1,"maxbackups":1}'
+    member = start_member(process.kvorum(), flags=[f"--audit-log={audit}", rotation])
+
+    def rotate():
+        with audit.open("ab") as file:
+            file.write(b"\n" * (1 << 20))
+        with Client(member.endpoint) as client:
+            client.put("k", "v")
+
+    rotate()
+    wait_finding(partial(doctor, at(member)), "log-rotation", old.name)
+    old.rmdir()
+    rotate()
+    wait_healthy(partial(doctor, at(member)), 0)
+
+
+@pytest.mark.slow
 def test_the_times_of_revisions_cannot_be_saved(kvorum, doctor):
     path = member_folder(kvorum.data_dir) / REVISION_TIMES_FILE
     wait_until(path.exists, "the file")
@@ -106,12 +127,14 @@ def test_automatic_defragmentation_fails(start_member, doctor):
 
 @pytest.mark.slow
 def test_the_corruption_check_misses_a_member_and_compaction_is_refused(tmp_path, doctor):
-    flags = ["--corrupt-check-time=300ms", "--auto-compaction-retention=1s"]
+    flags = ["--corrupt-check-time=300ms", "--auto-compaction-retention=1s", *AFTER_COMPACTIONS]
     with forming(tmp_path, [process.kvorum()] * 3, flags) as cluster:
         leader, follower = cluster.wait_leader(), cluster.followers()[0]
         ask = partial(doctor, at(leader))
         follower.stop()
         wait_finding(ask, "corruption-check", f"no hash from {follower.name}")
+        cluster.client(leader).put(b"k", b"v")  # which a compaction follows
+        wait_finding(ask, "compaction-hash-check", f"no hash from {follower.name}")
         follower.start()
         with Client(leader.endpoint) as client:
             alarm = partial(pb.AlarmRequest, memberID=cluster.id_of(leader), alarm=pb.CORRUPT)

@@ -99,12 +99,14 @@ def test_some_revisions_are_kept() -> None:
 
 
 def test_a_failed_compaction_is_repeated() -> None:
-    member = Years()
-    periodic(member, HOUR)
+    member, problems = Years(), Problems(Logger([]))
+    start(member, Periodic(Duration(HOUR), member.revision, member.now), problems)
     member.error = errors.ERR_TIMEOUT()
     member.run(63)
+    assert [(one.kind, one.cause) for one in problems.current()] == [("auto-compaction", str(member.error))]
     member.error = errors.ERR_COMPACTED()
     member.run(50)
+    assert problems.current() == []
     assert member.compactions == [(60, 1), (66, 1)]
 
 

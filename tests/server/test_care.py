@@ -83,6 +83,7 @@ def test_members_defragment_in_turn_and_once_and_wait_for_room(
             await empty(leader)
             await asyncio.sleep(3 * STEADY)
         assert [(chore.done_total, chore.failed_total) for chore in chores] == [(0, 0)] * 3
+        assert [one.kind for node in nodes for one in node.problems.current()] == ["defragment"] * 3
         running: list[int] = []
         for node in nodes:
             node.background_jobs.defragmenter.on_change = lambda _: running.append(
@@ -90,6 +91,7 @@ def test_members_defragment_in_turn_and_once_and_wait_for_room(
             )
         await until(lambda: all(chore.done_total for chore in chores), 5 * STEADY)
         assert max(running) == 1
+        assert not any(node.problems.current() for node in nodes)
         assert all(node.db_file_bytes < 200_000 for node in nodes)
         await fill(leader, 25)
         await empty(leader)

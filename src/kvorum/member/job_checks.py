@@ -56,7 +56,8 @@ _TEXTS: Final = {
     ),
     "v2-tree": (
         "The member has missed v2 writes, so it refuses requests for v2 keys",
-        "It recovers when all other members answer, or one of them sends a complete v2 tree.",
+        "Start the members that are down. etcd 3.5 and older cannot send their v2 tree, so if no member of"
+        " Kvorum has it, the refusals last until they are replaced.",
         False,
     ),
 }

@@ -163,6 +163,7 @@ def test_a_member_of_etcd_that_cannot_send_its_tree_may_have_a_newer_one(tmp_pat
         cluster.remove(first)
         late.start()
         late.wait_log("requests for v2 keys are refused")
+        late.wait_log('"problem":"v2-tree"')
         refusal(late)
         cluster.remove(old)
         assert read_when_complete(late, "/missed") == 404
