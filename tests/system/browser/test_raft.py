@@ -78,8 +78,8 @@ def test_members_that_the_console_cannot_ask_are_not_shown_as_failed(page: Page,
         with Console("--endpoints", follower.url, f"--cacert={Authority(tmp_path).path}") as console:
             visit(page, console)
             open_page(page, "Members")
-            expect(page.locator(".page-heading")).to_contain_text("The console cannot ask 1 voter")
-            expect(page.locator(".badge", has_text="Health unknown")).to_have_count(1)
+            expect(page.locator(".page-heading")).to_contain_text("The next failure of a voter stops")
+            expect(page.locator(".badge", has_text="Runs, but out of reach")).to_have_count(1)
             open_page(page, "Raft")
             expect(page.locator(".logs [data-role=unknown]")).to_contain_text(
                 "no URL that the console can use"
