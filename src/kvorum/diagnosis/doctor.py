@@ -319,7 +319,7 @@ def _certificates(certificates: Sequence[CertificateEnd], member: str, now: floa
             "certificate",
             member,
             f"The certificate of {whose}{' and '.join(used_for)} {when}",
-            f"{named} is valid until {end:%Y-%m-%d %H:%M} UTC.",
+            f"{named} is valid until {end:%Y-%m-%d %H:%M:%S} UTC.",
             advice + (" To check the new one:" if one.file else ""),
             [shlex.join(["openssl", "x509", "-noout", "-subject", "-enddate", "-in", one.file])]
             if one.file

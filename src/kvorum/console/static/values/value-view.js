@@ -72,7 +72,7 @@ export class ValueView extends HTMLElement {
       text === null ? copyButton(texts.copyBase64, btoa(this.#value)) : copyButton(texts.copy, text);
     const save = () => saveFile(toArray(this.#value), this.#fileName);
     const download = button(texts.download, save, { class: "quiet", name: "download" });
-    return h("div", {}, yaml && copyButton(texts.copyYaml, yaml, "copy-yaml"), copy, download);
+    return h("div", { class: "bar" }, yaml && copyButton(texts.copyYaml, yaml, "copy-yaml"), copy, download);
   }
 }
 
