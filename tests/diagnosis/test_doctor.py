@@ -149,6 +149,8 @@ def test_a_slow_leader_hands_over_to_a_member_with_a_good_disk():
     assert first.commands == ["kvorumctl --endpoints=http://m1:2379 move-leader a3"]
     with_variable = Shell(variables=frozenset({"endpoints"})).ctl("defrag", endpoint="m1:1")
     assert with_variable == "ETCDCTL_ENDPOINTS=m1:1 kvorumctl defrag"
+    with_variable = Shell(variables=frozenset({"command-timeout"})).ctl("defrag", timeout="10m")
+    assert with_variable == "ETCDCTL_COMMAND_TIMEOUT=10m kvorumctl defrag"
 
 
 @pytest.mark.parametrize(

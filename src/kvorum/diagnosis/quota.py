@@ -11,8 +11,8 @@ from kvorum.diagnosis.members import alarms_of
 from kvorum.diagnosis.other_data import LEASES, V2_KEYS, OtherData
 from kvorum.diagnosis.shell import Shell
 
-_PATIENT: Final = "--command-timeout=10m"
-"""With the default of 5 s, the commands that free space would fail on a large database."""
+_PATIENT: Final = "10m"
+"""With the default timeout of 5 s, the commands that free space would fail on a large database."""
 _ABOUT_PRUNE: Final = (
     "'lease prune' counts the leases that have no keys and do not expire soon,"
     " and asks before it revokes them."
@@ -52,9 +52,9 @@ def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
         commands.append(shell.ctl("lease", "prune"))
     revision = max(status.revision for status in statuses)
     if revision > max(one.compact_revision for one in members):
-        commands.append(shell.ctl("compaction", "--physical", str(revision), _PATIENT))
+        commands.append(shell.ctl("compaction", "--physical", str(revision), timeout=_PATIENT))
     voters = [one for one in members if not one.member.is_learner]  # a learner refuses the call
-    commands.append(shell.ctl("defrag", _PATIENT, endpoint=endpoints_of(voters)))
+    commands.append(shell.ctl("defrag", timeout=_PATIENT, endpoint=endpoints_of(voters)))
     if any(not one.status for one in voters):
         advice += " Members of etcd that do not answer here need a defragmentation, too."
     if alarmed:

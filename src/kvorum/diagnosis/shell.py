@@ -8,6 +8,7 @@ from typing import Final, final
 
 from kvorum.client import Tls
 
+_TIMEOUT: Final = "command-timeout"
 _TLS_FLAGS: Final = ("cacert", "cert", "key", "insecure-skip-tls-verify")
 
 
@@ -24,7 +25,7 @@ class Shell:
     public: Mapping[str, str] = field(default_factory=dict)
     """The replacements for endpoints that only this process can use."""
 
-    def ctl(self, *words: str, endpoint: str = "", program: str = "kvorumctl") -> str:
+    def ctl(self, *words: str, endpoint: str = "", program: str = "kvorumctl", timeout: str = "") -> str:
         """Return a command. ``endpoint`` replaces the caller's endpoints, and may list several."""
         before, after = [], []
         for name, value in self.flags_for(endpoint).items():
@@ -32,6 +33,10 @@ class Shell:
                 before.append(f"{_variable_of(name)}={shlex.quote(value)}")
             else:
                 after.append(f"--{name}={value}")
+        if timeout and _TIMEOUT in self.variables:
+            before.append(f"{_variable_of(_TIMEOUT)}={timeout}")
+        elif timeout:
+            words = (*words, f"--{_TIMEOUT}={timeout}")
         return " ".join([*before, shlex.join([program, *after, *words])])
 
     def flags_for(self, endpoint: str = "") -> dict[str, str]:
@@ -55,8 +60,8 @@ def tls_flags(tls: Tls | None) -> dict[str, str]:
 
 
 def with_variable(flags: Iterable[str]) -> frozenset[str]:
-    """Return those flags whose variable is set in this process."""
-    return frozenset(name for name in flags if os.environ.get(_variable_of(name)))
+    """Return those flags whose variable is set in this process. A command may also add the timeout."""
+    return frozenset(name for name in (*flags, _TIMEOUT) if os.environ.get(_variable_of(name)))
 
 
 def _variable_of(flag: str) -> str:
