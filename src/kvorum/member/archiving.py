@@ -17,10 +17,9 @@ from kvorum.raft.rawnode import RawNode
 from kvorum.server.node import Node
 from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.snapshots.transfer import SnapshotSource
+from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_HISTORY_FILE
 from kvorum.telemetry.logging import Logger
 
-_HISTORY_FILE: Final = "archive-history"
-_EMPTY_START_FILE: Final = "archive-empty-start"
 _LEAST_LAG_SECONDS: Final = 0.1
 
 
@@ -51,7 +50,8 @@ class Archiving:
             self._log_written_ms = (
                 max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
             )
-        self._starts_empty: Final = not self._log_written_ms and config.initial_cluster_state == "new"
+        has_data = self._log_written_ms or config.database_path.exists()  # a copied backup has no log yet
+        self._starts_empty: Final = not has_data and config.initial_cluster_state == "new"
 
     def archiver(
         self, node: Node, raft: RawNode, source: SnapshotSource, clock: RevisionClock, log: Logger
@@ -63,13 +63,13 @@ class Archiving:
             config.archive_snapshot_interval.seconds,
             config.archive_retention.seconds,
         )
-        marker = config.member_path / _EMPTY_START_FILE
+        marker = config.member_path / ARCHIVE_EMPTY_START_FILE
         if self._starts_empty:
             marker.touch()
         return Archiver(
             self._store,
             ArchiveOptions(
-                schedule, config.member_path / _HISTORY_FILE, self._log_written_ms, self._recipients
+                schedule, config.member_path / ARCHIVE_HISTORY_FILE, self._log_written_ms, self._recipients
             ),
             log,
             node=node,

@@ -235,9 +235,15 @@ class Bootstrap:
         """Create a log for a database that has none, if it is a backup and the flags ask for that."""
         config = self._config
         folders = MemberFolders(config.member_path, config.wal_path)
-        may_restore = may_restore and copied_backup.is_copied_backup(folders)
-        if not (may_restore and config.force_new_cluster):
-            hint = "; if the file is a backup, --force-new-cluster restores it" if may_restore else ""
+        backup = copied_backup.find_backup(folders) if may_restore else None
+        if backup is None or not config.force_new_cluster:
+            hint = "; the file is a backup, which --force-new-cluster restores" if backup else ""
+            if may_restore and config.force_new_cluster:
+                hint = (
+                    "; --force-new-cluster restores only a file with the checksum of `snapshot save`, because"
+                    " any other database may lack writes that are only in its log; if that log is lost, use"
+                    " `kvorumutl snapshot restore --skip-hash-check`"
+                )
             raise BootstrapError(
                 f"{config.database_path} exists but the log in {config.wal_path} is missing: check --wal-dir,"
                 f" restore the member's directory as a whole, or start with an empty one{hint}"
@@ -250,7 +256,7 @@ class Bootstrap:
                 " or run `kvorumutl snapshot restore` for each member"
             )
         expect_members(config, ())
-        copied_backup.restore_in_place(folders, local, self._log)
+        copied_backup.restore_in_place(folders, backup, local, self._log)
 
     def _initial_members(self) -> tuple[int, MemberInfo, list[MemberInfo]]:
         """Return the cluster's ID, this member, and all members, from the configuration."""

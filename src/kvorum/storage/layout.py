@@ -24,6 +24,8 @@ UNFINISHED_SUFFIX: Final = ".tmp"
 DATABASE_FILE: Final = "db"
 OLD_DATABASE_FILE: Final = "kvorum.lmdb"
 REVISION_TIMES_FILE: Final = "revision-times"
+ARCHIVE_HISTORY_FILE: Final = "archive-history"
+ARCHIVE_EMPTY_START_FILE: Final = "archive-empty-start"
 ETCD_ORIGINAL: Final = "etcd-original"
 
 

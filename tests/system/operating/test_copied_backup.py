@@ -8,7 +8,7 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member
-from tests.system.operating.support import refusal, slow, starts
+from tests.system.operating.support import fingerprints, refusal, starts, successor
 
 pytestmark = pytest.mark.long
 
@@ -39,16 +39,15 @@ def check_restored(member):
         assert [one.name for one in client.member_list().members] == [member.name]
 
 
-@pytest.mark.parametrize("name", ["backup.db", slow("data/member/snap/db")])
-def test_the_backup_is_served_and_later_writes_survive_a_restart(old, tmp_path, name):
-    with on_copy(old / name, tmp_path, FORCE, f"--wal-dir={tmp_path / 'wal'}") as member:
+def test_the_backup_is_served_and_later_writes_survive_a_restart(old, tmp_path):
+    with on_copy(old / "backup.db", tmp_path, FORCE, f"--wal-dir={tmp_path / 'wal'}") as member:
         with Client(member.endpoint) as client:
             client.put(b"later", b"written")
         member.kill()
         check_restored(member.start())
         with Client(member.endpoint) as client:
             assert client.range(b"later").kvs[0].mod_revision == 3
-    assert (member.data_dir / "member/etcd-original/snap/db").read_bytes() == (old / name).read_bytes()
+    assert (member.data_dir / "member/etcd-original/snap/db").read_bytes() == (old / "backup.db").read_bytes()
 
 
 @pytest.mark.slow
@@ -66,7 +65,7 @@ def test_a_restore_that_is_killed_at_any_step_begins_again(old, tmp_path):
 
 
 def test_without_the_flag_the_refusal_names_it(old, tmp_path):
-    assert f"if the file is a backup, {FORCE} restores it" in refusal(on_copy(old / "backup.db", tmp_path))
+    assert f"is a backup, which {FORCE} restores" in refusal(on_copy(old / "backup.db", tmp_path))
 
 
 def test_a_damaged_backup_is_refused(old, tmp_path):
@@ -85,4 +84,36 @@ def test_a_member_whose_log_is_elsewhere_is_not_taken_for_a_backup(old, tmp_path
     shutil.copytree(old / "data", tmp_path / "data", ignore=shutil.ignore_patterns("wal"))
     said = refusal(Member(process.kvorum(), tmp_path / "data", flags=(FORCE,)))
     assert "check --wal-dir" in said
-    assert "if the file is a backup" not in said
+    assert "snapshot restore --skip-hash-check" in said
+
+
+def test_a_member_of_etcd_keeps_its_writes_after_a_start_without_its_wal_dir(tmp_path, start_member):
+    etcd = start_member(
+        process.etcd(), flags=(f"--wal-dir={tmp_path / 'wal'}", "--backend-batch-interval=1h")
+    )
+    with Client(etcd.endpoint) as client:
+        client.put(b"key", b"only in the log")
+    etcd.kill()
+    before = fingerprints(etcd.data_dir / "member/snap")
+    said = refusal(Member(process.kvorum(), etcd.data_dir, flags=(FORCE,)))
+    assert "check --wal-dir" in said
+    assert fingerprints(etcd.data_dir / "member/snap") == before
+    with successor(etcd, process.kvorum()) as member, Client(member.endpoint) as client:
+        assert client.get(b"key") == b"only in the log"
+
+
+def test_a_damaged_database_is_left_alone_and_a_backup_replaces_it_in_a_used_directory(old, tmp_path):
+    folder = tmp_path / "data/member"
+    shutil.copytree(old / "data", folder.parent, ignore=shutil.ignore_patterns("wal"))
+    leftovers = [folder / "archive-history", folder / "archive-empty-start"]
+    leftovers.append(folder / "snap/0000000000000009-0000000000000099.snap")
+    for path in leftovers:
+        path.write_text("of the former member")
+    database = folder / "snap/db"
+    database.write_bytes(damaged := database.read_bytes()[:8192].ljust(database.stat().st_size, b"\0"))
+    assert "--skip-hash-check" in refusal(Member(process.kvorum(), folder.parent, flags=(FORCE,)))
+    assert database.read_bytes() == damaged
+    shutil.copyfile(old / "backup.db", database)
+    with Member(process.kvorum(), folder.parent, flags=(FORCE,)) as member:
+        check_restored(member)
+    assert not [path for path in leftovers if path.exists()]

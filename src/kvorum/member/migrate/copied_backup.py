@@ -3,11 +3,13 @@
 etcd serves such a directory, and runbooks rely on that. Kvorum restores the file in place, as ``kvorumutl
 snapshot restore`` would into a new directory, and keeps the backup in ``member/etcd-original``.
 
-The log appears last, by a rename. Until then the directory is still a backup, and after a crash the next
-start with the flag begins again.
+Only a file with the checksum of ``snapshot save`` is a backup. Any other database may be that of a member
+whose log is in a forgotten ``--wal-dir``, and a new cluster would lack the writes that only this log has.
+
+The log is prepared before the database is replaced, and appears last, by a rename. So a prepared log marks an
+interrupted restore, and the next start with the flag begins again from the kept backup.
 """
 
-import shutil
 import time
 from contextlib import closing
 from pathlib import Path
@@ -15,7 +17,7 @@ from typing import Final
 
 from kvorum.cluster.conf_changes import MemberInfo
 from kvorum.member.migrate import new_cluster
-from kvorum.member.migrate.etcd_original import keep_original
+from kvorum.member.migrate.etcd_original import keep_original, link_or_copy
 from kvorum.member.migrate.member_folders import (
     MemberFolders,
     TakeoverError,
@@ -31,46 +33,66 @@ from kvorum.storage.snapshot.bbolt_format import BboltError
 from kvorum.storage.snapshot.bbolt_reader import check_digest
 from kvorum.storage.snapshot.import_bbolt import import_database
 from kvorum.storage.snapshot.schema import SchemaError
-from kvorum.storage.snapshot.snap_file import snap_name
 from kvorum.telemetry.logging import Logger, hex_id
 
-_OWN_SNAPSHOT: Final = snap_name(new_cluster.TERM, 1)
-"""What an interrupted restore may have left."""
+_OF_FORMER_MEMBER: Final = (
+    "snap/*.snap",
+    "snap/*.snap.db",
+    layout.REVISION_TIMES_FILE,
+    layout.ARCHIVE_HISTORY_FILE,
+    layout.ARCHIVE_EMPTY_START_FILE,
+)
+"""The files that describe the history of a member that has used the directory before."""
 
 
-def is_copied_backup(folders: MemberFolders) -> bool:
-    """Return whether a database without a log is all that a directory has.
+def find_backup(folders: MemberFolders) -> Path | None:
+    """Return the verified backup of a directory without a log, or None if its database may belong to a log.
 
-    If a member has run there, its log is lost or ``--wal-dir`` is wrong. A new cluster would then lack the
-    writes that only the log has.
+    Raises:
+        TakeoverError: the checksum is wrong.
+        OSError: the file cannot be read.
     """
-    return not (
-        {path.name for path in folders.snap.glob("*.snap")} - {_OWN_SNAPSHOT}
-        or (folders.member / layout.REVISION_TIMES_FILE).exists()
-        or MemberFolders.of(folders.member.parent, "").segments()
-    )
+    if MemberFolders.of(folders.member.parent, "").segments():
+        return None
+    backup = folders.database
+    if is_lmdb_file(str(backup)) and _prepared(folders).segments():
+        backup = _kept_backup(folders)
+    try:
+        check_regular(str(backup))
+        return backup if check_digest(str(backup)) else None
+    except BboltError as error:
+        raise TakeoverError(f"cannot restore the backup {backup}: {error}") from error
 
 
-def restore_in_place(folders: MemberFolders, local: MemberInfo, log: Logger) -> None:
-    """Turn the backup into the files of a cluster whose only member is ``local``. The caller has the lock.
+def restore_in_place(folders: MemberFolders, backup: Path, local: MemberInfo, log: Logger) -> None:
+    """Turn ``backup`` into the files of a cluster whose only member is ``local``. The caller has the lock.
 
     Raises:
         TakeoverError: the backup is damaged; it is left as it is.
         BackendError, WalError, OSError: the disk failed.
     """
+    prepared, kept = _prepared(folders), _kept_backup(folders)
+    if backup != folders.database:
+        with replacing_database(folders) as database:
+            link_or_copy(backup, database)
+    remove_folder(prepared.wal)
     with replacing_database(folders) as database:
-        _convert(folders.database, database)
+        try:
+            import_database(str(folders.database), str(database), None, b"")
+        except (BboltError, SchemaError) as error:
+            raise TakeoverError(f"cannot restore the backup {backup}: {error}") from error
         with closing(Store.open(str(database), clock=time.monotonic, with_keys=False)) as store:
             new_cluster.replace_members(store, [local], log.warn)
-        if not (is_lmdb_file(str(folders.database)) and (folders.member / layout.ETCD_ORIGINAL).exists()):
+        if not (kept.exists() and kept.samefile(folders.database)):
             keep_original(folders)
-    unfinished = MemberFolders(folders.member, layout.unfinished(folders.wal / "restored"))
-    remove_folder(unfinished.wal)
-    new_cluster.make_log(unfinished.wal, folders.snap, [local], local)
-    finish_step(unfinished.wal)
-    (segment,) = unfinished.segments()
+        for path in [path for pattern in _OF_FORMER_MEMBER for path in folders.member.glob(pattern)]:
+            path.unlink()
+        finish_step(folders.member)
+        new_cluster.make_log(prepared.wal, folders.snap, [local], local)
+        finish_step(prepared.wal)
+    (segment,) = prepared.segments()
     segment.rename(folders.wal / segment.name)
-    remove_folder(unfinished.wal)
+    remove_folder(prepared.wal)
     finish_step(folders.wal)
     log.info(
         "restored a backup as a new cluster of one member",
@@ -82,14 +104,9 @@ def restore_in_place(folders: MemberFolders, local: MemberInfo, log: Logger) -> 
     )
 
 
-def _convert(backup: Path, target: Path) -> None:
-    if is_lmdb_file(str(backup)):
-        target.touch(0o600)
-        shutil.copyfile(backup, target)
-        return
-    try:
-        check_regular(str(backup))
-        check_digest(str(backup))
-        import_database(str(backup), str(target), None, b"")
-    except (BboltError, SchemaError) as error:
-        raise TakeoverError(f"cannot restore the backup {backup}: {error}") from error
+def _prepared(folders: MemberFolders) -> MemberFolders:
+    return MemberFolders(folders.member, layout.unfinished(folders.wal / "restored"))
+
+
+def _kept_backup(folders: MemberFolders) -> Path:
+    return MemberFolders(folders.member / layout.ETCD_ORIGINAL, folders.wal).database
