@@ -51,7 +51,13 @@ def _member() -> list[Flag]:
         Flag("max-wals", UINT, "5", "Log files to keep (0 keeps all).", group),
         Flag("max-snapshots", UINT, "5", "Snapshot files to keep (0 keeps all).", group),
         Flag("memory-mlock", BOOL, "false", "Keep the database's pages in RAM.", group),
-        Flag("quota-backend-bytes", INT, "0", "Largest size of the database; 0 means 2 GiB.", group),
+        Flag(
+            "quota-backend-bytes",
+            INT,
+            "0",
+            "Most data to store, counted as etcd would pack it, so the file can be larger; 0 means 2 GiB.",
+            group,
+        ),
         Flag(
             "backend-bbolt-freelist-type", STRING, "map", "Format of bbolt's free list: map or array.", group
         ),

@@ -282,7 +282,7 @@ class Config:
 
     @property
     def quota_bytes(self) -> int:
-        """Largest size of the database in bytes. 0 means no limit (``--quota-backend-bytes`` below zero)."""
+        """The quota of the database in bytes. 0 means no limit (``--quota-backend-bytes`` below zero)."""
         if self.quota_backend_bytes < 0:
             return 0
         return self.quota_backend_bytes or DEFAULT_QUOTA_BYTES

@@ -5,6 +5,7 @@ import io
 import pytest
 
 from kvorum.base.limits import INITIAL_MAP_BYTES
+from kvorum.state.lease import codec
 from kvorum.storage.mvcc.install import prepare
 from kvorum.storage.mvcc.lmdb_files import CommittedReader
 from kvorum.storage.mvcc.store import Store
@@ -60,3 +61,14 @@ def test_the_count_follows_a_restart_a_rollback_and_a_snapshot(tmp_path):
     assert store.backend.has_room_for(1000, used + 1001)
     assert not store.backend.has_room_for(1000, used + 1000)
     store.close()
+
+
+@pytest.mark.parametrize("first_id", [1, 1 << 56])
+def test_leases_count_no_more_than_in_a_packed_file_of_etcd(tmp_path, first_id):
+    store = opened(tmp_path / "db")
+    for number in range(12_000):  # three members hand out ascending IDs
+        lease_id = (number % 3 + 1) * first_id + 3 * number
+        store.table(b"lease").put(lease_id.to_bytes(8, "big"), codec.encode(lease_id, 9999, 0))
+    store.commit()
+    used, packed = used_and_packed_bytes(store)
+    assert 0.6 * packed < used <= packed

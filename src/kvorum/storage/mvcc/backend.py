@@ -92,6 +92,9 @@ _UNMEASURED_RECORDS: Final = 8
 """Number of records read before their size is checked; each may have MAX_REQUEST_BYTES."""
 _BBOLT_RECORD_BYTES: Final = 33
 """What a KeyValue takes in etcd's file besides its own bytes: a leaf element of 16, and a revision of 17."""
+_LEASE_TABLE: Final = b"lease"
+_BBOLT_LEASE_BYTES: Final = 28
+"""The least that a lease takes in etcd's file: a leaf element of 16, a key of 8, and a record of 4."""
 _LOCK_FILE_BYTES: Final = 16384
 """At least the size of LMDB's lock file for 126 readers, its default: 8,192 bytes on x86-64, 8,256 on
 arm64."""
@@ -660,7 +663,7 @@ class Backend:
 
     @property
     def quota_used_bytes(self) -> int:
-        """What the quota counts: the pages in use, but for the keys no more than etcd would need at least.
+        """What the quota counts: the pages in use, but for keys and leases at most the least that etcd needs.
 
         LMDB gives each value of more than half a page whole pages of its own, but bbolt packs such values.
         So the same keys can take twice the space here, and data that fits in etcd would exceed its quota.
@@ -670,9 +673,15 @@ class Backend:
         """
         tables = [db for name, db in self._tables.items() if not name.startswith(V2_TABLE_PREFIX)]
         used = self._size_of(tables) - len(tables) * self._page_bytes
-        keys_here = (self._pages_of(self.key_db) - 1) * self._page_bytes
-        keys_in_etcd = self.key_value_bytes + self.count_records() * _BBOLT_RECORD_BYTES
-        return max(used - max(0, keys_here - keys_in_etcd), self._page_bytes)
+        used -= self._excess_of(self.key_db, _BBOLT_RECORD_BYTES, self.key_value_bytes)
+        if (leases := self._tables.get(_LEASE_TABLE)) is not None:
+            used -= self._excess_of(leases, _BBOLT_LEASE_BYTES, 0)
+        return max(used, self._page_bytes)
+
+    def _excess_of(self, table: _Database, record_bytes: int, more_bytes: int) -> int:
+        """Return by how much a table's pages, without the first, exceed the size of its records in etcd."""
+        in_etcd = int(self.txn.stat(table)["entries"]) * record_bytes + more_bytes
+        return max(0, (self._pages_of(table) - 1) * self._page_bytes - in_etcd)
 
     def has_room_for(self, cost_bytes: int, quota_bytes: int) -> bool:
         """Return whether ``cost_bytes`` more fit into a quota. Uncommitted changes may be left out."""
