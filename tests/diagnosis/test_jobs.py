@@ -8,6 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.client import Client
+from kvorum.embed import Cluster
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.storage.layout import REVISION_TIMES_FILE, member_folder
 from tests.diagnosis.advice import at, wait_checks, wait_finding, wait_healthy
@@ -142,4 +143,15 @@ def test_the_corruption_check_misses_a_member_and_compaction_is_refused(tmp_path
             client.call("Maintenance/Alarm", alarm(action=pb.AlarmRequest.ACTIVATE), pb.AlarmResponse)
             wait_finding(ask, "auto-compaction", "corrupt")
             client.call("Maintenance/Alarm", alarm(action=pb.AlarmRequest.DEACTIVATE), pb.AlarmResponse)
+        wait_healthy(ask, 1)
+
+
+@pytest.mark.slow
+def test_clocks_that_differ(doctor):
+    with Cluster(3) as cluster:
+        wrong = cluster.members[0]
+        ask = partial(doctor, at(wrong))
+        wrong.step_clock(60)
+        assert wait_finding(ask, "clock-drift", "by about 60 s")["level"] == "warning"
+        wrong.step_clock(-60)
         wait_healthy(ask, 1)

@@ -152,6 +152,10 @@ MAX_PING_STRIKES: Final = 2
 WAL_SEGMENT_BYTES: Final = 64 * 1000 * 1000
 """Preallocated size of a WAL segment. A full segment is closed and a new one begun (etcd
 ``SegmentSizeBytes``)."""
+LOW_DISK_BYTES: Final = 2 * WAL_SEGMENT_BYTES
+"""With less free space, a disk counts as nearly full, because the log allocates a whole segment at once."""
+LOW_DISK_SHARE: Final = 0.1
+"""The same for a small volume, as a part of its size, if that is less than ``LOW_DISK_BYTES``."""
 SLOW_FSYNC_SECONDS: Final = 1.0
 """A sync that takes longer is logged (etcd ``warnSyncDuration``)."""
 SLOW_SYNC_SECONDS: Final = 0.064

@@ -1,24 +1,33 @@
 """Reports the failures of those parts of a member that cannot reach its list of problems themselves.
 
 Log outputs and the audit log write in other threads. Certificates and keys are loaded before the node exists.
-Each of them keeps the cause of its last failure, and this module reads those once a second.
+Each of them keeps the cause of its last failure, and this module reads those once a second. It also
+watches the free space of the member's disks, and the differences between the members' clocks.
 """
 
 import asyncio
-from collections.abc import Callable
+import shutil
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from itertools import count
+from pathlib import Path
 from typing import Final, final
 
 from kvorum.api.audit.file import AuditFile
+from kvorum.base.golang import human_bytes
+from kvorum.base.limits import LOW_DISK_BYTES, LOW_DISK_SHARE
 from kvorum.member.security import Security
 from kvorum.member.tokens import Tokens
+from kvorum.runtime.system.own_thread import in_own_thread
 from kvorum.server.node import Node
 from kvorum.telemetry.log_outputs import FdOutput, FileOutput, RotatingFileOutput
-from kvorum.telemetry.logging import Logger
+from kvorum.telemetry.logging import Logger, hex_id
 
 _PERIOD_SECONDS: Final = 1.0
 _RETRY_PERIODS: Final = 5
 """How often the TLS files and a failed log output are tried, also if no connection or line needs them."""
+_DISK_SECONDS: Final = 5.0
 _V2_IS_OPEN: Final = (
     "the v2 API accepts requests without credentials, also after 'auth enable', because --enable-v2 or"
     " ETCD_ENABLE_V2 is set; remove that setting, or enable the authentication of the v2 API"
@@ -54,6 +63,18 @@ _TEXTS: Final = {
         "Correct the files. The old keys stay in use, but the member would not start again.",
         True,
     ),
+    "disk-space": (
+        "The member's disk is nearly full",
+        "Free space on it or enlarge it, because the member stops when a write fails. The quota does not"
+        " prevent that: the database file can be larger than the quota.",
+        True,
+    ),
+    "clock-drift": (
+        "The clocks of the members differ",
+        "Synchronize the clocks, for example with NTP. Until then, point-in-time recovery and reads at a time"
+        " may choose the wrong revision.",
+        False,
+    ),
     "v2-tree": (
         "The member has missed v2 writes, so it refuses requests for v2 keys",
         "Start the members that are down. etcd 3.5 and older cannot send their v2 tree, so if no member of"
@@ -76,6 +97,9 @@ class JobChecks:
         tokens: Tokens,
         audit: AuditFile | None,
         ignores_v3_auth: Callable[[], bool] | None,
+        *,
+        folders: Sequence[Path],
+        clock_drifts: Callable[[], dict[int, float]],
     ) -> None:
         """``ignores_v3_auth`` is that of the v2 API, or None if the member does not serve it."""
         self._node: Final = node
@@ -83,6 +107,8 @@ class JobChecks:
         self._tokens: Final = tokens
         self._audit: Final = audit
         self._ignores_v3_auth: Final = ignores_v3_auth
+        self._clock_drifts: Final = clock_drifts
+        self._full_disks: list[str] = []
         self._was_exposed: bool | None = None
         ports = [tls for tls in (security.clients, security.peers) if tls is not None]
         self._contexts: Final = [tls.context for tls in ports]
@@ -93,11 +119,13 @@ class JobChecks:
             one for one in log.outputs if isinstance(one, FdOutput | FileOutput | RotatingFileOutput)
         ]
         self._warn_of_open_v2()
-        self._task: Final = asyncio.get_running_loop().create_task(self._run())
+        loop = asyncio.get_running_loop()
+        self._tasks: Final = loop.create_task(self._run()), loop.create_task(self._watch_disks(folders))
 
     def stop(self) -> None:
         """End the checks."""
-        self._task.cancel()
+        for task in self._tasks:
+            task.cancel()
 
     async def _run(self) -> None:
         problems = self._node.problems
@@ -113,6 +141,15 @@ class JobChecks:
                     problems.clear(kind)
             self._warn_of_open_v2()
 
+    async def _watch_disks(self, folders: Sequence[Path]) -> None:
+        """Measure in a thread and in a task of its own, so that a disk that hangs delays nothing else."""
+        while True:
+            await asyncio.sleep(_DISK_SECONDS)
+            with suppress(OSError, RuntimeError):  # the last result stays if no thread can start, too
+                self._full_disks = await in_own_thread(
+                    partial(_lacks_of_space, folders), "kvorum-disks", daemon=True
+                )
+
     async def _retry(self) -> None:
         for context in self._contexts:
             await context.fresh()
@@ -126,7 +163,13 @@ class JobChecks:
         audits = [] if self._audit is None else [self._audit]
         files = [*self._outputs, *(audit.output for audit in audits)]
         v2_cause = "" if self._node.v2.is_complete else "no other member has sent its v2 tree yet"
+        drifts = (
+            f"the clock of member {hex_id(member_id)} differs from this member's by about {seconds:.0f} s"
+            for member_id, seconds in self._clock_drifts().items()
+        )
         return {
+            "disk-space": self._full_disks,
+            "clock-drift": ["; ".join(drifts)],
             "audit-log": [audit.failure for audit in audits],
             "log-output": [one.failure for one in self._outputs],
             "log-rotation": [one.cleanup_failure for one in files if isinstance(one, RotatingFileOutput)],
@@ -143,3 +186,13 @@ class JobChecks:
         if (ignores and self._was_exposed is None) or (is_exposed and not self._was_exposed):
             self._log.warn(_V2_IS_OPEN, v3_auth_enabled=is_exposed)
         self._was_exposed = is_exposed
+
+
+def _lacks_of_space(folders: Sequence[Path]) -> list[str]:
+    """Return one text per folder, which is empty if its disk has enough free space. Raises OSError."""
+    causes = []
+    for folder in folders:
+        usage = shutil.disk_usage(folder)
+        least = min(LOW_DISK_BYTES, int(LOW_DISK_SHARE * usage.total))
+        causes.append(f"less than {human_bytes(least)} is free for {folder}" if usage.free < least else "")
+    return causes

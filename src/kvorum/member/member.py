@@ -355,7 +355,14 @@ class Member:
         assert self._tokens is not None, "opened before"
         node, ignores_v3_auth = self.node, None if v2 is None else v2.access.ignores_v3_auth
         self._job_checks = JobChecks(
-            node, self.log, self._security, self._tokens, self._audit, ignores_v3_auth
+            node,
+            self.log,
+            self._security,
+            self._tokens,
+            self._audit,
+            ignores_v3_auth,
+            folders=(self.config.snap_path, self.config.wal_path),
+            clock_drifts=self._transport.connections.clock_drifts,
         )
         CheckupService(
             self.config,

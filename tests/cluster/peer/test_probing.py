@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.base import limits
-from kvorum.cluster.peer.probing import health
+from kvorum.cluster.peer.probing import excess_drift, health
 from tests.cluster.peer.fake_member import FakeMember
 from tests.cluster.peer.test_hostile import peer_that, saying
 from tests.cluster.peer.test_transport import A, B, Run, run
@@ -69,6 +69,21 @@ def test_a_clock_that_is_behind(run: Run) -> None:
             assert line["clock-drift"].endswith("s")
 
     run(talk())
+
+
+@pytest.mark.parametrize(
+    ("theirs", "received", "before", "expected"),
+    [
+        (110, 101, 0, 9),
+        (90, 101, 0, 10),
+        (101, 101, 9, 0),
+        (100, 130, 0, 0),
+        (130, 130, 0, 0),
+        (110, 130, 9, 9),
+    ],
+)
+def test_a_slow_round_trip_neither_begins_nor_ends_a_clock_drift(theirs, received, before, expected) -> None:
+    assert excess_drift(100, theirs, received, before) == expected
 
 
 @given(st.integers(0, 4_000_000_000_000_000_000))

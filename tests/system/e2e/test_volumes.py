@@ -8,9 +8,12 @@ from pathlib import Path
 import grpc
 import pytest
 
+from tests.proxy.support import ask
 from tests.support import peers, process
 from tests.support.client import Client
+from tests.support.etcdctl import Etcdctl
 from tests.support.process import Member
+from tests.support.waiting import wait_until
 from tests.system.e2e.test_disk import MEBIBYTE, Acknowledged, fatal_line
 
 pytestmark = pytest.mark.slow
@@ -64,6 +67,22 @@ def test_a_full_disk_is_named(tmp_path, mount):
         assert "No space left on device" in fatal_line(member)["error"]
         neighbour.unlink()
         acknowledged.check(member.start())
+
+
+def test_a_nearly_full_disk_and_a_failed_backup_are_reported(tmp_path, mount):
+    disk = mount(tmp_path / "disk", "-t", "tmpfs", "-o", "size=150M", "tmpfs")
+    with Member(process.kvorum(), disk / "data") as member:
+        ctl = Etcdctl(member.endpoint)
+        ctl.run("put", "k", "x" * 100_000)
+        wait_until(
+            lambda: b'kvorum_problem{kind="disk-space"} 0' in ask(f"{member.url}/metrics")[1], "a check"
+        )
+        neighbour = fill(disk, spare=50_000)
+        assert "No space left" in ctl.run("snapshot", "save", str(tmp_path / "backup"), check=False).stderr
+        assert "No space left" in str(member.wait_log("failed to send a database snapshot to a client"))
+        assert "less than 16 MB is free" in str(member.wait_log("disk is nearly full"))
+        neighbour.unlink()
+        member.wait_log("a problem has ended")
 
 
 @pytest.mark.parametrize("failing", ["log", "database"])

@@ -54,7 +54,7 @@ def install_services(
     queues = Queues(LocalClient(node, gate, max_txn_ops))
     LockService(node, gate, blocking_calls, queues).register(methods)
     ElectionService(node, gate, blocking_calls, streams, queues).register(methods)
-    MaintenanceService(node, gate, leader_transfer, blocking_calls, snapshots).register(methods)
+    MaintenanceService(node, gate, log, leader_transfer, blocking_calls, snapshots).register(methods)
     ClusterService(node, gate, reconfigure, blocking_calls, check_member_change).register(methods)
     auth = AuthService(node, gate, passwords, log)
     auth.register(methods)

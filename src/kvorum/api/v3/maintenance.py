@@ -41,11 +41,13 @@ from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.server.versions.downgrade import Downgrade
 from kvorum.state.apply.alarms import NONE, name_of
+from kvorum.telemetry.logging import Logger
 
 BLOB_BYTES: Final = 32 * 1024
 """Data in one response of ``Maintenance.Snapshot`` (etcd ``v3rpc/maintenance.go``:
 ``snapshotSendBufferSize``)."""
 
+_SNAPSHOT_FAILED: Final = "failed to send a database snapshot to a client"
 _KNOWN_ALARMS: Final = (None, "3.0.0", "3.4.0", "3.5.0")
 """Cluster versions with members of etcd 3.5, which panic at an alarm of an unknown type, at every start.
 
@@ -76,11 +78,13 @@ class MaintenanceService(V3Service):
         self,
         node: Node,
         gate: Gate,
+        log: Logger,
         leader_transfer: LeaderTransfer | None,
         blocking_calls: BlockingCalls,
         snapshots: SnapshotSource | None = None,
     ) -> None:
         super().__init__(node, gate)
+        self._log: Final = log
         self._downgrade: Final = Downgrade(node.cluster, node.propose, node.linearizable_read)
         self._leader_transfer: Final = leader_transfer
         self._blocking_calls: Final = blocking_calls
@@ -187,6 +191,7 @@ class MaintenanceService(V3Service):
         try:
             outgoing = await snapshots.open()
         except (OSError, TransferError) as error:
+            self._log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
             raise EtcdError(UNKNOWN, str(error)) from None
         download = _Download(call)
         self._downloads.add(download)
@@ -203,6 +208,9 @@ class MaintenanceService(V3Service):
                     await call.write(part.SerializeToString())
                     download.sent_bytes += len(blob)
             await call.write(SnapshotResponse(blob=digest.digest(), version=version).SerializeToString())
+        except OSError as error:
+            self._log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
+            raise EtcdError(UNKNOWN, str(error)) from None
         finally:
             self._downloads.remove(download)
             outgoing.close()

@@ -35,6 +35,8 @@ class Prober:
         self._link: Final = link
         self._round_trip_seconds = 0.0
         self._drift_seconds = 0.0
+        self.excess_drift_seconds = 0.0
+        """The least difference between the clocks if it is certainly above the tolerance, and otherwise 0."""
         self._failure: Exception | None = None
         self._task: Final = link.tasks.spawn(self._run())
 
@@ -59,7 +61,7 @@ class Prober:
     async def _probe(self) -> None:
         link = self._link
         url = link.picker.pick()
-        started = time.monotonic()
+        started, sent = time.monotonic(), time.time()
         try:
             response = await link.posts.request(
                 "GET",
@@ -71,12 +73,14 @@ class Prober:
             seconds = time.monotonic() - started
             theirs = _their_clock(response.body)
         except (OSError, ValueError, OverflowError, RecursionError) as error:
-            self._failure = error
+            self._failure, self.excess_drift_seconds = error, 0.0
             return
         self._failure = None
         before = self._round_trip_seconds
         self._round_trip_seconds = before * 0.875 + seconds * 0.125 if before else seconds
-        self._drift_seconds = time.time() - seconds / 2 - theirs
+        received = time.time()
+        self._drift_seconds = received - seconds / 2 - theirs
+        self.excess_drift_seconds = excess_drift(sent, theirs, received, self.excess_drift_seconds)
 
     def _report(self) -> float:
         """Record the round-trip time and log problems. Returns the seconds until the next report."""
@@ -92,6 +96,18 @@ class Prober:
         fields |= {"rtt": rtt, "error": self._failure}
         link.log.warn("prober detected unhealthy status", fields)
         return PEER_PROBE_TROUBLE_SECONDS
+
+
+def excess_drift(sent: float, theirs: float, received: float, before: float) -> float:
+    """Return the least difference between two clocks if it exceeds the tolerance, and 0 if it cannot.
+
+    The peer has read its clock at some time between ``sent`` and ``received``. If the round trip was too slow
+    to decide, the result is the earlier one, ``before``.
+    """
+    tolerance = limits.CLOCK_TOLERANCE_MS / 1000
+    if (least := max(sent - theirs, theirs - received)) > tolerance:
+        return least
+    return before if max(received - theirs, theirs - sent) > tolerance else 0.0
 
 
 def _their_clock(body: bytes) -> float:

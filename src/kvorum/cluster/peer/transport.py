@@ -166,6 +166,11 @@ class PeerTransport:
         """The ids of all peers."""
         return tuple(self._peers)
 
+    def clock_drifts(self) -> dict[int, float]:
+        """Return the least difference in seconds for each peer whose clock is beyond the tolerance."""
+        drifts = {member_id: peer.prober.excess_drift_seconds for member_id, peer in self._peers.items()}
+        return {member_id: seconds for member_id, seconds in drifts.items() if seconds}
+
     def active_since(self, member_id: int) -> float | None:
         """Return the time (of ``clock``) since which a member is reachable, or None if it is not."""
         peer = self._peers.get(member_id)
