@@ -4,6 +4,7 @@ import atexit
 import errno
 import io
 import os
+import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -68,6 +69,7 @@ class Tool:
         """
         open_standard_streams()
         if argv is None:
+            signal.signal(signal.SIGTERM, _terminate)
             garbage.own_process()
             atexit.register(garbage.freeze, None)  # the last collections take a sixth of a short command
         if isinstance(sys.stdout, io.TextIOWrapper):
@@ -86,6 +88,10 @@ class Tool:
             if error.errno == errno.ENOSPC:
                 _say_error(f"cannot write the output: {os.strerror(errno.ENOSPC).lower()}")
             return EXIT_ERROR
+        except _Terminated:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGTERM)
+            return 128 + signal.SIGTERM  # process 1 of a container ignores the signal
         except KeyboardInterrupt:
             return 130
         return code
@@ -137,6 +143,14 @@ class Tool:
 
     def _options(self, own: Options) -> list[Flag]:
         return [*own(), *self.options()]
+
+
+class _Terminated(KeyboardInterrupt):
+    """SIGTERM has arrived. As after Ctrl-C, the command removes temporary files, which may hold secrets."""
+
+
+def _terminate(_number: int, _frame: object) -> None:
+    raise _Terminated
 
 
 def _choose_temporary_directory(paths: Sequence[str]) -> None:
