@@ -131,6 +131,7 @@ class _Cluster:
         yield from history_findings(members, self._shell)
         yield from lease_findings(members, self._shell)
         yield from self._archive()
+        yield from self._archive_encryption()
         yield from self._access()
         yield from self._open_v2()
 
@@ -203,6 +204,20 @@ class _Cluster:
                 "The leader's log says why uploads fail. Until they work, save backups:",
                 [self._ctl("snapshot", "save", f"revision-{self._revision}.db", endpoint=best.endpoint)],
             )
+
+    def _archive_encryption(self) -> Iterator[Trouble]:
+        archiving = [one for one in self._facts.members if one.archive_max_lag_seconds]
+        if any(one.encrypts_archive for one in archiving):
+            for one in (one for one in archiving if not one.encrypts_archive):
+                yield Trouble(
+                    "action",
+                    "archive-encryption",
+                    name_of(one),
+                    f"{name_of(one)} does not encrypt the archive, although other members do",
+                    "It has no --archive-recipient, and any member may upload.",
+                    "Restart it with the flag. kvorumutl archive verify counts the unencrypted files.",
+                    [],
+                )
 
     def _access(self) -> Iterator[Trouble]:
         if exposed := [one for one in self._facts.members if one.open_client_urls]:

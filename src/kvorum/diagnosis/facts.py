@@ -88,6 +88,7 @@ class MemberFacts:
     archive_lag_seconds: float = 0.0
     archive_max_lag_seconds: float = 0.0
     """0 without an archive."""
+    encrypts_archive: bool = False
     problems: Sequence[CurrentProblem] = ()
     """The lasting failures that the member itself reports."""
     unchecked: dict[str, str] = field(default_factory=dict)
@@ -226,6 +227,7 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
     facts.uncompacted_seconds = vitals.uncompacted_seconds
     facts.archive_lag_seconds = vitals.archive_lag_seconds
     facts.archive_max_lag_seconds = vitals.archive_max_lag_seconds
+    facts.encrypts_archive = vitals.encrypts_archive
     facts.certificates = [
         CertificateEnd(one.use, one.file, one.subject, one.end_seconds) for one in vitals.certificates
     ]

@@ -121,6 +121,7 @@ class CheckupService:
         if self._archiver is not None:
             response.archive_lag_seconds = self._archiver.lag_seconds
             response.archive_max_lag_seconds = config.archive_max_lag.seconds
+            response.encrypts_archive = bool(config.archive_recipient)
         return response
 
     def _add_other_data(self, response: pb.VitalsResponse) -> None:
