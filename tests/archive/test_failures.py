@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -11,11 +12,12 @@ from tempfile import TemporaryDirectory
 from urllib.request import urlopen
 
 import pytest
+from pyrage.x25519 import Identity
 
 from kvorum import embed
 from kvorum.archive import moments, names
 from kvorum.archive.batches import AppliedBatch
-from kvorum.archive.catalogue import ArchivedHistory, Target
+from kvorum.archive.catalogue import ArchivedHistory, Target, choose
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.stores import open_store
@@ -43,6 +45,10 @@ def s3(monkeypatch):
 def kvorumctl(*words):
     command = [Path(sys.executable).with_name("kvorumctl"), *words]
     return subprocess.run(command, capture_output=True, env=process.clean_environment(), timeout=60)
+
+
+def with_path(folder):
+    return {"PYTHONPATH": os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))}
 
 
 def problems(member):
@@ -107,8 +113,7 @@ def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_pat
         "if any('m1-kvorum' in word for word in sys.orig_argv):\n"
         f"    time.time_ns = lambda real=time.time_ns: real() - {HOUR} * 10**9\n"
     )
-    path = os.pathsep.join(filter(None, (str(tmp_path), os.environ.get("PYTHONPATH"))))
-    with forming(tmp_path, [process.kvorum()] * 2, env={"PYTHONPATH": path}) as cluster:
+    with forming(tmp_path, [process.kvorum()] * 2, env=with_path(tmp_path)) as cluster:
         client, endpoints = cluster.client(cluster.members[1]), [one.endpoint for one in cluster.members]
         client.put(b"key", b"2")
         wait_recorded(endpoints[1])
@@ -124,11 +129,11 @@ def test_revert_names_the_candidates_when_the_clocks_of_members_disagree(tmp_pat
         assert b"the candidates are revision 2 to 3, because the members' clocks" in wait_until(refusal)
 
 
-def written_by_release_dc0a3b7d(folder, seconds):
+def written_by_release_dc0a3b7d(folder, seconds, name="history"):
     """One put for each file: exact times in the batches, and names that never go back."""
     store = open_store(str(folder))
     store.create()
-    files, after, name_ms = HistoryFiles(store, "history"), names.Mark(0, names.NO_DIGEST), 0
+    files, after, name_ms = HistoryFiles(store, name), names.Mark(0, names.NO_DIGEST), 0
     for index, second in enumerate(seconds, 1):
         put = InternalRaftRequest(put=PutRequest(key=b"%d" % index)).SerializeToString()
         batch = AppliedBatch([Entry(0, index, 0, put)], 1000 * second, 1000 * second, index + 1)
@@ -142,14 +147,70 @@ def written_by_release_dc0a3b7d(folder, seconds):
 
 
 def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
-    seconds = [*range(100, 5000, 100), 5000 + 8 * HOUR, 5010, 5020, 5030]
-    history = written_by_release_dc0a3b7d(tmp_path / "archive", seconds)
-    for second, entry in ((250, 2), (5025, 52), (5030, 53)):
-        assert moments.find(history, Target(time_ms=1000 * second))[1].entry == entry
-    with pytest.raises(ArchiveError, match="one from revision 50 to 51"):
-        moments.find(history, Target(time_ms=5_005_000))
-    with pytest.raises(ArchiveError, match="its last change is revision 54"):
-        moments.find(history, Target(time_ms=6_000_000))
+    history = written_by_release_dc0a3b7d(tmp_path / "right", range(100, 5000, 100))
+    assert moments.find(history, Target(time_ms=250_000))[1].entry == 2
+    seconds = [100, 9 * HOUR, 9 * HOUR + 100, 17 * HOUR + 105, *range(9 * HOUR + 110, 9 * HOUR + 140, 10)]
+    history = written_by_release_dc0a3b7d(tmp_path / "stepped", seconds)
+    with pytest.raises(ArchiveError, match=r"from revision 4 to 7: .* by that time is revision 7 at"):
+        moments.find(history, Target(time_ms=1000 * (9 * HOUR + 125)))
+
+
+def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_candidates(
+    tmp_path, connect, kvorumutl, request
+):
+    folder, behind = tmp_path / "archive", tmp_path / "behind"
+    (tmp_path / "sitecustomize.py").write_text(
+        "import os, time\n"
+        f"time.time_ns = lambda real=time.time_ns: real() - os.stat({str(behind)!r}).st_size * 10**9\n"
+    )
+    behind.write_bytes(bytes(2 * HOUR))
+    member = process.Member(
+        process.kvorum(), tmp_path / "data", flags=archiving(folder), env=with_path(tmp_path)
+    )
+    request.addfinalizer(member.close)
+    member.start()
+    client = connect(member)
+    wait_archived(folder, client.put(b"key", b"good").header.revision)
+    member.stop()
+    os.truncate(behind, HOUR)
+    member.start()
+    wait_archived(folder, client.put(b"key", b"mistake").header.revision)
+    wait_recorded(member.endpoint)
+    os.truncate(behind, 0)
+    member.wait_log("the system clock has stepped")
+    member.restart()
+    wait_archived(folder, client.put(b"other", b"").header.revision)
+
+    moment = names.time_text(int(1000 * (time.time() - HOUR / 2)))
+    refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
+    assert "one from revision 2 to 3" in refused.stderr
+    refused = kvorumctl("--endpoints", member.endpoint, "revert", "key", "--to-time", moment, "--yes")
+    assert b"the candidates are revision 2 to" in refused.stderr
+
+
+def test_a_time_at_which_an_idle_cluster_may_have_run_needs_the_name_of_a_history(tmp_path):
+    idle = written_by_release_dc0a3b7d(tmp_path / "archive", [100, 200], "19700101T000140Z-1-0000")
+    rehearsal = written_by_release_dc0a3b7d(tmp_path / "archive", [300, 400], "19700101T000500Z-2-0000")
+    assert choose([idle, rehearsal], Target(time_ms=150_000)) is idle
+    with pytest.raises(ArchiveError, match="several histories"):
+        choose([idle, rehearsal], Target(time_ms=350_000))
+
+
+def test_retention_keeps_the_snapshot_before_a_damaged_one(s3, start_member, connect, kvorumutl, tmp_path):
+    flags = archiving(URL, "--archive-snapshot-interval=1ms")
+    member = start_member(process.kvorum(), flags=flags)
+    client = connect(member)
+    wait_archived(URL, 1)
+    client.put(b"key", b"value")
+    wait_until(lambda: wait_archived(URL, 2).snapshots[-1].position.revision == 2)
+    member.stop()
+    history = wait_archived(URL, 2)
+    for snapshot in history.snapshots[1:]:
+        s3.objects[f"prod/{history.files.name}/{snapshot.block(0)}"] = b"damaged"
+    member.flags = archiving(URL, "--archive-retention=1ms")
+    member.start()
+    assert "checksum" in finding(member, "archive-damage")["evidence"]
+    assert restored_hash(kvorumutl, URL, tmp_path / "new") == (2, client.hash_kv().hash)
 
 
 def test_failing_snapshots_show_with_their_current_cause_also_after_a_restart(s3, start_member, connect):
@@ -196,12 +257,16 @@ def test_an_empty_start_beside_earlier_data_is_a_problem_until_the_operator_deci
     member = start_member(process.kvorum(), flags=archiving(URL))
     lost = wait_archived(URL, connect(member).put(b"key", b"value").header.revision)
     marker = Path(member.data_dir, "member", "archive-empty-start")
-    wait_until(lambda: not marker.exists())
+    wait_until(lambda: lost.files.name in marker.read_text())
     assert problems(member) == set()
     member.kill()
     shutil.rmtree(member.data_dir)
-    for start in (member.start, member.restart):
-        start()
+    hidden, s3.objects = s3.objects, {}  # as if the archive's disk were mounted late
+    member.start()
+    wait_until(lambda: wait_archived(URL, 1).files.name in marker.read_text())
+    s3.objects = hidden
+    for _ in range(2):
+        member.restart()
         found = finding(member, "archive-empty-start")
         assert (found["level"], lost.files.name in found["evidence"]) == ("action", True)
     member.wait_log("has started empty")
@@ -219,3 +284,30 @@ def test_an_archive_on_the_data_disk_is_a_problem_and_one_on_another_disk_is_not
         wait_archived(elsewhere, 1)
         assert problems(member) == set()
         member.stop()
+
+
+def test_doctor_finds_the_member_that_does_not_encrypt(tmp_path):
+    recipient = f"--archive-recipient={Identity.generate().to_public()}"
+    with forming(tmp_path, [process.kvorum()] * 2, archiving(tmp_path / "archive")) as cluster:
+        first, second = cluster.members
+        first.flags = (*first.flags, recipient)
+        first.restart()
+        cluster.wait_leader()
+        done = kvorumctl("--endpoints", first.endpoint, "doctor", "-w", "json")
+        found = [one for one in json.loads(done.stdout)["findings"] if one["check"] == "archive-encryption"]
+        assert (done.returncode, [one["member"] for one in found]) == (1, [second.name])
+
+
+def test_sigterm_leaves_no_restored_data_behind(s3, start_member, connect, tmp_path):
+    member = start_member(process.kvorum(), flags=archiving(URL))
+    wait_archived(URL, 1)
+    wait_archived(URL, connect(member).put(b"key", b"secret").header.revision)
+    member.stop()
+    s3.refuse = lambda request: "/changes/" in request.key and error(503, "SlowDown")
+    (temporary := tmp_path / "temporary").mkdir()
+    command = [Path(sys.executable).with_name("kvorumutl"), "archive", "restore", URL, "--snapshot-file"]
+    with subprocess.Popen([*command, temporary / "backup"], stderr=subprocess.PIPE) as tool:
+        assert b"warning" in tool.stderr.readline()
+        assert list(temporary.rglob("db"))
+        tool.terminate()
+    assert (tool.returncode, list(temporary.iterdir())) == (-signal.SIGTERM, [])

@@ -23,12 +23,18 @@ class Machine:
 
     def boot(self):
         self.clock = WallClock(silent_log(), lambda: START + self.now + self.error, lambda: self.now)
-        self.previous = self.clock.read()
+        self.first, self.step = len(self.readings), None
 
     def run(self, seconds, every):
         for _ in range(seconds // 5):
             self.now += 5
-            reading = self.clock.read(self.previous)
+            reading = self.clock.read()
+            if self.clock.early_step != self.step:  # as the archive and the table of revisions do
+                low, high = self.step = self.clock.early_step
+                self.readings[self.first :] = [
+                    one._replace(earliest_ms=min(low, one.earliest_ms), latest_ms=max(high, one.latest_ms))
+                    for one in self.readings[self.first :]
+                ]
             if self.now % every == 0:
                 self.previous = reading
                 self.readings.append(reading)
@@ -40,11 +46,12 @@ class Machine:
         )
         return candidates_at(earliest, latest, 1000 * (START + second))
 
-    def check(self, seconds):
+    def check(self, seconds, is_exact):
         for second in seconds:
             right = sum(time_ms <= 1000 * (START + second) for time_ms in self.true) - 1
             first, last = self.candidates(second)
             assert first != last or first == right, second
+            assert first <= right <= last or not is_exact, second
 
 
 @pytest.mark.parametrize(
@@ -64,9 +71,12 @@ def test_a_time_is_found_or_uncertain_whatever_the_clock_did(error, lasts, from_
     machine.run(lasts, every=5)
     machine.error = 0
     machine.run(HOUR, every=20)
-    machine.check(random.Random(1).sample(range(1, machine.now, 5), 60))
-    machine.check(range(HOUR - 29, HOUR + 90, 5))
-    assert len({*machine.candidates(machine.now - 31)}) == 1, "a corrected clock leaves no lasting doubt"
+    machine.check(random.Random(1).sample(range(1, machine.now, 5), 60), lasts < CLOCK_SETTLE_SECONDS)
+    machine.check(range(HOUR - 29, HOUR + 90, 5), lasts < CLOCK_SETTLE_SECONDS)
+    if not from_boot or lasts < CLOCK_SETTLE_SECONDS:
+        assert len({*machine.candidates(machine.now - 31)}) == 1, (
+            "a step that was seen leaves no lasting doubt"
+        )
 
 
 @pytest.mark.parametrize("error", [8 * HOUR, -8 * HOUR])
@@ -90,15 +100,15 @@ def test_a_lasting_step_is_accepted():
     assert {*machine.previous[1:]} == {machine.true[-1] + 60_000}
 
 
-def test_times_without_ranges_as_earlier_releases_wrote_them():
-    times = [1000 * second for second in (1, 10 + 8 * HOUR, 20, 21, 22, 30)]
-    assert candidates_at(times, times, 25_000) == (4, 4)
-    assert candidates_at(times, times, 15_000) == (0, 1)
+@pytest.mark.parametrize("pause_at", [10, 120, 1000])
+def test_a_clock_that_is_behind_without_a_step_leaves_candidates_whatever_pauses_there_are(pause_at):
+    true = [1000 * (second + 30 * (second >= pause_at)) for second in range(1, 200)]
+    times = [each - 20_000 * (at >= 100) for at, each in enumerate(true)]
+    for right, time_ms in enumerate(true):
+        first, last = candidates_at(times, times, time_ms + 1)
+        assert first - 1 <= right <= last + 1  # the pause between two changes hides a part of the error
 
 
-def test_an_overlap_without_a_jump_has_both_candidates_and_a_small_one_is_ignored():
-    times = [1000 * second for second in (*range(1, 100), *range(90, 200))]
-    assert candidates_at(times, times, 95_500) == (94, 104)
-    assert candidates_at(times, times, 150_500) == (159, 159)
+def test_a_small_difference_of_clocks_is_ignored():
     times = [10_000, 10_000 - CLOCK_TOLERANCE_MS, 20_000]
     assert candidates_at(times, times, 15_000) == (1, 1)

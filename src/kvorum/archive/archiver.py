@@ -17,15 +17,16 @@ from kvorum.archive import hashes, listings, names, snapshots
 from kvorum.archive.backlog import Backlog
 from kvorum.archive.batches import AppliedBatch
 from kvorum.archive.encryption import Recipients
-from kvorum.archive.errors import ArchiveError
+from kvorum.archive.errors import ArchiveError, DamagedError
 from kvorum.archive.files import HistoryFiles
-from kvorum.archive.names import ChangesFile, FullSnapshot, Mark
+from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.archive.planner import (
     Action,
     HistoryListing,
     ListHistory,
     NotedTip,
     Planner,
+    RecordClockStep,
     RecordHash,
     RemoveExpired,
     Schedule,
@@ -98,7 +99,9 @@ class Archiver:
         self._reports: Final = FailureReports(node.problems)
         self._backlog: Final = Backlog(node.memory.archive)
         self._last_old_entry: Final = raft.last_index
-        self._created = self._last_batch = clock.read()
+        self._created: Final = clock.read()
+        self._early_step: tuple[int, int] | None = None
+        self._unrecorded_step: ClockStep | None = None
         self._saved_note = self._read_note()
         self.planner: Final = Planner(options.schedule, self._saved_note, node.timers.time())
         self._tasks: Final[dict[asyncio.Task[None], None]] = {}
@@ -113,7 +116,7 @@ class Archiver:
         entries = self._raft.committed_after(self._backlog.last, applied_index)
         if not entries:
             return
-        now = self._last_batch = self._clock.read(self._last_batch)
+        now = self._read_clock()
         earliest_ms, latest_ms, name_ms = 0, now.latest_ms, now.steady_ms
         if applied_index <= self._last_old_entry and (written_ms := self._options.log_written_ms):
             latest_ms, name_ms = written_ms, min(written_ms, name_ms)
@@ -124,6 +127,15 @@ class Archiver:
         entries = without_refused_learners(entries, self._node.cluster)
         batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.revision)
         self._backlog.add(batch, self._node.timers.time(), name_ms)
+
+    def _read_clock(self) -> ClockReading:
+        """Return the present, and notice a step that puts the times of this run's batches in doubt."""
+        now, step = self._clock.read(), self._clock.early_step
+        if step is not None and step != self._early_step:
+            self._early_step, newest = step, self._backlog.newest
+            if newest is not None and newest.mark.entry > self._last_old_entry:
+                self._unrecorded_step = ClockStep(newest, self._last_old_entry, *step)
+        return now
 
     def _current(self) -> ClockReading:
         return self._confirmed() or self._created
@@ -163,6 +175,9 @@ class Archiver:
         planner = self.planner
         try:
             async with asyncio.timeout(limits.ARCHIVE_STOP_SECONDS):
+                self._read_clock()
+                if planner.note and self._unrecorded_step:
+                    await self._record_step(self._files(planner.note.history), self._unrecorded_step)
                 while planner.is_attached and self._backlog.waiting_since is not None:
                     if not await self._list(planner.listing) or not await self._upload_changes(
                         planner.listing
@@ -184,13 +199,14 @@ class Archiver:
         before = sum(node.leader != other < node.member_id for other in node.cluster.members)
         return Situation(
             now=node.timers.time(),
-            wall_ms=self._clock.read().steady_ms,
+            wall_ms=self._read_clock().steady_ms,
             rank=0 if node.is_leader else 1 + before,
             members=len(node.cluster.members),
             first_kept=backlog.first,
             waiting_since=backlog.waiting_since,
             kept_bytes=pool.used,
             limit_bytes=pool.limit,
+            clock_step=self._unrecorded_step,
         )
 
     def _decide(self) -> None:
@@ -221,6 +237,8 @@ class Archiver:
                     await self._remove_before(self._files(history), kept)
                 case RecordHash(history):
                     await self._record_hash(self._files(history))
+                case RecordClockStep(history, step):
+                    await self._record_step(self._files(history), step)
         except EtcdError:
             cause = ""  # there is no quorum
         except Exception as error:
@@ -339,6 +357,22 @@ class Archiver:
             self._bytes_total += size
             self.planner.hashed(self._node.timers.time(), found.position.mark.entry, found.steps)
 
+    async def _record_step(self, files: HistoryFiles, step: ClockStep) -> None:
+        await self._beside(partial(files.write, step.name, []))
+        if self._unrecorded_step == step:
+            self._unrecorded_step = None
+
     async def _remove_before(self, files: HistoryFiles, kept: FullSnapshot) -> None:
+        listed = self.planner.listing.snapshots if self.planner.listing else []
+        if any(one.position.mark.entry < kept.position.mark.entry for one in listed):
+            try:
+                await self._beside(partial(snapshots.check, files, kept))
+            except DamagedError as error:
+                if kept.name in await self._beside(
+                    partial(files.names, names.SNAPSHOTS)
+                ):  # or it has expired
+                    self._reports.damage(error, self._node.timers.time())
+                self.planner.found_damaged(kept)
+                return
         if count := await self._beside(partial(snapshots.remove_before, files, kept)):
             self._log.info("removed expired files from the archive", files=count, before=str(kept.position))

@@ -191,17 +191,23 @@ def read_histories(
     return histories
 
 
-def choose(histories: Sequence[ArchivedHistory], target: Target) -> tuple[ArchivedHistory, Span]:
-    """Return the one history that has a moment, and its span. Raises ArchiveError.
+def choose(histories: Sequence[ArchivedHistory], target: Target) -> ArchivedHistory:
+    """Return the one history that may have a moment. Raises ArchiveError.
 
     The newest history is never preferred. After the loss of its disks, a cluster may have started empty.
+    For a time, each history that had begun counts, because an idle cluster uploads nothing.
     """
-    spans = [(history, history.span_at(target)) for history in histories]
-    found = [(history, span) for history, span in spans if span is not None]
-    rivals = [history for history, _ in found] if any(target) else histories
+    rivals = [
+        history
+        for history in histories
+        if len(histories) == 1
+        or not any(target)
+        or history.span_at(target)
+        or (target.time_ms and names.has_begun(history.files.name, target.time_ms))
+    ]
     if len(rivals) > 1:
         listed = "".join(f"\n  {history.files.url}  (up to {history.end})" for history in rivals)
         raise ArchiveError(f"several histories have {target}; give the URL of one:{listed}")
-    if not found:
+    if not rivals:
         raise ArchiveError("\n".join(history.why_not(target) for history in histories))
-    return found[0]
+    return rivals[0]

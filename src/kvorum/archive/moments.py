@@ -1,7 +1,8 @@
 """Finds the log entry that a cluster had reached at a time, or refuses with the candidates.
 
 The times in names only say where to look, because members raise them so that they never go back. The times
-of the batches decide (``base/time_search.py``). The search reads the files around the time, and all files
+of the batches decide (``base/time_search.py``), widened by the recorded steps of clocks.
+The search reads the files around the time, and all files
 whose names were raised, because only those can show that a clock has gone back.
 """
 
@@ -12,9 +13,8 @@ from typing import Final, NamedTuple, final
 from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedHistory, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import ChangesFile, time_text
+from kvorum.archive.names import ChangesFile, clock_steps_in, time_text
 from kvorum.archive.replay import read_ahead
-from kvorum.base import limits
 from kvorum.base.time_search import candidates_at
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
@@ -22,7 +22,7 @@ from kvorum.storage.v2.request import V2Request
 
 _OF_MEMBERS: Final = (requests.RANGE, requests.CLUSTER_VERSION_SET, requests.CLUSTER_MEMBER_ATTR_SET)
 """Requests that members log for themselves, for example at each start."""
-_FILES_BEFORE: Final = 8
+_FILES_BEFORE: Final = 16
 """Files that are read before one that the search needs. It usually needs only the last of them."""
 
 
@@ -42,25 +42,35 @@ class _State(NamedTuple):
 
 
 def find(history: ArchivedHistory, target: Target) -> tuple[Span, Target]:
-    """Return the span that has a time, and the target with its entry. Raises ArchiveError."""
+    """Return the span that has a moment, and the target, with its entry for a time. Raises ArchiveError."""
+    by_names = history.span_at(target)
+    if not target.time_ms or not history.spans:
+        if by_names is None:
+            raise ArchiveError(history.why_not(target))
+        return by_names, target
     search = _Search(history)
     states, first, last = search.around(target.time_ms)
     later = [state for state in states[first + 1 : last + 1] if state.is_change]
+    is_outside = first < 0 or any(state.file < 0 for state in later)
+    is_after_end = not later and last == len(states) - 1 and target.time_ms > states[last].latest_ms
+    if by_names is None and (is_outside or is_after_end):
+        raise ArchiveError(history.why_not(target))
     refusal = f"cannot restore {target} from {history.files.url}"
     if first < 0:
-        raise ArchiveError(f"{refusal}: the first moment that is certain to follow it is {states[0]}")
+        raise ArchiveError(f"{refusal}: a clock was wrong, and its first moment, {states[0]}, may be later")
     found = states[first]
     for state in (found, *later[:1]):
         if damage := search.damaged.get(state.file):
             before = next(one for one in reversed(states[: first + 1]) if one.file not in search.damaged)
             raise ArchiveError(f"{damage}; the last moment before it that can be restored is {before}")
     if later:
+        likely = next((one for one in reversed(states[: last + 1]) if one.latest_ms <= target.time_ms), found)
         raise ArchiveError(
             f"the state at {target} is one from revision {found.revision} to {later[-1].revision}: the member"
-            " that stored these changes had restarted or was behind, or a clock has stepped. Use"
-            f" --to-revision, or --to-time {time_text(later[-1].latest_ms)} for all of them"
+            " that stored these changes had restarted or was behind, or a clock was wrong. Choose one with"
+            f" --to-revision; the last one that was recorded by that time is {likely}"
         )
-    if last == len(states) - 1 and target.time_ms > states[last].latest_ms:
+    if is_after_end:
         raise ArchiveError(f"{refusal}: its last change is {found}; without a target, that is restored")
     span = next(span for span in reversed(history.spans) if span.start.mark.entry <= found.entry)
     return span, target._replace(entry=found.entry)
@@ -80,6 +90,7 @@ class _Search:
             start = len(self._files)
             self._files.extend([*filter(None, [ends.get(span.start.mark)]), *span.changes])
             self._numbers.append(range(start, len(self._files)))
+        self._steps: Final = clock_steps_in(history.listed)
         self._read: Final[dict[int, list[_State]]] = {}
         self.damaged: Final[dict[int, str]] = {}
 
@@ -89,7 +100,7 @@ class _Search:
         raised = [at for at in range(1, len(times)) if times[at] <= times[at - 1] + 1]
         self._load({*raised, *(at - 1 for at in raised)})
         while True:
-            states = list(self._states())
+            states = list(map(self._widened, self._states()))
             earliest, latest = [one.earliest_ms for one in states], [one.latest_ms for one in states]
             first, last = candidates_at(earliest, latest, time_ms)
             needed = {state.file for state in states[max(first, 0) : first + 2]}
@@ -97,11 +108,15 @@ class _Search:
             unread = [at for at in needed if 0 <= at < len(times) and at not in self._read]
             if not unread:
                 return states, first, last
-            # If a member has seen its clock step, the batches say so until the clock has settled.
-            end, limit = max(unread), times[max(unread)] + 1000 * limits.CLOCK_SETTLE_SECONDS
-            while end + 1 < len(times) and times[end] <= limit:
-                end += 1
-            self._load(range(max(0, min(unread) - _FILES_BEFORE), end + 1))
+            self._load(range(max(0, min(unread) - _FILES_BEFORE), max(unread) + 1))
+
+    def _widened(self, state: _State) -> _State:
+        for position, after, earliest_ms, latest_ms in self._steps:
+            if after < state.entry <= position.mark.entry:
+                state = state._replace(
+                    earliest_ms=min(state.earliest_ms, earliest_ms), latest_ms=max(state.latest_ms, latest_ms)
+                )
+        return state
 
     def _spans_at(self, state: _State) -> list[int]:
         """Return the number of the span that begins with a state, if there is one."""

@@ -2,6 +2,7 @@
 
     HISTORY/blocks/SNAPSHOT/000000    the data of a snapshot
     HISTORY/blocks/STATE-hash-TAG     the hash of a member's store, for a drill; it expires like a block
+    HISTORY/blocks/STATE-clock-RANGE  an empty file that widens the times of some entries; it expires too
     HISTORY/changes/HOUR/CHANGES      log entries
     HISTORY/snapshots/SNAPSHOT        the description of a snapshot, written after its blocks
 
@@ -35,6 +36,7 @@ _POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
 _CHANGES: Final = re.compile(rf"{CHANGES}/[-0-9T]+/{_POSITION}-after-{_MARK}-from-(\d+)")
 _SNAPSHOT: Final = re.compile(rf"{SNAPSHOTS}/{_POSITION}-([0-9a-f]{{8}})")
 _HASH: Final = re.compile(rf"{BLOCKS}/{_POSITION}-hash-([0-9a-f]{{8}})")
+_CLOCK_STEP: Final = re.compile(rf"{BLOCKS}/{_POSITION}-clock-(\d+)-(\d+)-(\d+)")
 _ANY_FILE: Final = re.compile(rf"(?:{BLOCKS}|{CHANGES}/[-0-9T]+|{SNAPSHOTS})/{_POSITION}-")
 
 
@@ -106,6 +108,25 @@ class HashFile(NamedTuple):
         return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-hash-{self.tag}"
 
 
+class ClockStep(NamedTuple):
+    """Says that the entries after ``after``, up to a state, may have any time in a range.
+
+    A member writes it when its clock steps soon after its start, because the files that it has uploaded
+    by then cannot be changed.
+    """
+
+    position: Position
+    after: int
+    earliest_ms: int
+    latest_ms: int
+
+    @property
+    def name(self) -> str:
+        """The name within the history."""
+        numbers = f"{self.after}-{self.earliest_ms}-{self.latest_ms}"
+        return f"{BLOCKS}/{self.position.time_ms:013}-{_rest(self.position)}-clock-{numbers}"
+
+
 def _rest(position: Position) -> str:
     return f"r{position.revision}-{position.mark.entry}-{position.mark.digest}"
 
@@ -141,6 +162,12 @@ def hashes_in(names: list[str]) -> list[HashFile]:
     return sorted(hashes, key=lambda each: each.position.mark.entry)
 
 
+def clock_steps_in(names: list[str]) -> list[ClockStep]:
+    """Return the steps of clocks among some names."""
+    found = filter(None, map(_CLOCK_STEP.fullmatch, names))
+    return [ClockStep(_position(each), *map(int, each.groups()[4:])) for each in found]
+
+
 def ending_before(names: list[str], index: int) -> list[str]:
     """Return the names of all files, also unfinished ones, that end before the entry at ``index``."""
     return [name for name in names if (found := _ANY_FILE.match(name)) and int(found[3]) < index]
@@ -159,6 +186,11 @@ def cluster_of(history: str) -> int | None:
     """Return the cluster ID in the name of a history; None for other names."""
     found = _HISTORY.fullmatch(history)
     return None if found is None else int(found[1], 16)
+
+
+def has_begun(history: str, time_ms: int) -> bool:
+    """Return whether a history had begun at a time, by its name."""
+    return history.partition("-")[0] <= f"{_utc(time_ms):%Y%m%dT%H%M%SZ}"
 
 
 def time_text(time_ms: int) -> str:

@@ -24,7 +24,7 @@ from enum import Enum
 from math import inf
 from typing import Final, NamedTuple, TypeAlias, final
 
-from kvorum.archive.names import ChangesFile, FullSnapshot, Mark
+from kvorum.archive.names import ChangesFile, ClockStep, FullSnapshot, Mark
 from kvorum.archive.retention import Retention
 from kvorum.base import limits
 from kvorum.runtime.backoff import backoff
@@ -74,6 +74,7 @@ class Work(Enum):
     SNAPSHOT = "snapshot"
     RETENTION = "retention"
     HASH = "hash"
+    CLOCK = "clock"
 
 
 @dataclass(frozen=True)
@@ -99,6 +100,8 @@ class Situation(NamedTuple):
     """When the oldest change was applied that the archive lacks."""
     kept_bytes: int
     limit_bytes: int
+    clock_step: ClockStep | None = None
+    """What the archive does not know yet about a step of the member's clock."""
 
 
 class HistoryListing(NamedTuple):
@@ -148,13 +151,23 @@ class RecordHash(NamedTuple):
     history: str
 
 
-Action: TypeAlias = ListHistory | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash
+class RecordClockStep(NamedTuple):
+    """Record that the times of some entries are in doubt."""
+
+    history: str
+    step: ClockStep
+
+
+Action: TypeAlias = (
+    ListHistory | UploadChanges | UploadSnapshot | RemoveExpired | RecordHash | RecordClockStep
+)
 JOB_OF: Final[dict[type, Work]] = {
     ListHistory: Work.LISTING,
     UploadChanges: Work.CHANGES,
     UploadSnapshot: Work.SNAPSHOT,
     RemoveExpired: Work.RETENTION,
     RecordHash: Work.HASH,
+    RecordClockStep: Work.CLOCK,
 }
 
 
@@ -194,12 +207,15 @@ class Planner:
         self._step = _Step.LIST
         self._listed_at = -inf
         """When the last successful listing began."""
+        self._unconfirmed_since: float | None = None
+        """When this member uploaded changes, unless a listing has followed."""
         self._quiet_since = inf
         """Since when rounds have worked, and have shown no upload of another member."""
         self._snapshot: FullSnapshot | None = None
         """The newest snapshot after the last gap."""
         self._snapshot_seen_at = now
         self._snapshot_due_at = inf
+        self._damaged: Final[list[FullSnapshot]] = []
         self._hashed_entry = 0
         self._hash_due_at = -inf
         self._has_taken_snapshot = False
@@ -240,7 +256,9 @@ class Planner:
             return True
         if self.unprotected_since is not None:
             return self._has_waited(at, self._listed_at, _LEADER_WAIT)
-        return at.now - self._listed_at >= _IDLE_SECONDS
+        # One more listing after the last upload shows whether a copy of this member has written beside it.
+        is_unconfirmed = self._has_waited(at, self._unconfirmed_since, 1)
+        return is_unconfirmed or at.now - self._listed_at >= _IDLE_SECONDS
 
     def _has_waited(self, at: Situation, since: float | None, lags: float) -> bool:
         return since is not None and at.now - since >= lags * self._schedule.max_lag_seconds
@@ -275,6 +293,8 @@ class Planner:
             due.append(RemoveExpired(self.listing.history, kept))
         if self.is_attached and self._is_hash_due(at) and not self._jobs[Work.CHANGES].failures:
             due.append(RecordHash(self.listing.history))
+        if at.clock_step is not None:
+            due.append(RecordClockStep(self.listing.history, at.clock_step))
         jobs = [self._jobs[JOB_OF[type(action)]] for action in due]
         return [
             one for one, job in zip(due, jobs, strict=True) if job.began is None and at.now > job.not_before
@@ -319,10 +339,14 @@ class Planner:
 
     def listed(self, at: Situation, listing: HistoryListing | None, is_own: bool) -> None:
         """Take a listing. ``is_own`` says that its tip is new, and is an entry in the member's log."""
+        if listing is not None:
+            listing = listing._replace(
+                snapshots=[one for one in listing.snapshots if one not in self._damaged]
+            )
         tip = listing.tip if listing else None
         is_unchanged = self.is_attached and self.listing is not None and tip == self.listing.tip
         self.listing, began = listing, self._jobs[Work.LISTING].began
-        self._listed_at = at.now if began is None else began
+        self._listed_at, self._unconfirmed_since = at.now if began is None else began, None
         if is_own:
             self.state, self._quiet_since = State.FOLLOWING, inf
             self._forget(Work.CHANGES)
@@ -342,8 +366,13 @@ class Planner:
         if not snapshots:
             self._retention.listed([], at.now, at.wall_ms)
         self.state, self.listing = State.UPLOADING, HistoryListing(history, changes, snapshots)
+        self._unconfirmed_since = at.now
         self._note_tip()
         self._plan_snapshot(at)
+
+    def found_damaged(self, snapshot: FullSnapshot) -> None:
+        """Ignore a snapshot from the next listing on. So the one before it stays, and a new one is due."""
+        self._damaged.append(snapshot)
 
     def hashed(self, now: float, entry: int, steps: int) -> None:
         """Take the hash that this member has written: the index of its entry, and the steps that it took."""

@@ -26,7 +26,8 @@ class Precautions:
     """Warns of an archive on the member's own disk, and of an empty start beside an archive with history.
 
     The empty start is recorded in the file ``marker``, so the warning outlasts restarts. The file is empty
-    until the first listing, then has the histories that were there, and is removed when they are gone.
+    until the first listing, and then has the histories that were there. If there were none, it has ``=`` and
+    the member's own history, because the loss of that one means that another disk was mounted over it.
     """
 
     def __init__(self, store: ArchiveStore, data_folders: Sequence[Path], marker: Path) -> None:
@@ -74,15 +75,20 @@ class Precautions:
             recorded = self._marker.read_text(errors="replace").split()
         except FileNotFoundError:
             return []
+        candidates = recorded
+        if recorded[:1] == ["="]:
+            is_settled = own is None or own in recorded or recorded[-1] in self._store.folders()
+            if is_settled:
+                return []
+            candidates = []
         found = [
             name
-            for name in recorded or self._store.folders()
+            for name in candidates or self._store.folders()
             if name != own and names.cluster_of(name) and self._store.names(name, names.SNAPSHOTS)
         ]
-        if not found:
-            self._marker.unlink()
-        elif found != recorded:
-            replace_text(self._marker, "".join(f"{name}\n" for name in found))
+        lines = found or (["=", own] if own else [])
+        if lines != recorded:
+            replace_text(self._marker, "".join(f"{line}\n" for line in lines))
         return found
 
     def _show_empty_start(self, problems: Problems, histories: list[str], cluster_id: int) -> None:

@@ -8,7 +8,7 @@ from kvorum.archive.planner import Work
 from kvorum.telemetry.problems import Problems
 
 _LOSS_SECONDS: Final = 3600.0
-"""How long a gap or a new history counts as a problem. Neither can be undone, but each deserves an alert."""
+"""How long a gap, a new history or damage counts as a problem. It cannot be undone, but deserves an alert."""
 _RETRIES: Final = "The member retries by itself."
 
 
@@ -44,6 +44,11 @@ _TEXTS: Final = {
         "Hashes of the data do not reach the archive",
         "A restore is not affected, but kvorumutl archive verify --restore cannot check the newer changes."
         f" {_RETRIES}",
+    ),
+    Work.CLOCK: _Text(
+        "clock",
+        "A step of the clock cannot be recorded in the archive",
+        f"Until it is, a restore to a time near the member's start may be wrong. {_RETRIES}",
     ),
 }
 
@@ -92,4 +97,14 @@ class FailureReports:
             "Check with kvorumutl archive list that no files were deleted, and that no member was started"
             " from an old copy of its disk.",
             line="began a new history: the last one is gone, or does not end with this cluster's entries",
+        )
+
+    def damage(self, cause: object, now: float) -> None:
+        """Report that a snapshot that the member was about to rely on is damaged."""
+        self._ends["archive-damage"] = now + _LOSS_SECONDS
+        self._problems.report(
+            "archive-damage",
+            "A full snapshot in the archive is damaged",
+            cause,
+            "The member keeps the snapshot before it. Run kvorumutl archive verify, and check the store.",
         )

@@ -8,7 +8,7 @@ from functools import partial
 from typing import IO, Final, NamedTuple
 
 from kvorum.archive import names
-from kvorum.archive.errors import ArchiveError
+from kvorum.archive.errors import ArchiveError, DamagedError, StoreUnavailableError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import FullSnapshot
 from kvorum.archive.surroundings import BesideLoop
@@ -103,6 +103,22 @@ def download(
         count(len(block))
     out.flush()
     return bytes(v2)
+
+
+def check(files: HistoryFiles, snapshot: FullSnapshot) -> None:
+    """Read a snapshot's files, if the store permits that. It needs no secret key.
+
+    Raises:
+        DamagedError: a file is missing or damaged.
+        StoreUnavailableError: the store cannot tell at present.
+    """
+    try:
+        for number in range(describe(files, snapshot).blocks):
+            files.check(snapshot.block(number))
+    except (DamagedError, StoreUnavailableError):
+        raise
+    except ArchiveError:
+        pass  # a member may have only the permissions to list, write and delete
 
 
 def remove_before(files: HistoryFiles, kept: FullSnapshot) -> int:

@@ -1,11 +1,13 @@
 """Finds a time among changes whose recorded times come from clocks that may have been wrong.
 
 The changes are in the order of the log, which is always right. Each has an earliest time (0 if it is unknown)
-and a latest time. If a change claims to be older than one before it, the times *go back*, and a clock was
-wrong by at least that much. Either it was ahead before that place, or it was behind after it. The wrong
-period began or ended with a jump forward, which looks like a pause in the changes. So the nearest pause of
-that length on each side bounds the changes whose times are widened. If neither side has one, nothing tells
-which times are right, and both readings of the overlap count.
+and a latest time. If a change claims to be older than one before it, the times *go back*. Then a clock was
+ahead before that place, or behind after it, by at least that much, and there are two cases:
+
+- A member has seen its clock step, and the ranges in between cover both times. The wrong period then began or
+  ended with a jump forward, so the nearest pause of that length on each side bounds the doubtful changes.
+- No member has seen a step: a clock was wrong from its start, or two members disagree. Nothing tells how long
+  that has lasted, so all earlier changes may be older, and all later ones newer, by that much.
 """
 
 from collections.abc import Iterator, MutableSequence, Sequence
@@ -30,9 +32,18 @@ def candidates_at(
     """
     low, high = list(earliest), list(latest)
     is_overlap = False
+    unseen: list[tuple[int, int]] = []
     for peak, back in _steps_back(earliest, latest):
-        if not _widen(low, high, latest, peak, back, earliest[peak] - latest[back]):
+        ms = earliest[peak] - latest[back]
+        between = range(peak + 1, back)
+        if not any(0 < earliest[at] <= latest[back] and latest[at] >= earliest[peak] for at in between):
+            unseen.append((back, ms))
+        elif not _widen_to_pauses(low, high, latest, peak, back, ms):
             is_overlap |= latest[back] <= time_ms < earliest[peak]
+    if unseen:
+        ms = max(ms for _, ms in unseen)
+        low[: unseen[-1][0]] = [max(min(each, 1), each - ms) for each in low[: unseen[-1][0]]]
+        high[unseen[0][0] :] = [each + ms for each in high[unseen[0][0] :]]
     places = range(len(low) - 1, -1, -1)
     first = next((at for at in places if high[at] <= time_ms), -1)
     last = max(first, next((at for at in places if 0 < low[at] < time_ms - slack_ms), -1))
@@ -40,7 +51,9 @@ def candidates_at(
         last += 1
     if is_overlap:
         first = next(at for at, each in enumerate(high) if each > time_ms) - 1
-    elif first >= 0 and latest[first] == time_ms:  # a listed time means the change that it was listed for
+    elif (
+        first >= 0 and high[first] == time_ms and not unseen
+    ):  # a listed time means the change that it was listed for
         last = first
     return Candidates(first, last)
 
@@ -56,7 +69,7 @@ def _steps_back(earliest: Sequence[int], latest: Sequence[int]) -> Iterator[tupl
             peak, peak_ms = at, low
 
 
-def _widen(
+def _widen_to_pauses(
     low: MutableSequence[int],
     high: MutableSequence[int],
     latest: Sequence[int],

@@ -21,6 +21,8 @@ from kvorum.storage.layout import ARCHIVE_EMPTY_START_FILE, ARCHIVE_HISTORY_FILE
 from kvorum.telemetry.logging import Logger
 
 _LEAST_LAG_SECONDS: Final = 0.1
+_FILE_TIME_ERROR_MS: Final = 20
+"""The kernel takes the times of files from a clock that advances only with its ticks."""
 
 
 @final
@@ -47,7 +49,7 @@ class Archiving:
         self._config: Final = config
         self._log_written_ms = 0
         with suppress(OSError, ValueError):  # a new member has no log
-            self._log_written_ms = (
+            self._log_written_ms = _FILE_TIME_ERROR_MS + (
                 max(each.stat().st_mtime_ns for each in config.wal_path.glob("*.wal")) // 10**6
             )
         has_data = self._log_written_ms or config.database_path.exists()  # a copied backup has no log yet

@@ -160,9 +160,10 @@ class SimulatedArchive:
                 raise ViolationError(CHECKER, f"after a removal, the oldest snapshot is {age:.1f} s old")
 
     async def check(self, put: Callable[[], Awaitable[object]]) -> None:
-        """Check the reaction to a lasting fault, and its end. The cluster must have settled."""
+        """Search for times, and check the reaction to a lasting fault. The cluster must have settled."""
         await self._calm.wait()
         await self._until(self._is_up_to_date, "the archive does not recover from the storm")
+        self._check_times(self._history())
         snapshots = self._history().snapshots
         self._break_store(fault := self._dice.choice(("put", "blocks", "list", "full")))
         if fault == "full":
@@ -204,7 +205,7 @@ class SimulatedArchive:
         return ArchivedHistory(files, files.names())
 
     async def check_restores(self, directory: str) -> None:
-        """Restore the last state, and search for some times."""
+        """Restore the last state."""
         await self._until(self._is_up_to_date, "the archive lacks the last changes")
         history, path = self._history(), os.path.join(directory, "restored")
         span = history.span_at(Target())
@@ -221,10 +222,10 @@ class SimulatedArchive:
                 raise ViolationError(CHECKER, f"the restore has {found}, and the members {expected}")
         finally:
             store.backend.abandon()
-        if not self._cluster.profile.clock_steps:  # those clocks are wrong for a whole run of a member
-            self._check_times(history)
 
     def _check_times(self, history: ArchivedHistory) -> None:
+        if self._cluster.profile.clock_steps:  # those clocks are wrong for a whole run of a member
+            return
         first, answered = self._times[history.spans[0].start.mark.entry], 0
         for _ in range(_SEARCHES):
             now = self._dice.uniform(first - 5, self._cluster.loop.now)

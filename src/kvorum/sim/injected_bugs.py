@@ -703,7 +703,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "archive-trusts-the-clock": Bug(
         "a restore to a time stops at the first batch that claims to be later",
-        ((moments, "candidates_at", storage_patches.stop_at_the_first_later_time),),
+        ((moments, "candidates_at", storage_patches.stop_at_the_first_later_time), _TRUST_CLOCK),
         ("archive",), 20, _ARCHIVE,
     ),
 }  # fmt: skip

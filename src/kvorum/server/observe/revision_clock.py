@@ -39,8 +39,9 @@ class RevisionClock:
     def __init__(self, node: Node, path: Path, log: Logger) -> None:
         self._node: Final = node
         self.wall: Final = WallClock(log)
-        self._noted = self.wall.read()
-        """When the last row was added."""
+        self._early_step: tuple[int, int] | None = None
+        self._first_revision = 0
+        """The revision of the last row from before this start."""
         self._file: Final = TimesFile(path, node.cluster.id, node.member_id)
         self._log: Final = log
         self._times = RevisionTimes()
@@ -61,7 +62,7 @@ class RevisionClock:
         times = await in_own_thread(self._file.read, _THREAD, daemon=True)
         if self._is_of_store(times):
             self._times, self._revision, self._current_ms = times, times[-1].revision, times[-1].earliest_ms
-        self._is_running = True
+        self._is_running, self._first_revision = True, self._revision
         self._note()
         self._tick()
 
@@ -78,7 +79,7 @@ class RevisionClock:
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
         if self._revision < revision <= self._node.revision:
-            now = self.wall.read(self._noted)
+            now = self.wall.read()
             return min(self._current_ms, now.earliest_ms), now.latest_ms
         return self._times.span_of(revision)
 
@@ -122,13 +123,16 @@ class RevisionClock:
                 self._current_ms, self.confirmed = asked.earliest_ms, asked
 
     def _note(self) -> None:
-        """Add a row if there are new revisions."""
+        """Add a row if there are new revisions, and widen the rows that a step of the clock puts in doubt."""
         revision = self._node.revision
         if revision > self._revision:
             self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
-            self._revision, self._noted = revision, self.wall.read()
+            self._revision = revision
             if self._times.thin_out(self._node.store.compact_revision):
                 self._saved = 0
+        if (step := self.wall.early_step) is not None and step != self._early_step:
+            self._times.widen(self._first_revision, *step)
+            self._early_step, self._saved = step, 0
         self._save()
 
     def _save(self) -> None:

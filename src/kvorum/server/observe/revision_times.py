@@ -89,6 +89,13 @@ class RevisionTimes:
             at = candidates_at(self._earliest, self._latest, time_ms).first
         return (self._latest[at], self._revisions[at]) if at >= 0 else (self._latest[0] if self else 0, 0)
 
+    def widen(self, revision: int, earliest_ms: int, latest_ms: int) -> None:
+        """Extend the times of all rows after a revision to a range."""
+        for at in range(self.rows_up_to(revision), len(self)):
+            self._earliest[at] = min(self._earliest[at], earliest_ms)
+            self._latest[at] = max(self._latest[at], latest_ms)
+            self._is_ordered = False
+
     def rival_of(self, time_ms: int) -> int:
         """Return the newest revision that may also be the one at a time because a clock went back, or 0."""
         if self._is_ordered:

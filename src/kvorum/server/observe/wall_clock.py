@@ -5,8 +5,7 @@ The monotonic clock shows when the wall clock steps, but not whether the old or 
 clock returns to the old time, and otherwise the new time is accepted.
 
 A clock that steps soon after the start has probably been wrong since the start, because that is when a time
-server corrects it. The ranges then reach back to the start, so that a search (``base/time_search.py``) also
-distrusts the exact-looking times from before the step.
+server corrects it. So the times that were stored before such a step must be widened too (``early_step``).
 """
 
 import time
@@ -54,13 +53,11 @@ class WallClock:
         self._started: Final = monotonic()
         self._offset = self._trusted = self._lowest = self._highest = wall() - self._started
         self._doubt_ends = -inf
-        self._early_step = -inf
-        """When the clock stepped soon after the start, unless it has returned since."""
-        self._start_ms = 0
-        """The earliest time at which the member may have started, after such a step."""
+        self.early_step: tuple[int, int] | None = None
+        """After such a step: the earliest time of the start, and the latest time of the step."""
 
-    def read(self, previous: ClockReading | None = None) -> ClockReading:
-        """Return the present. ``previous`` is the last reading that the caller has stored."""
+    def read(self) -> ClockReading:
+        """Return the present."""
         now, wall = self._monotonic(), self._wall()
         offset = wall - now
         if 1000 * abs(offset - self._offset) > limits.CLOCK_TOLERANCE_MS:
@@ -73,9 +70,6 @@ class WallClock:
             earliest_ms = int(1000 * (now + min(self._lowest, offset)))
             latest_ms = int(1000 * (now + max(self._highest, offset)))
             steady_ms = int(1000 * (now + min(self._trusted, offset)))
-        is_unrecorded = previous is not None and previous.monotonic < self._early_step
-        if is_unrecorded or now < self._early_step + limits.CLOCK_SETTLE_SECONDS:
-            earliest_ms = self._start_ms
         return ClockReading(now, max(1, earliest_ms), max(1, latest_ms), max(1, steady_ms))
 
     def _step(self, now: float, offset: float) -> None:
@@ -84,5 +78,8 @@ class WallClock:
         is_early = now - self._started < limits.CLOCK_SETTLE_SECONDS
         self._lowest, self._highest = min(self._lowest, offset), max(self._highest, offset)
         self._doubt_ends = -inf if has_returned else now + limits.CLOCK_SETTLE_SECONDS
-        self._early_step = now if is_early and not has_returned else -inf
-        self._start_ms = int(1000 * (self._started + self._lowest))
+        if is_early and not has_returned:
+            self.early_step = (
+                max(1, int(1000 * (self._started + self._lowest))),
+                int(1000 * (now + self._highest)),
+            )

@@ -79,7 +79,7 @@ def print_check(
         return is_well
     for each in checked:
         _print(each.intact, each.problems, drills[each.intact].lines if restores else ())
-        if any(each.recipients):
+        if any(any(one.recipients) for one in checked):
             for keys, count in each.recipients.items():
                 print(
                     f"  {count} files are {'encrypted for ' + ' or '.join(keys) if keys else 'not encrypted'}"
@@ -144,10 +144,9 @@ class PastMoment:
     ) -> None:
         if revision and time_flag is not None:
             raise ArchiveError("give either --to-revision or --to-time")
-        self._target = Target(revision, 0 if time_flag is None else parse_time(time_flag))
-        self._history, self._span = choose(open_histories(url, identity_files, cluster_id), self._target)
-        if self._target.time_ms:
-            self._span, self._target = moments.find(self._history, self._target)
+        target = Target(revision, 0 if time_flag is None else parse_time(time_flag))
+        self._history = choose(open_histories(url, identity_files, cluster_id), target)
+        self._span, self._target = moments.find(self._history, target)
         self.description = ""
         """What was restored."""
 
