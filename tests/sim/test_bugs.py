@@ -12,6 +12,7 @@ pytestmark = pytest.mark.long
 FIRST_SEEDS = {
     "begin-term-again": 9,
     "commit-after-failure": 3,
+    "archive-trusts-the-clock": 2,
     "compact-during-transfer": 2,
     "followers-expire-leases": 2,
     "forget-tombstones": 3,

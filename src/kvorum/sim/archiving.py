@@ -157,7 +157,10 @@ class SimulatedArchive:
             oldest = [self._times[each.position.mark.entry] for each in names.snapshots_in(left)[:1]]
             age = self._cluster.loop.now - oldest[0] if oldest else 0.0
             if age < SCHEDULE.retention_seconds - 2 * SCHEDULE.snapshot_seconds:
-                raise ViolationError(CHECKER, f"after a removal, the oldest snapshot is {age:.1f} s old")
+                # The archiver would take an error of this call for one of the store.
+                self._cluster.loop.call_soon(
+                    _fail, f"after a removal, the oldest snapshot is {age:.1f} s old"
+                )
 
     async def check(self, put: Callable[[], Awaitable[object]]) -> None:
         """Search for times, and check the reaction to a lasting fault. The cluster must have settled."""
@@ -212,7 +215,7 @@ class SimulatedArchive:
         if span is None or history.missing:
             raise ViolationError(CHECKER, f"{history.why_not(Target())} {history.missing}")
         try:
-            replay.restore(history.files, span, Target(), Path(path), _silent_step, _no_warning)
+            replay.restore(history.files, span, Target(), Path(path), _silent_step, _fail)
         except ArchiveError as error:
             raise ViolationError(CHECKER, str(error)) from error
         store, live = Store.open(path, clock=lambda: 0.0), self._cluster.up[0].require().node.store
@@ -256,5 +259,5 @@ def _silent_step(_name: str, _total: int, _text: Callable[[int], str]) -> nullco
     return nullcontext(_NoProgress())
 
 
-def _no_warning(text: str) -> None:
+def _fail(text: str) -> None:
     raise ViolationError(CHECKER, text)

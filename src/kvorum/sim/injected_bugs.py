@@ -699,7 +699,7 @@ BUGS: Final[dict[str, Bug]] = {
     "expire-by-the-wall-clock": Bug(
         "the archive expires snapshots by their names and the wall clock alone",
         ((Retention, "listed", storage_patches.trust_the_times_of_snapshots), _TRUST_CLOCK),
-        ("archive",), 20, _ARCHIVE,
+        ("archive",), 20, {**_ARCHIVE, "clock_steps": True},
     ),
     "archive-trusts-the-clock": Bug(
         "a restore to a time stops at the first batch that claims to be later",
