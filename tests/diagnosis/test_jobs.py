@@ -1,6 +1,7 @@
 """A background job that fails is a finding of the doctor until it works again."""
 
 import resource
+from contextlib import ExitStack
 from functools import partial
 
 import psutil
@@ -18,6 +19,8 @@ from tests.support.cluster import forming
 from tests.support.process import Member
 from tests.support.waiting import wait_until
 from tests.system.cluster.test_corruption import AFTER_COMPACTIONS
+from tests.system.e2e.test_descriptors import watch_as_json
+from tests.system.e2e.test_disk import limited
 
 pytestmark = pytest.mark.long
 
@@ -155,3 +158,17 @@ def test_clocks_that_differ(doctor):
         assert wait_finding(ask, "clock-drift", "by about 60 s")["level"] == "warning"
         wrong.step_clock(-60)
         wait_healthy(ask, 1)
+
+
+def test_a_member_at_its_connection_limit(tmp_path, doctor):
+    with forming(tmp_path, [limited("--files=300:300"), process.etcd()]) as cluster:
+        cluster.wait_leader()
+        full, other = cluster.members
+        with ExitStack() as flood:
+            for _ in range(250):
+                flood.enter_context(watch_as_json(full.client_port))
+            full.wait_log("has reached its connection limit")
+            for asked, name in ((other, full.name), (full, "")):
+                finding = wait_finding(partial(doctor, at(asked)), "connections", "Its metrics at")
+                assert (finding["level"], finding["member"]) == ("action", name)
+            assert not {"reach", "member"} & {one["check"] for one in doctor(at(other))["findings"]}

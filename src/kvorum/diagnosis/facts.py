@@ -5,7 +5,7 @@ import math
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple, final
 
 from kvorum.base.limits import RECENT_ELECTION_SECONDS, RECENT_SYNC_SECONDS, SLOW_SYNC_SECONDS
@@ -25,7 +25,7 @@ from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import LocatedMember, alarms_of, is_barred, locate, problem_of, without_advice
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
-from kvorum.diagnosis.reach import Reach, reach_of
+from kvorum.diagnosis.reach import Reach, full_members, reach_of
 from kvorum.errors import ERR_PERMISSION_DENIED, ERR_USER_EMPTY
 from kvorum.net.tls.ends import CertificateEnd, end_of, ends_in
 from kvorum.proto import rpc_pb2 as pb
@@ -115,18 +115,22 @@ async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | N
     try:
         located = await locate(client, endpoints, has_tls=tls is not None)
     except (UnavailableError, DeadlineExceededError) as error:
-        lacks = await asyncio.gather(*(_lacks_leader(address.endpoint, tls) for address in endpoints))
+        lacks, full = await asyncio.gather(
+            asyncio.gather(*(_lacks_leader(address.endpoint, tls) for address in endpoints)),
+            full_members((), endpoints, tls),
+        )
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
-        return Facts(time.time(), (), own, error.message, leaderless)
+        return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full))
     committed = max((one.status.raft_index for one in located if one.status), default=0)
-    members, reach = await asyncio.gather(
+    members, reach, full = await asyncio.gather(
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
         reach_of(client, located, tls),
+        full_members(located, endpoints, tls),
     )
     for one in members:
         one.is_given = any(one.endpoint == address.endpoint for address in endpoints)
     await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members))
-    return Facts(time.time(), members, own, reach=reach)
+    return Facts(time.time(), members, own, reach=replace(reach, full=full))
 
 
 async def _add_etcds_leases(client: AsyncClient, members: Sequence[MemberFacts]) -> None:

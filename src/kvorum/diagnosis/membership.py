@@ -62,8 +62,11 @@ class Membership:
 
     def findings(self) -> Iterator[Trouble]:
         """Yield the findings about the quorum, each member, and the alarm CORRUPT."""
+        full = self._facts.reach.full
         if not self._facts.members:
-            yield self._silence()
+            yield from (_refuses_clients("", endpoint) for endpoint in sorted(full.values()))
+            if self._facts.leaderless or not full:
+                yield self._silence()
         # Voters that refuse only the caller may be working.
         if self.voters and not self.has_quorum:
             hidden = sum(one.is_hidden for one in self._silent)
@@ -73,6 +76,8 @@ class Membership:
         for one in self._facts.members:
             if one.status:
                 yield from self._cut_off(one)
+            elif one.member.id in full:
+                yield _refuses_clients(name_of(one), full[one.member.id])
             elif not one.is_hidden or self._is_connected(one) is False:
                 yield self._absence(one)
         yield from self._missing_vote()
@@ -238,6 +243,19 @@ class Membership:
         """Return endpoints that keep working while a member is replaced, the caller's own if possible."""
         others = [other for other in self.following if other is not one]
         return endpoints_of([other for other in others if other.is_given] or others)
+
+
+def _refuses_clients(name: str, endpoint: str) -> Trouble:
+    return Trouble(
+        "action",
+        "connections",
+        name,
+        f"{name or endpoint} has reached its connection limit, and refuses new clients",
+        f"Its metrics at {endpoint} report that. The other checks need a connection to it.",
+        "Find the client that leaks connections, or raise the hard limit of open files (LimitNOFILE,"
+        " ulimit -Hn) and restart the member.",
+        [],
+    )
 
 
 def _level_of(one: MemberFacts) -> Level:

@@ -14,6 +14,7 @@ from kvorum.diagnosis.member_http import MemberResponse, NoResponseError
 _LINE: Final = re.compile(r"^(\w+)(?:\{(.{0,300})\})? (\d{1,20}(?:\.\d+)?(?:e[+-]\d\d)?)$", re.MULTILINE)
 _METHOD: Final = re.compile(r'\b(?:grpc_method|type)="(\w+)"')
 _REMOTE: Final = re.compile(r'\bRemote="([0-9a-f]{1,16})"')
+_SERVER_ID: Final = re.compile(r'\bserver_id="([0-9a-f]{1,16})"')
 _BOUND: Final = re.compile(r'\ble="(\d{1,9}(?:\.\d+)?(?:e-\d\d)?|\+Inf)"')
 
 
@@ -52,6 +53,15 @@ class MetricLines:
             _REMOTE.search(labels) for labels, value in self._lines["etcd_network_active_peers"] if value
         )
         return frozenset(int(remote[1], 16) for remote in found if remote)
+
+    def member_id(self) -> int:
+        """Return the ID of the member, or 0 if the metrics lack it."""
+        found = (_SERVER_ID.search(labels) for labels, _ in self._lines["etcd_server_id"])
+        return next((int(one[1], 16) for one in found if one), 0)
+
+    def has_problem(self, kind: str) -> bool:
+        """Return whether the member reports a problem of this kind."""
+        return (f'kind="{kind}"', 1.0) in self._lines["kvorum_problem"]
 
     def _select(self, name: str, methods: Collection[str]) -> Iterator[tuple[str, float]]:
         for labels, value in self._lines[name]:

@@ -2,6 +2,7 @@
 
 Through a tunnel or one published port, all other members are out of reach although they are healthy. So their
 silence proves nothing. A linearizable read proves a quorum, and the members know their own connections.
+A member at its connection limit refuses gRPC, but still serves its metrics, which name that cause.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import final
 
 from kvorum.client import AsyncClient, EtcdError, Tls
+from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import inspect, limits, metric_lines
 from kvorum.diagnosis.member_http import NoResponseError
 from kvorum.diagnosis.members import LocatedMember
@@ -27,6 +29,8 @@ class Reach:
     """Whether a linearizable read has succeeded."""
     connections: Mapping[int, frozenset[int]] = field(default_factory=dict)
     """For each voter that has served such a read and reports its connections: the peers that it reaches."""
+    full: Mapping[int, str] = field(default_factory=dict)
+    """The members that do not answer because they are at their connection limit, each with an endpoint."""
 
     def is_connected(self, member_id: int) -> bool | None:
         """Return whether all these voters reach a member, or None if none of them reports that.
@@ -48,6 +52,29 @@ async def reach_of(client: AsyncClient, located: Sequence[LocatedMember], tls: T
     )
     answers = zip(asked, reads, peers, strict=True)
     return Reach(any(reads), {one.member.id: ids for one, read, ids in answers if read and ids is not None})
+
+
+async def full_members(
+    located: Sequence[LocatedMember], endpoints: Sequence[Address], tls: Tls | None
+) -> dict[int, str]:
+    """Return ``Reach.full``. As in ``locate``, a caller with TLS uses no advertised URL without it."""
+    addresses = list(endpoints)
+    needs_tls = tls is not None or any(address.secured for address in endpoints)
+    for one in located:
+        for url in () if one.status else one.member.client_urls[: limits.CLIENT_URLS]:
+            with suppress(ValueError):
+                if (address := parse_address(url)).secured or not needs_tls:
+                    addresses.append(address)
+    full: dict[int, str] = {}
+
+    async def ask(endpoint: str) -> None:
+        with suppress(NoResponseError):
+            lines = metric_lines.MetricLines((await metric_lines.fetch(endpoint, tls)).body.decode("latin-1"))
+            if lines.has_problem("connections"):
+                full.setdefault(lines.member_id(), endpoint)
+
+    await asyncio.gather(*map(ask, {one.endpoint for one in addresses} - {one.endpoint for one in located}))
+    return full
 
 
 async def _can_read(client: AsyncClient, found: LocatedMember) -> bool:
