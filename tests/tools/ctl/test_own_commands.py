@@ -13,6 +13,7 @@ from functools import partial
 import pytest
 
 from kvorum.client import Client, prefix
+from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.ctl.commands import COMMANDS, GROUPS
 from tests.client.root import enable_root
 from tests.console.stores import add_revisions
@@ -55,7 +56,7 @@ class Caller:
 
 
 def case(check):
-    CASES[check.__name__.removeprefix("check_")] = check
+    CASES[check.__name__.removeprefix("check_").replace("_", " ")] = check
     return check
 
 
@@ -71,8 +72,10 @@ def server(request, tmp_path_factory):
             client.put("app/a", "compacted")
             start = client.put("app/a", "1").revision
             client.compact(start)
-            for key, value in (("app/b", "2"), ("app/a", "3"), ("one", "4"), ("secret/x", "5")):
+            for key, value in (("app/b", "2"), ("app/a", "3"), ("one", "4")):
                 client.put(key, value)
+            lease = client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=3600), pb.LeaseGrantResponse)
+            client.put("secret/x", "5", lease=lease.ID)
             client.delete("app/b")
             add_revisions(member, "app-busy", BUSY_CHANGES // 100)
             client.users.add("eve", "secret")
@@ -175,6 +178,18 @@ def check_revert(caller):
         caller.fails(DENIED, "revert", "", start, "--yes")
 
 
+@case
+def check_lease_prune(caller):
+    """The lease of "secret/x" is in use, although eve may not see its key."""
+    unused = caller.lines("lease", "grant", "3600")[0].split()[1]
+    done = caller.run("lease", "prune", "--yes", "-w", "json")
+    if caller.is_root or done.status == 0:  # etcd 3.4 shows the keys of a lease to every user
+        assert json.loads(done.stdout) == {"leases": 2, "unused": 1, "revoked": 1}
+    else:
+        assert DENIED in done.error[0]
+        caller.lines("lease", "revoke", unused)
+
+
 def is_refused(caller, command, of_etcd):
     """Check the error of a command that needs Kvorum and the role root. Return whether one is expected."""
     if caller.is_root and caller.is_kvorum:
@@ -268,7 +283,7 @@ def test_a_command_ends_with_the_cause_if_no_member_answers(command, kvorumctl):
     words = (
         f"--endpoints=127.0.0.1:{free_port()}",
         "--command-timeout=100ms",
-        command,
+        *command.split(),
         *WORDS.get(command, ()),
     )
     done = kvorumctl(*words, stdin=b'{"key": "aw==", "value": ""}')

@@ -112,7 +112,9 @@ def test_slow_names_the_disk_the_apply_and_the_client(kvorumctl, tmp_path):
 
         for first in range(0, 1280, 128):
             client.txn(success=[op_put(b"n/%d" % (first + one), b"") for one in range(128)])
-        client.txn(success=[op_range(b"n/", b"n0", sort_target=pb.RangeRequest.VALUE, limit=1)] * 128)
+        # Only with an order does a member sort all keys before it applies the limit.
+        by_value = {"sort_target": pb.RangeRequest.VALUE, "sort_order": pb.RangeRequest.DESCEND}
+        client.txn(success=[op_range(b"n/", b"n0", limit=1, **by_value)] * 128)
         assert slow_request(kvorumctl, member, b"n/")["cause"] == "apply"
 
         text = kvorumctl("--endpoints", member.endpoint, "slow", "--limit=0").stdout.decode()
