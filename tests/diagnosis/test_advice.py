@@ -134,6 +134,25 @@ def test_a_corrupt_leader_is_replaced(tmp_path, doctor):
         assert cluster.client(member).get(b"colour") == b"genuine"
 
 
+@slow
+def test_endpoints_of_two_clusters(start_member, kvorumctl, doctor):
+    own, other = (start_member(process.kvorum()) for _ in range(2))
+    both = f"--endpoints={own.endpoint},{other.endpoint}"
+    with Client(own.endpoint) as client:
+        raise_alarm(client, client.maintenance.status().member_id)
+    report = doctor(both)
+    assert [one["check"] for one in report["findings"]] == ["endpoints", "quota"]
+    assert all(own.endpoint in one and other.endpoint not in one for one in report["findings"][1]["commands"])
+    with Console(both) as console:
+        steps = {"when": [], "then": [], "otherwise": []}
+        for text in (
+            console.call("about")["kvorumctl"],
+            console.call("transaction_code", **steps)["etcdctl"],
+        ):
+            assert (own.endpoint in text, other.endpoint in text) == (True, False)
+    assert "member not found" in kvorumctl(at(own), "member", "promote", "--wait", "1").error[-1]
+
+
 def test_an_alarm_alone_is_no_reason_to_remove_a_member(kvorum, doctor):
     with Client(kvorum.endpoint) as client:
         own = client.maintenance.status().member_id
@@ -160,7 +179,8 @@ def test_leases_that_fill_the_quota_are_named_and_pruned(start_member, kvorumctl
         assert f"{count:,} leases" in finding["evidence"]
         (leases,) = json.loads(kvorumctl(at(member), "du", "-w", "json").stdout)["other_data"]
         assert (leases["kind"], leases["records"], leases["size_bytes"] > 32_000) == ("leases", count, True)
-        preview = kvorumctl(at(member), "lease", "prune")
+        assert f"Skipped {count - 2} ".encode() in kvorumctl(at(member), "lease", "prune", "--yes").stdout
+        preview = kvorumctl(at(member), "lease", "prune", "--include-recent")
         assert (preview.status, len(client.leases.list())) == (1, count)
         assert f"{count - 2} of {count} leases".encode() in preview.stdout
         assert "BESIDES KEYS" in paste(finding["commands"], typed=b"y\n")

@@ -7,11 +7,14 @@ import pytest
 
 from kvorum.client import ListedMember, Status
 from kvorum.diagnosis.doctor import judge
-from kvorum.diagnosis.facts import Facts, MemberFacts, RecentSyncs, add_metrics
+from kvorum.diagnosis.facts import Facts, MemberFacts, RecentSyncs, _add_kvorums, add_metrics
+from kvorum.diagnosis.leases import LeaseSample
+from kvorum.diagnosis.members import GivenEndpoints
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.reach import Reach
 from kvorum.diagnosis.shell import Shell
 from kvorum.net.tls.ends import CertificateEnd, ends_in
+from kvorum.proto.checkup_pb2 import VitalsResponse
 from kvorum.server.observe.slow_syncs import SlowSyncs
 from tests.support.certificates import DAY, Authority
 
@@ -126,6 +129,85 @@ def test_the_hashes_decide_who_is_corrupt_and_not_the_alarm(hashes, blamed):
     ).findings
     assert (finding.level, finding.check, finding.member) == ("action", "alarm", blamed)
     assert ("member remove" in str(finding.commands)) == bool(blamed)
+
+
+def commands_of(judged):
+    """Return the commands of all findings, without the program and its endpoints."""
+    lines = (line for one in judged.findings for line in one.commands)
+    return [" ".join(word for word in line.split()[1:] if "--endpoints" not in word) for line in lines]
+
+
+CORRUPT = replace(STATUS, errors=["memberID:163 alarm:CORRUPT ", "memberID:161 alarm:NOSPACE "])
+
+
+@pytest.mark.parametrize(
+    ("third", "removes", "disarms"),
+    [
+        ({"data_hash": (0, 1)}, False, True),
+        ({"learner": True}, True, False),
+        ({}, False, False),
+        ({"status": None}, True, False),
+        ({"data_hash": (0, 1), "status": replace(CORRUPT, revision=7)}, True, True),
+        ({"data_hash": (0, 1), "status": replace(CORRUPT, raft_applied_index=8)}, False, False),
+    ],
+)
+def test_corrupt_is_disarmed_only_after_each_member_is_compared_or_removed(third, removes, disarms):
+    healthy = (member(n, status=CORRUPT, data_hash=(0, 1)) for n in (1, 2))
+    reach = Reach(True, {0xA1: frozenset({0xA2})})
+    commands = commands_of(report(*healthy, member(3, **{"status": CORRUPT, **third}), reach=reach))
+    assert ("member remove a3" in commands, "alarm disarm" in commands) == (removes, disarms)
+    assert disarms or "promote" not in str(commands)
+
+
+@pytest.mark.parametrize(
+    ("leader", "failed", "level"), [(0xA1, [], "warning"), (0, [], "action"), (0xA1, ["m1:2379"], "action")]
+)
+def test_a_learner_alone_proves_no_quorum(leader, failed, level):
+    learner = member(4, learner=True, status=replace(STATUS, leader_id=leader))
+    facts = Facts(NOW, [learner], given=GivenEndpoints([learner.endpoint], failed=failed))
+    (finding,) = judge(facts, Shell()).findings
+    assert (finding.level, finding.check, finding.commands) == (level, "quorum", [])
+
+
+@pytest.mark.parametrize("kind", ["foreign", "failed"])
+def test_commands_have_only_verified_endpoints(kind):
+    given = GivenEndpoints(["http://m1:2379"], **{kind: ["http://other:2379"]})
+    facts = Facts(NOW, [member(1, used_bytes=99, quota_bytes=100)], given=given)
+    for shell in (Shell({"endpoints": "other:2379,m1:2379"}), Shell(variables=frozenset({"endpoints"}))):
+        *others, quota = judge(facts, shell).findings
+        assert [one.check for one in others] == ["endpoints"] * (kind == "foreign")
+        assert {("=http://m1:2379 " in one, "other" in one) for one in quota.commands} == {(True, False)}
+
+
+def test_a_standby_learner_takes_the_vote_of_a_lost_member():
+    def commands(status, connected):
+        members = member(1), member(2), member(3, status=None), member(4, learner=True, status=status)
+        return commands_of(report(*members, reach=Reach(True, {0xA1: frozenset(connected)})))
+
+    add = "member add m3 --learner --peer-urls=http://m3:2380"
+    assert commands(STATUS, {0xA2, 0xA4}) == ["member remove a3", "member promote --wait a4", add]
+    assert not any(one == add or "promote" in one for one in commands(None, {0xA2}))
+
+
+@pytest.mark.parametrize("last_field", [0, 24])
+def test_what_an_older_release_does_not_report_is_not_checked(last_field):
+    one = member(1)
+    _add_kvorums(one, STATUS, VitalsResponse(is_root=True, last_field=last_field))
+    assert ["leases" in group.checks for group in report(one).unchecked] == ([] if last_field else [True])
+
+
+@pytest.mark.parametrize(
+    ("sample", "commands"),
+    [
+        (LeaseSample(abandoned=60, recent=4), ["lease prune"]),
+        (LeaseSample(abandoned=4, recent=60), ["lease prune --include-recent"]),
+        (LeaseSample(expiring=64), []),
+    ],
+)
+def test_prune_is_advised_in_the_form_that_revokes_the_leases(sample, commands):
+    judged = report(member(1, keyless_leases=10_000, lease_sample=sample))
+    assert commands_of(judged) == commands
+    assert ("ends their sessions" in judged.findings[0].advice) == ("--include-recent" in str(commands))
 
 
 def test_the_lowest_lag_of_the_archive_counts():

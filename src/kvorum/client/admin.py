@@ -51,6 +51,7 @@ class Status:
     size_in_use_bytes: int
     is_learner: bool
     errors: Sequence[str]
+    cluster_id: int = 0
 
     @property
     def is_leader(self) -> bool:
@@ -181,6 +182,7 @@ class AsyncMaintenance(_Service):
             size_in_use_bytes=found.dbSizeInUse,
             is_learner=found.isLearner,
             errors=tuple(found.errors),
+            cluster_id=found.header.cluster_id,
         )
 
     async def defragment(self, endpoint: str) -> None:

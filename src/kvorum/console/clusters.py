@@ -1,12 +1,18 @@
 """The connection settings of a cluster in the console, and the context of one request from a browser."""
 
+import time
+from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 
 from kvorum.client.address import parse_endpoints
 from kvorum.client.environment import Arguments
 from kvorum.console.calls import Answer, CallArguments
 from kvorum.console.logins import Logins, UserClient
+from kvorum.diagnosis.members import ask_endpoints, sort_endpoints
 from kvorum.diagnosis.shell import Shell, tls_flags, with_variable
+
+_VERIFIED_SECONDS: Final = 60.0
+"""How long a check of the endpoints is used, because it waits for each one that is down."""
 
 
 @final
@@ -61,6 +67,18 @@ class ShownCluster:
         self.logins: Final = Logins(arguments)
         self.surveys: Final[dict[object, KeptAnswer]] = {}
         """The last results of ``space.py``, by their question and the ranges that their user may read."""
+        self._verified: Sequence[str] = ()
+        self._verified_until = 0.0
+
+    async def verified_shell(self, user: UserClient, origin: str) -> Shell:
+        """Return ``shell`` with endpoints that are known to be of one cluster, or else with the first."""
+        shell = self.shell(user.name, origin)
+        if len(self.endpoints) == 1:
+            return shell
+        if not self._verified or time.monotonic() >= self._verified_until:
+            self._verified = sort_endpoints(await ask_endpoints(user.client, self.endpoints)).verified
+            self._verified_until = time.monotonic() + _VERIFIED_SECONDS
+        return shell.only(self._verified or [self.endpoints[0].endpoint])
 
     def shell(self, user: str, origin: str) -> Shell:
         """Return the flags for the commands on a page. ``origin`` is the address of that page.
@@ -101,3 +119,7 @@ class PageCall(CallArguments):
     def shell(self) -> Shell:
         """The flags for commands that the answer contains."""
         return self.cluster.shell(self.user.name, self._origin)
+
+    async def verified_shell(self) -> Shell:
+        """Return the same flags without the endpoints that may be of another cluster."""
+        return await self.cluster.verified_shell(self.user, self._origin)

@@ -170,12 +170,12 @@ class ConsoleServer:
 
     async def _about(self, request: HttpRequest) -> Answer:
         cluster = self._cluster(request)
-        user = cluster.logins.find(request.header(LOGIN_HEADER)).name
+        user = cluster.logins.find(request.header(LOGIN_HEADER))
         return {
             "cluster": cluster.name,
             "read_only": cluster.read_only,
-            "user": user,
-            "kvorumctl": cluster.shell(user, _origin_of(request)).ctl(),
+            "user": user.name,
+            "kvorumctl": (await cluster.verified_shell(user, _origin_of(request))).ctl(),
         }
 
     async def _log_in(self, request: HttpRequest) -> Answer:

@@ -83,7 +83,7 @@ _TLS_FIELDS: Final = {
 
 async def write_code(call: PageCall) -> Answer:
     """Return the code in each language. ``etcdctl`` is None if a prefix is compared, which it cannot do."""
-    draft, shell = Draft(call), call.shell
+    draft, shell = Draft(call), await call.verified_shell()
     flags = shell.flags_for()
     return {
         "etcdctl": _etcdctl(draft, shell),

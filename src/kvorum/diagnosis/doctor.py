@@ -83,8 +83,11 @@ class Diagnosis(NamedTuple):
 
 def judge(facts: Facts, shell: Shell) -> Diagnosis:
     """Return the report about a cluster."""
+    if facts.given.verified and (facts.given.foreign or facts.given.failed):
+        shell = shell.only(facts.given.verified)  # a command may go to any of its endpoints
     membership = Membership(facts, shell)
     findings = [
+        *_other_clusters(facts),
         *membership.findings(),
         *(_Cluster(facts, shell, membership).findings() if facts.members else ()),
         *_certificates(facts.own_certificates, "", facts.now),
@@ -99,6 +102,21 @@ def judge(facts: Facts, shell: Shell) -> Diagnosis:
         membership.can_lose,
         max(map(large_other_data, facts.members), key=len, default=[]),
     )
+
+
+def _other_clusters(facts: Facts) -> Iterator[Trouble]:
+    if facts.given.foreign:
+        own, foreign = ", ".join(facts.given.verified), ", ".join(facts.given.foreign)
+        yield Trouble(
+            "action",
+            "endpoints",
+            "",
+            "The endpoints belong to different clusters",
+            f"The cluster ID at {foreign} is not that at {own}. This report and its commands use only {own}.",
+            "Correct the endpoints, also those of your clients, whose writes may go to either cluster."
+            " If a member was started with an empty data directory and has formed a new cluster, stop it.",
+            [],
+        )
 
 
 def _summary(one: MemberFacts, membership: Membership) -> MemberSummary:

@@ -20,9 +20,21 @@ from kvorum.client import (
     UnavailableError,
 )
 from kvorum.client.address import Address, parse_address
-from kvorum.diagnosis import inspect, limits, metric_lines, other_data
+from kvorum.diagnosis import inspect, leases, limits, metric_lines, other_data
+from kvorum.diagnosis.leases import LeaseSample
 from kvorum.diagnosis.member_http import NoResponseError
-from kvorum.diagnosis.members import LocatedMember, alarms_of, is_barred, locate, problem_of, without_advice
+from kvorum.diagnosis.members import (
+    GivenEndpoints,
+    LocatedMember,
+    alarms_of,
+    ask_endpoints,
+    is_barred,
+    is_corrupt,
+    locate_from,
+    problem_of,
+    sort_endpoints,
+    without_advice,
+)
 from kvorum.diagnosis.metric_lines import MetricLines
 from kvorum.diagnosis.other_data import OtherData
 from kvorum.diagnosis.reach import Reach, full_members, reach_of
@@ -34,6 +46,8 @@ from kvorum.proto.checkup_pb2 import CurrentProblem, VitalsResponse
 _FSYNC: Final = "etcd_disk_wal_fsync_duration_seconds"
 _VITALS: Final = ("disk", "elections", "quota", "history", "leases", "certificates", "access", "archive")
 """The checks that need more than a status."""
+_NEWER_VITALS: Final = ("leases", "data besides keys", "v2 access", "audit-log", "failures of jobs")
+"""The checks for which a member without ``last_field`` sends nothing."""
 
 
 @final
@@ -74,6 +88,8 @@ class MemberFacts:
     other_data: Sequence[OtherData] = ()
     keyless_leases: int = 0
     """For etcd, this is a lower bound."""
+    lease_sample: LeaseSample | None = None
+    """One voter has it, if leases without keys may be a finding."""
     keys: int | None = None
     """The number of keys in etcd's index."""
     data_hash: tuple[int, int] | None = None
@@ -106,21 +122,24 @@ class Facts(NamedTuple):
     leaderless: Sequence[str] = ()
     """The endpoints that have no leader. They are only asked if no member lists the members."""
     reach: Reach = Reach()
+    given: GivenEndpoints = GivenEndpoints()
 
 
 async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | None) -> Facts:
     """Return the facts. Raises EtcdError if the cluster refuses the caller."""
     own = await asyncio.to_thread(ends_in, "caller", tls.cert, tls.ca) if tls else []
     client = client.with_timeout(limits.STATUS_SECONDS)
+    answers = await ask_endpoints(client, endpoints)
+    given = sort_endpoints(answers)
     try:
-        located = await locate(client, endpoints, has_tls=tls is not None)
+        located = await locate_from(client, answers, has_tls=tls is not None)
     except (UnavailableError, DeadlineExceededError) as error:
         lacks, full = await asyncio.gather(
             asyncio.gather(*(_lacks_leader(address.endpoint, tls) for address in endpoints)),
             full_members((), endpoints, tls),
         )
         leaderless = [address.endpoint for address, is_so in zip(endpoints, lacks, strict=True) if is_so]
-        return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full))
+        return Facts(time.time(), (), own, error.message, leaderless, Reach(full=full), given)
     committed = max((one.status.raft_index for one in located if one.status), default=0)
     members, reach, full = await asyncio.gather(
         asyncio.gather(*(_of_member(client, one, tls, committed) for one in located)),
@@ -130,7 +149,23 @@ async def gather(client: AsyncClient, endpoints: Sequence[Address], tls: Tls | N
     for one in members:
         one.is_given = any(one.endpoint == address.endpoint for address in endpoints)
     await asyncio.gather(_add_etcds_leases(client, members), _add_hashes(client, members))
-    return Facts(time.time(), members, own, reach=replace(reach, full=full))
+    await _add_lease_sample(client, members)
+    return Facts(time.time(), members, own, reach=replace(reach, full=full), given=given)
+
+
+async def _add_lease_sample(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
+    """List the leases only if a finding may name them, because the list can be long."""
+    voters = [one for one in members if one.status and not one.member.is_learner]
+    count = max((one.keyless_leases for one in members), default=0)
+    is_full = alarms_of(one.status for one in members if one.status) or any(
+        one.used_bytes >= limits.QUOTA_WARNING_SHARE * one.quota_bytes > 0 for one in members
+    )
+    if voters and count >= (1 if is_full else limits.LEAKED_LEASES):
+        try:
+            patient = client.with_timeout(limits.SIZES_SECONDS)
+            voters[0].lease_sample = await leases.sample(patient, voters[0].endpoint)
+        except EtcdError as error:
+            voters[0].unchecked["TTLs of leases"] = error.message
 
 
 async def _add_etcds_leases(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
@@ -149,11 +184,13 @@ async def _add_etcds_leases(client: AsyncClient, members: Sequence[MemberFacts])
 
 
 async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> None:
-    """Compare the voters' keys if the alarm CORRUPT is raised. The cluster refuses writes meanwhile."""
-    statuses = [one.status for one in members if one.status]
+    """Hash the keys of each member if the alarm CORRUPT is raised. The cluster refuses writes meanwhile.
 
-    async def add(facts: MemberFacts) -> None:
-        request = pb.HashKVRequest(revision=min(status.revision for status in statuses))
+    Each hashes up to its own revision. At a common one, a member that lacks the newest writes looks healthy.
+    """
+
+    async def add(facts: MemberFacts, status: Status) -> None:
+        request = pb.HashKVRequest(revision=status.revision)
         try:
             found = await client.with_timeout(limits.HASH_SECONDS).call(
                 "Maintenance/HashKV", request, pb.HashKVResponse, endpoint=facts.endpoint
@@ -163,8 +200,8 @@ async def _add_hashes(client: AsyncClient, members: Sequence[MemberFacts]) -> No
         else:
             facts.data_hash = found.compact_revision, found.hash
 
-    if any(kind == "CORRUPT" for _, kind in alarms_of(statuses)):
-        await asyncio.gather(*(add(one) for one in members if one.status and not one.member.is_learner))
+    if is_corrupt(one.status for one in members if one.status):
+        await asyncio.gather(*(add(one, one.status) for one in members if one.status))
 
 
 async def _lacks_leader(endpoint: str, tls: Tls | None) -> bool:
@@ -236,6 +273,8 @@ def _add_kvorums(facts: MemberFacts, status: Status, vitals: VitalsResponse) -> 
         CertificateEnd(one.use, one.file, one.subject, one.end_seconds) for one in vitals.certificates
     ]
     facts.open_client_urls, facts.open_peer_urls = list(vitals.open_client_urls), list(vitals.open_peer_urls)
+    if not vitals.last_field:
+        facts.unchecked |= dict.fromkeys(_NEWER_VITALS, "its release of Kvorum does not report this")
     if not vitals.is_root:
         facts.unchecked |= dict.fromkeys(("certificates", "access"), "only root may see this")
 
@@ -298,7 +337,8 @@ async def _add_etcds_access(client: AsyncClient, facts: MemberFacts, tls: Tls | 
         facts.unchecked["access"] = "etcd does not say whether it requires certificates"
         return
     try:
-        await client.get(b"\0", serializable=True)
+        request = pb.RangeRequest(key=b"\0", serializable=True)
+        await client.call("KV/Range", request, pb.RangeResponse, endpoint=facts.endpoint)
     except EtcdError as error:
         if error.message != ERR_USER_EMPTY.message:
             facts.unchecked["access"] = error.message

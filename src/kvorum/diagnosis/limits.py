@@ -95,6 +95,8 @@ HASH_SECONDS: Final = 30.0
 """How long a member may take to hash its keys after the alarm CORRUPT."""
 LEAKED_LEASES: Final = 10_000
 """Leases without keys that are a finding. A healthy client has about one, for its session."""
+SAMPLED_LEASES: Final = 64
+"""Leases whose TTL is read before ``lease prune`` is advised."""
 OTHER_DATA_SHARE: Final = 0.1
 """Leases, users or v2 keys are named if they take this share of the database."""
 OTHER_DATA_BYTES: Final = 32 * 1024

@@ -2,13 +2,15 @@
 
 import asyncio
 import re
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, final
 
 from kvorum.client import AsyncClient, EtcdError, ListedMember, Status
 from kvorum.client.address import Address, parse_address
 from kvorum.diagnosis import limits
+from kvorum.proto import rpc_pb2 as pb
 
 _TLS_ERROR: Final = re.compile(r"[ _]certificate\b(?![-.:]\w)")
 """A refused certificate in the error of a connection. The name of a host may contain the word, too."""
@@ -29,6 +31,40 @@ class LocatedMember(NamedTuple):
     problem: str = ""
 
 
+@final
+class GivenEndpoints(NamedTuple):
+    """The caller's endpoints, by what has answered there."""
+
+    verified: Sequence[str] = ()
+    """Those of the cluster that has the most of them. In a tie, the first endpoint decides."""
+    foreign: Sequence[str] = ()
+    """Those of other clusters."""
+    failed: Sequence[str] = ()
+
+
+async def ask_endpoints(client: AsyncClient, endpoints: Sequence[Address]) -> dict[Address, Status | str]:
+    """Return for each endpoint the status of its member, or the text of the error."""
+    quick = client.with_timeout(limits.STATUS_SECONDS)
+    asked = await asyncio.gather(*(_ask(quick, address.endpoint) for address in endpoints))
+    return dict(zip(endpoints, asked, strict=True))
+
+
+def sort_endpoints(answers: Mapping[Address, Status | str]) -> GivenEndpoints:
+    """Compare the cluster IDs. A member that was started anew, alone, may have its old member ID."""
+    cluster_id = _cluster_of(answers)
+    ids = {at.endpoint: one.cluster_id for at, one in answers.items() if isinstance(one, Status)}
+    return GivenEndpoints(
+        [endpoint for endpoint, one in ids.items() if one == cluster_id],
+        [endpoint for endpoint, one in ids.items() if one != cluster_id],
+        [at.endpoint for at in answers if at.endpoint not in ids],
+    )
+
+
+def _cluster_of(answers: Mapping[Address, Status | str]) -> int | None:
+    counts = Counter(one.cluster_id for one in answers.values() if isinstance(one, Status))
+    return counts.most_common(1)[0][0] if counts else None
+
+
 async def locate(client: AsyncClient, endpoints: Sequence[Address], *, has_tls: bool) -> list[LocatedMember]:
     """Return the members in the order of their names. Raises EtcdError if no member lists them.
 
@@ -38,16 +74,34 @@ async def locate(client: AsyncClient, endpoints: Sequence[Address], *, has_tls: 
     A learner does not list the members. If only learners answer, the result has only them, with their IDs as
     names and without URLs.
     """
-    quick = client.with_timeout(limits.STATUS_SECONDS)
-    asked = await asyncio.gather(*(_ask(quick, address.endpoint) for address in endpoints))
-    answers = dict(zip(endpoints, asked, strict=True))
-    statuses = {answer.member_id: answer for answer in asked if isinstance(answer, Status)}
-    if statuses and all(status.is_learner for status in statuses.values()):
-        members = [ListedMember(one, f"{one:x}", (), (), is_learner=True) for one in statuses]
-    else:  # by now, the client avoids members that hang
+    return await locate_from(client, await ask_endpoints(client, endpoints), has_tls=has_tls)
+
+
+async def locate_from(
+    client: AsyncClient, answers: Mapping[Address, Status | str], *, has_tls: bool
+) -> list[LocatedMember]:
+    """Return the same as ``locate``, for the result of ``ask_endpoints``. Other clusters are left out."""
+    quick, given = client.with_timeout(limits.STATUS_SECONDS), sort_endpoints(answers)
+    own = {
+        at.endpoint: one
+        for at, one in answers.items()
+        if isinstance(one, Status) and at.endpoint in given.verified
+    }
+    voters = [endpoint for endpoint, status in own.items() if not status.is_learner]
+    if own and not voters:
+        ids = {status.member_id for status in own.values()}
+        members = [ListedMember(one, f"{one:x}", (), (), is_learner=True) for one in ids]
+    elif voters and (given.foreign or given.failed):
+        request, response = pb.MemberListRequest(), pb.MemberListResponse
+        listed = await quick.call("Cluster/MemberList", request, response, endpoint=voters[0])
+        members = [
+            ListedMember(one.ID, one.name, tuple(one.peerURLs), tuple(one.clientURLs), one.isLearner)
+            for one in listed.members
+        ]
+    else:
         members = list(await quick.members.list(serializable=True))
     members.sort(key=lambda member: (member.name, member.id))
-    needs_tls = has_tls or any(address.secured for address in endpoints)
+    needs_tls = has_tls or any(address.secured for address in answers)
     return await asyncio.gather(*(_find(member, quick, answers, needs_tls) for member in members))
 
 
@@ -87,11 +141,12 @@ def without_advice(problem: str) -> str:
 
 
 async def _find(
-    member: ListedMember, client: AsyncClient, answers: dict[Address, Status | str], needs_tls: bool
+    member: ListedMember, client: AsyncClient, answers: Mapping[Address, Status | str], needs_tls: bool
 ) -> LocatedMember:
     """Find one member. ``answers`` are those of the endpoints."""
+    cluster_id = _cluster_of(answers)
     for address, answer in answers.items():
-        if isinstance(answer, Status) and answer.member_id == member.id:
+        if isinstance(answer, Status) and (answer.cluster_id, answer.member_id) == (cluster_id, member.id):
             return LocatedMember(member, address.endpoint, answer)
     problems = []
     for url in member.client_urls[: limits.CLIENT_URLS]:
@@ -102,6 +157,8 @@ async def _find(
             answer = answers.get(address) or await _ask(client, url)
             if isinstance(answer, str):
                 problems.append(answer)
+            elif cluster_id not in (None, answer.cluster_id):
+                problems.append(f"another member answers at {url}, which belongs to another cluster")
             elif answer.member_id != member.id:
                 problems.append(f"another member answers at {url}")
             else:
@@ -118,6 +175,11 @@ def leader_of(located: Iterable[LocatedMember]) -> int:
     """
     statuses = [one.status for one in located if one.status and not one.status.is_learner]
     return max(((one.raft_term, one.leader_id) for one in statuses if one.leader_id), default=(0, 0))[1]
+
+
+def is_corrupt(statuses: Iterable[Status]) -> bool:
+    """Return whether any status has the alarm CORRUPT."""
+    return any(kind == "CORRUPT" for _, kind in alarms_of(statuses))
 
 
 def alarms_of(statuses: Iterable[Status]) -> list[tuple[int, str]]:

@@ -12,7 +12,7 @@ from typing import Final, final
 
 from kvorum.diagnosis.facts import Facts, MemberFacts
 from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of, names_of
-from kvorum.diagnosis.members import LocatedMember, alarms_of, leader_of
+from kvorum.diagnosis.members import LocatedMember, alarms_of, is_corrupt, leader_of
 from kvorum.diagnosis.shell import Shell
 
 _NO_QUORUM_HERE: Final = "The members that answer have no quorum"
@@ -24,6 +24,7 @@ _AFTER_ADD: Final = (
     "After 'member add', start it with an empty data directory and the settings that this command prints."
 )
 _WAITS: Final = "The last command waits until it has caught up, and gives it a vote."
+_AGAIN: Final = "Then run doctor again."
 
 
 @final
@@ -42,6 +43,10 @@ class Membership:
         leader_id = leader_of(LocatedMember(one.member, status=one.status) for one in facts.members)
         self.leader: Final = next((one for one in facts.members if one.member.id == leader_id), None)
         self._silent: Final = [one for one in self.voters if not one.status]
+        self._learners: Final = [one for one in facts.members if one.member.is_learner]
+        self._statuses: Final = [one.status for one in facts.members if one.status]
+        self._is_corrupt: Final = is_corrupt(self._statuses)
+        """While this is so, no learner is promoted, because it may have wrong data or copy it."""
 
     @property
     def can_lose(self) -> int | None:
@@ -67,6 +72,8 @@ class Membership:
             yield from (_refuses_clients("", endpoint) for endpoint in sorted(full.values()))
             if self._facts.leaderless or not full:
                 yield self._silence()
+        elif not self.voters:
+            yield self._only_learners()
         # Voters that refuse only the caller may be working.
         if self.voters and not self.has_quorum:
             hidden = sum(one.is_hidden for one in self._silent)
@@ -93,6 +100,22 @@ class Membership:
         advice = "Start the members. If they run, check the endpoints, certificates and disks. Then try:"
         return Trouble("action", "quorum", "", "No member answers", self._facts.problem, advice, commands)
 
+    def _only_learners(self) -> Trouble:
+        """Return a finding in any case: a learner may report its last leader until there is a new one."""
+        evidence = f"Only learners answer: {names_of(self._learners)}."
+        if failed := self._facts.given.failed:
+            evidence += f" There is no status from {', '.join(failed)}."
+        if leaderless := [one for one in self._learners if not (one.status and one.status.leader_id)]:
+            evidence += f" There is no leader at {names_of(leaderless)}."
+        advice = "Add the endpoints of the voters, and run doctor again."
+        if failed or leaderless:
+            advice = (
+                f"Check on their machines whether the voters run, and start those that are down. {advice}"
+            )
+            return Trouble("action", "quorum", "", "No voter answers", evidence, advice, [])
+        evidence += " A learner reports its last leader, which does not prove a quorum."
+        return Trouble("warning", "quorum", "", "The voters were not examined", evidence, advice, [])
+
     def _no_quorum(self) -> Trouble:
         evidence = (
             f"Voters that answer and have a leader: {len(self.following)} of {len(self.voters)}."
@@ -111,11 +134,10 @@ class Membership:
     def _missing_vote(self) -> Iterator[Trouble]:
         """Yield a finding if one more voter would let the cluster survive one more failure."""
         count = len(self.voters)
-        if count % 2 or not count or not self.has_quorum:
+        if count % 2 or not count or not self.has_quorum or self._is_corrupt:
             return
         evidence = f"The cluster has {count} voters, and survives no more failures than with {count - 1}."
-        learners = [one for one in self._facts.members if one.member.is_learner]
-        if ready := [one for one in learners if one.status or self._is_connected(one)]:
+        if ready := [one for one in self._learners if one.status or self._is_connected(one)]:
             name = name_of(ready[0])
             yield Trouble(
                 "action" if count == 2 else "warning",
@@ -126,7 +148,7 @@ class Membership:
                 "Promote it. The command waits until it has caught up:",
                 [self._promotion(f"{ready[0].member.id:x}", self._endpoints_without(ready[0]))],
             )
-        elif count == 2 and not learners:
+        elif count == 2 and not self._learners:
             advice = "Add a third member ('member add --learner'), start it, and promote it."
             yield Trouble("warning", "voters", "", "One failure stops the cluster", evidence, advice, [])
 
@@ -165,9 +187,11 @@ class Membership:
         if apart := [other for other in witnesses if member.id not in connections[other.member.id]]:
             evidence = f"It is not connected to {names_of(apart)}. From here: {one.problem}"
         if apart and apart == witnesses:
-            commands = self._replacement(one)
-            advice += f" Only if its data is lost, replace it. {_AFTER_ADD}"
-            advice += "" if member.is_learner else f" {_WAITS}"
+            if self._is_corrupt:
+                steps, commands = f"Remove it first. {_AGAIN}", [self._removal(one)]
+            else:
+                steps, commands = self._replacement(one)
+            advice += f" Only if its data is lost, replace it. {steps}"
             if sum(self._is_connected(other) is False for other in self._silent) > 1:
                 advice += " If several members are lost, remove all of them before you add the first."
         return Trouble(_level_of(one), "member", name, summary, evidence, advice, commands)
@@ -177,7 +201,7 @@ class Membership:
         advice, commands = "Start it with the settings that 'member add' has printed.", []
         if member.name:
             advice = "Start it with the same --initial-cluster as the others."
-        elif member.is_learner and len(self.voters) % 2 == 0 and self.has_quorum:
+        elif member.is_learner and len(self.voters) % 2 == 0 and self.has_quorum and not self._is_corrupt:
             advice += f" {_WAITS}"
             commands = [self._promotion(f"{member.id:x}", self._endpoints_without(one))]
         evidence = f"It is a member with the peer URL {', '.join(member.peer_urls)}, but has never joined."
@@ -186,58 +210,97 @@ class Membership:
     # --- different data -----------------------------------------------------------------------------------
 
     def _corruption(self) -> Iterator[Trouble]:
-        """Judge by the hashes, because the alarm may name a healthy member, or none."""
-        statuses = [one.status for one in self._facts.members if one.status]
-        if all(kind != "CORRUPT" for _, kind in alarms_of(statuses)):
+        """Judge by the hashes, because the alarm may name a healthy member, or none.
+
+        The alarm keeps wrong data from clients, so it stays until every member is compared or removed.
+        """
+        if not self._is_corrupt:
             return
+        members = self._facts.members
+        named = [one for one in members if (one.member.id, "CORRUPT") in alarms_of(self._statuses)]
         evidence = "The alarm CORRUPT is raised, so the cluster refuses requests."
-        hashed = [one for one in self.voters if one.data_hash]
-        common, count = (Counter(one.data_hash for one in hashed).most_common() or [(None, 0)])[0]
-        # Hashes are comparable only if they start at the same compaction.
-        is_clear = count >= self._quorum and len({one.data_hash[0] for one in hashed if one.data_hash}) == 1
-        different = [one for one in hashed if one.data_hash != common]
+        evidence += f" It names {names_of(named)}." if named else ""
+        if unhashed := [one for one in members if not (one.status and one.data_hash)]:
+            evidence += f" There is no hash of {names_of(unhashed)}."
+        different = None if unhashed else self._different()
         name, summary = "", "The data of a member differs from that of the others"
-        if is_clear and len(different) == 1 and self.has_quorum:
+        if self.has_quorum and (learners := [one for one in unhashed if one.member.is_learner]):
+            advice = (
+                "A learner cannot be compared, and has no vote. Keep a copy of its data directory, and remove"
+                f" it. {_AGAIN} Add it later with an empty data directory."
+            )
+            commands = [self._removal(one) for one in learners]
+        elif different and len(different) == 1 and self.has_quorum:
             (one,) = different
             name = name_of(one)
             summary = f"The data of {name} differs from that of the others"
-            evidence += f" The hashes of {names_of(other for other in hashed if other is not one)} are equal."
-            advice = f"Keep a copy of its data directory, and replace it. {_AFTER_ADD} {_WAITS}"
-            remove, *add = self._replacement(one)
-            commands = [remove, self._ctl("alarm", "disarm", endpoint=self._endpoints_without(one)), *add]
+            evidence += (
+                f" The hashes of {names_of(other for other in members if other is not one)} are equal."
+            )
+            steps, commands = self._replacement(one)
+            advice = f"Keep a copy of its data directory, and replace it. {steps}"
+            commands.insert(1, self._ctl("alarm", "disarm", endpoint=self._endpoints_without(one)))
             if one is self.leader:
-                heir = next(other for other in hashed if other is not one)
+                heir = next(other for other in self.voters if other is not one)
                 commands.insert(0, self._ctl("move-leader", f"{heir.member.id:x}", endpoint=one.endpoint))
-        elif is_clear and count == len(self.voters):
+        elif different == []:
             summary, advice = "The alarm CORRUPT is still raised", "Disarm it:"
-            evidence += " The hashes of all voters are equal now."
+            evidence += " The hashes and revisions of all members are equal now."
             commands = [self._ctl("alarm", "disarm")]
         else:
-            advice = "Replace the members whose hash differs, and disarm the alarm. To compare the hashes:"
-            revision = min(status.revision for status in statuses)
+            advice = (
+                "Keep the alarm until all members answer, and have the same revision and hash at the same"
+                f" applied index. Remove those that differ. {_AGAIN}"
+            )
             at = endpoints_of(self.voters)
-            commands = [self._ctl("endpoint", "hashkv", f"--rev={revision}", endpoint=at)]
+            commands = [self._ctl("endpoint", word, endpoint=at) for word in ("status", "hashkv") if at]
         yield Trouble("action", "alarm", name, summary, evidence, advice, commands)
+
+    def _different(self) -> list[MemberFacts] | None:
+        """Return the members whose data differs from that of a quorum, or None if that is not known."""
+        members = self._facts.members
+        # Hashes are comparable only if they start at the same compaction and end at the same log entry.
+        compactions = {one.data_hash[0] for one in members if one.data_hash}
+        if not self.voters or len(compactions) > 1 or len({s.raft_applied_index for s in self._statuses}) > 1:
+            return None
+        data = {one.member.id: (one.data_hash, one.status and one.status.revision) for one in members}
+        common, count = Counter(data[one.member.id] for one in self.voters).most_common(1)[0]
+        return [one for one in members if data[one.member.id] != common] if count >= self._quorum else None
 
     # --- commands -----------------------------------------------------------------------------------------
 
-    def _replacement(self, one: MemberFacts) -> list[str]:
-        """Return the commands after which the member has its old role. As a learner, it risks no quorum."""
-        member, at = one.member, self._endpoints_without(one)
+    def _removal(self, one: MemberFacts) -> str:
+        return self._ctl("member", "remove", f"{one.member.id:x}", endpoint=self._endpoints_without(one))
+
+    def _replacement(self, one: MemberFacts) -> tuple[str, list[str]]:
+        """Return advice and commands that restore the number of voters. A new learner risks no quorum.
+
+        By default, a cluster admits only one learner. So an existing one must get its vote first.
+        """
+        member, at, remove = one.member, self._endpoints_without(one), self._removal(one)
         is_plain = member.name == name_of(one) and not member.name.startswith("-")
         name, urls = member.name if is_plain else f"{member.id:x}", ",".join(member.peer_urls)
-        commands = [
-            self._ctl("member", "remove", f"{member.id:x}", endpoint=at),
-            self._ctl("member", "add", name, "--learner", f"--peer-urls={urls}", endpoint=at),
-        ]
-        if not member.is_learner:  # its new ID is not known yet
-            line = shlex.join(["grep", "-F", "-e", urls.partition(",")[0] + ","])
-            new_id = f'"$({self._ctl("member", "list", endpoint=at)} | {line} | cut -d, -f1)"'
-            commands.append(self._promotion(new_id, at))
-        return commands
+        add = self._ctl("member", "add", name, "--learner", f"--peer-urls={urls}", endpoint=at)
+        if member.is_learner:
+            return _AFTER_ADD, [remove, add]
+        if heir := next(filter(self._follows, self._learners), None):
+            advice = f"The learner {name_of(heir)} gets its vote, and it returns as a learner. {_AFTER_ADD}"
+            return advice, [remove, self._promotion(f"{heir.member.id:x}", at), add]
+        if self._learners:
+            return f"Remove it, and repair or remove the learner {names_of(self._learners)}. {_AGAIN}", [
+                remove
+            ]
+        line = shlex.join(["grep", "-F", "-e", urls.partition(",")[0] + ","])
+        new_id = f'"$({self._ctl("member", "list", endpoint=at)} | {line} | cut -d, -f1)"'
+        return f"{_AFTER_ADD} {_WAITS}", [remove, add, self._promotion(new_id, at)]
+
+    def _follows(self, learner: MemberFacts) -> bool:
+        if learner.status:
+            return bool(learner.status.leader_id) and self._is_connected(learner) is not False
+        return bool(self._is_connected(learner))
 
     def _promotion(self, shell_word: str, endpoints: str) -> str:
-        return f"until {self._ctl('member', 'promote', endpoint=endpoints)} {shell_word}; do sleep 2; done"
+        return f"{self._ctl('member', 'promote', '--wait', endpoint=endpoints)} {shell_word}"
 
     def _endpoints_without(self, one: MemberFacts) -> str:
         """Return endpoints that keep working while a member is replaced, the caller's own if possible."""

@@ -7,16 +7,14 @@ from kvorum.base.golang import human_bytes
 from kvorum.diagnosis import limits
 from kvorum.diagnosis.facts import MemberFacts
 from kvorum.diagnosis.findings import Level, Trouble, endpoints_of, name_of
-from kvorum.diagnosis.members import alarms_of
+from kvorum.diagnosis.leases import MIN_TTL_MINUTES
+from kvorum.diagnosis.members import alarms_of, is_corrupt
 from kvorum.diagnosis.other_data import LEASES, V2_KEYS, OtherData
 from kvorum.diagnosis.shell import Shell
 
 _PATIENT: Final = "10m"
 """With the default timeout of 5 s, the commands that free space would fail on a large database."""
-_ABOUT_PRUNE: Final = (
-    "'lease prune' counts the leases that have no keys and do not expire soon,"
-    " and asks before it revokes them."
-)
+_ABOUT_PRUNE: Final = "'lease prune' counts the leases that have no keys, and asks before it revokes them."
 
 
 def large_other_data(one: MemberFacts) -> list[OtherData]:
@@ -48,8 +46,9 @@ def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
     )
     commands = [shell.ctl("du")]
     if any(data.kind == LEASES for data in others) and any(one.keyless_leases for one in members):
-        advice += f" {_ABOUT_PRUNE}"
-        commands.append(shell.ctl("lease", "prune"))
+        about, prune = _pruning(members, shell)
+        advice += about
+        commands += prune
     revision = max(status.revision for status in statuses)
     if revision > max(one.compact_revision for one in members):
         commands.append(shell.ctl("compaction", "--physical", str(revision), timeout=_PATIENT))
@@ -61,7 +60,8 @@ def quota_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
         known = {one.member.id: name_of(one) for one in members}
         names = [known.get(member_id, f"{member_id:x}") for member_id in alarmed]
         evidence.insert(0, f"The alarm NOSPACE is raised for {', '.join(names)}.")
-        commands.append(shell.ctl("alarm", "disarm"))
+        if not is_corrupt(statuses):  # the command disarms all alarms
+            commands.append(shell.ctl("alarm", "disarm"))
         summary = "The quota was exceeded, so the cluster refuses puts"
         yield Trouble("action", "quota", names[0], summary, " ".join(evidence), advice, commands)
     else:
@@ -75,6 +75,7 @@ def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
     most = max(members, key=lambda one: one.keyless_leases)
     if most.keyless_leases >= limits.LEAKED_LEASES:
         find = [shell.ctl("top", "--once")] if most.is_kvorum else []
+        about, prune = _pruning(members, shell)
         yield Trouble(
             "warning",
             "leases",
@@ -82,9 +83,25 @@ def lease_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Tro
             "A client seems to leak leases",
             f"{'' if most.is_kvorum else 'At least '}{most.keyless_leases:,} leases have no keys."
             " Each takes memory and space until it expires.",
-            f"Find the client that calls LeaseGrant, and let it reuse or revoke its leases. {_ABOUT_PRUNE}",
-            [*find, shell.ctl("lease", "prune")],
+            f"Find the client that calls LeaseGrant, and let it reuse or revoke its leases.{about}",
+            [*find, *prune],
         )
+
+
+def _pruning(members: Sequence[MemberFacts], shell: Shell) -> tuple[str, list[str]]:
+    """Return more advice, and the form of ``lease prune`` that revokes most of the lasting leases, if any."""
+    sample = next((one.lease_sample for one in members if one.lease_sample), None)
+    if sample is None or not any(sample):
+        return "", []
+    if not sample.abandoned and not sample.recent:
+        return f" The leases in a sample expire within {MIN_TTL_MINUTES} minutes unless they are renewed.", []
+    if sample.abandoned >= sample.recent:
+        return f" {_ABOUT_PRUNE}", [shell.ctl("lease", "prune")]
+    risk = (
+        "Most are so recent that only --include-recent revokes them. That flag also revokes the leases of"
+        " live clients that have no key at the moment, which ends their sessions."
+    )
+    return f" {_ABOUT_PRUNE} {risk}", [shell.ctl("lease", "prune", "--include-recent")]
 
 
 def history_findings(members: Sequence[MemberFacts], shell: Shell) -> Iterator[Trouble]:

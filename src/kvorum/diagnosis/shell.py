@@ -2,8 +2,8 @@
 
 import os
 import shlex
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final, final
 
 from kvorum.client import Tls
@@ -38,6 +38,10 @@ class Shell:
         elif timeout:
             words = (*words, f"--{_TIMEOUT}={timeout}")
         return " ".join([*before, shlex.join([program, *after, *words])])
+
+    def only(self, endpoints: Sequence[str]) -> "Shell":
+        """Return the same flags with these endpoints in place of the caller's."""
+        return replace(self, flags={**self.flags, "endpoints": ",".join(endpoints)})
 
     def flags_for(self, endpoint: str = "") -> dict[str, str]:
         """Return the flags that a command needs for these endpoints, or for the caller's."""

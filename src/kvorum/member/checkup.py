@@ -102,6 +102,7 @@ class CheckupService:
         now = node.timers.time()
         compacted = node.background_jobs.compaction_times.last_ended or self._started
         response = pb.VitalsResponse(
+            last_field=24,
             quota_bytes=config.quota_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
             compact_revision=node.store.compact_revision,

@@ -182,9 +182,9 @@ def check_revert(caller):
 def check_lease_prune(caller):
     """The lease of "secret/x" is in use, although eve may not see its key."""
     unused = caller.lines("lease", "grant", "3600")[0].split()[1]
-    done = caller.run("lease", "prune", "--yes", "-w", "json")
+    done = caller.run("lease", "prune", "--include-recent", "--yes", "-w", "json")
     if caller.is_root or done.status == 0:  # etcd 3.4 shows the keys of a lease to every user
-        assert json.loads(done.stdout) == {"leases": 2, "unused": 1, "revoked": 1}
+        assert json.loads(done.stdout) == {"leases": 2, "unused": 1, "skipped": 0, "revoked": 1}
     else:
         assert DENIED in done.error[0]
         caller.lines("lease", "revoke", unused)

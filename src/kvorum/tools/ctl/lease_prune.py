@@ -12,6 +12,7 @@ from typing import Final
 from kvorum.base.golang import json_text
 from kvorum.client import LeaseNotFoundError
 from kvorum.config.flags import BOOL, DURATION, Flag
+from kvorum.diagnosis.leases import MIN_TTL_MINUTES, is_recent
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.cli.terminal import ProgressLine
@@ -27,7 +28,8 @@ _WARNING: Final = (
 def options() -> list[Flag]:
     """Return the flags of ``lease prune``."""
     return [
-        Flag("min-ttl", DURATION, "10m", "keep leases that expire sooner, such as those of idle sessions"),
+        Flag("include-recent", BOOL, "false", "also revoke leases that a live client may still be renewing"),
+        Flag("min-ttl", DURATION, f"{MIN_TTL_MINUTES}m", "keep leases that expire sooner"),
         Flag("yes", BOOL, "false", "revoke the leases without a question", short="y"),
     ]
 
@@ -40,13 +42,18 @@ def run_prune(session: Session, words: Words, params: Params) -> None:
     if form not in ("simple", "json"):
         raise CtlError(EXIT_BAD_FEATURE, f"{form} not supported as output format")
     client, least = session.client.for_recipes(), params["min_ttl"]
+    recent: set[int] = set()
 
     async def is_unused(lease_id: int) -> bool:
         request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True)
         found = await client.call(
             "Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse, repeatable=True
         )
-        return not found.keys and max(0, least.seconds) <= found.TTL
+        if found.keys or max(0, least.seconds) > found.TTL:
+            return False
+        if is_recent(found) and not params["include_recent"]:
+            recent.add(lease_id)
+        return lease_id not in recent
 
     async def revoke(lease_id: int) -> bool:
         if not await is_unused(lease_id):
@@ -59,13 +66,19 @@ def run_prune(session: Session, words: Words, params: Params) -> None:
 
     listed = session.client.run(client.leases.list())
     unused = _select(session, "Checking leases", listed, is_unused)
-    found = f"{len(unused)} of {len(listed)} leases have no keys, and do not expire within {least}."
+    count = len(unused) + len(recent)
+    found = f"{count} of {len(listed)} leases have no keys, and do not expire within {least}."
+    if recent:
+        found += (
+            f"\nSkipped {len(recent)} of them: more than half of their TTL is left, so a client may still be"
+            f" renewing them. --include-recent revokes them, too. That leaves {len(unused)} to revoke."
+        )
     if form == "simple":
         session.printer.line(found)
     if unused and not params["yes"]:
         _confirm(session, "" if form == "simple" and sys.stdout.isatty() else found)
     revoked = len(_select(session, "Revoking leases", unused, revoke))
-    counts = {"leases": len(listed), "unused": len(unused), "revoked": revoked}
+    counts = {"leases": len(listed), "unused": len(unused), "skipped": len(recent), "revoked": revoked}
     session.printer.line(json_text(counts) if form == "json" else f"Revoked {revoked} of them.")
 
 

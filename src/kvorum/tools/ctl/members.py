@@ -3,21 +3,26 @@
 Source of behaviour: etcdctl ``command/member_command.go``, ``move_leader_command.go``.
 """
 
-from typing import TypeVar
+import time
+from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
 from kvorum.base.golang import quote
 from kvorum.base.urls import parse_urls
 from kvorum.config.flags import BOOL, STRING, Flag
+from kvorum.errors import ERR_LEARNER_NOT_READY
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.tools.cli.arguments import parse_number
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.endpoints import member_list
+from kvorum.tools.ctl.errors import CallError
 from kvorum.tools.ctl.keys import Params, Words, consistency_option, is_serializable
 from kvorum.tools.ctl.session import Session
 
 R = TypeVar("R", bound=Message)
+
+_PROMOTION_RETRY_SECONDS: Final = 1.0
 
 
 def add_options() -> list[Flag]:
@@ -31,6 +36,11 @@ def add_options() -> list[Flag]:
 def update_options() -> list[Flag]:
     """Return the flags of ``member update``."""
     return [Flag("peer-urls", STRING, "", "comma-separated new peer URLs of the member")]
+
+
+def promote_options() -> list[Flag]:
+    """Return the flags of ``member promote``."""
+    return [Flag("wait", BOOL, "false", "retry until the learner has caught up")]
 
 
 def list_options() -> list[Flag]:
@@ -93,16 +103,19 @@ def run_update(session: Session, words: Words, params: Params) -> None:
 
 
 def run_promote(session: Session, words: Words, params: Params) -> None:
-    """Promote a learner to a voting member."""
+    """Promote a learner to a voting member. ``--wait`` retries only while the learner is behind."""
     number = _member(words)
-    request = pb.MemberPromoteRequest(ID=number)
-    _changed(
-        session,
-        "Cluster/MemberPromote",
-        request,
-        pb.MemberPromoteResponse,
-        f"{number:16x} promoted in cluster",
-    )
+    request, what = pb.MemberPromoteRequest(ID=number), f"{number:16x} promoted in cluster"
+    notice = f"Waiting until member {number:x} has started and caught up with the leader.\n"
+    while True:
+        try:
+            return _changed(session, "Cluster/MemberPromote", request, pb.MemberPromoteResponse, what)
+        except CallError as error:
+            if not params["wait"] or ERR_LEARNER_NOT_READY.message not in str(error):
+                raise
+        session.streams.error(notice)
+        notice = ""
+        time.sleep(_PROMOTION_RETRY_SECONDS)
 
 
 def run_list(session: Session, words: Words, params: Params) -> None:
