@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import sys
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -67,6 +68,15 @@ def restore_member(kvorumutl, url, member, *target):
         "archive", "restore", url, *flags, "--initial-advertise-peer-urls", member.peer_url, *target
     )
     assert done.status == 0, done.stderr
+
+
+def interruptible(*words):
+    """Start kvorumutl so that it obeys SIGINT, which a shell ignores for its background jobs."""
+    code = (
+        "import signal, sys, kvorum.tools.utl.main as tool;"
+        " signal.signal(signal.SIGINT, signal.default_int_handler); sys.exit(tool.main())"
+    )
+    return subprocess.Popen([sys.executable, "-c", code, *words], stderr=subprocess.PIPE, text=True)
 
 
 def contents(folder):

@@ -3,10 +3,7 @@
 import json
 import secrets
 import signal
-import subprocess
-import sys
 import time
-from pathlib import Path
 
 import pytest
 
@@ -17,7 +14,7 @@ from kvorum.archive.names import ChangesFile, FullSnapshot, Mark, Position
 from kvorum.archive.stores import open_store
 from kvorum.tools.cli.terminal import ProgressLine
 from tests.archive.small_s3 import URL, SmallS3, error, use_store
-from tests.archive.support import contents, restored_hash, unpack_sample
+from tests.archive.support import contents, interruptible, restored_hash, unpack_sample
 
 pytestmark = pytest.mark.long
 
@@ -162,8 +159,7 @@ def test_refused_ignored_and_interrupted_deletions_are_reported(tmp_path, kvorum
             assert kvorumutl("archive", "verify", URL).status == 0
 
         s3.refuse = lambda request: request.command == "POST" and error(503, "SlowDown")
-        program = Path(sys.executable).with_name("kvorumutl")
-        with subprocess.Popen([program, *command], stderr=subprocess.PIPE, text=True) as tool:
+        with interruptible(*command) as tool:
             assert "retrying" in tool.stderr.readline()
             tool.send_signal(signal.SIGINT)
             assert "interrupted" in tool.stderr.read()

@@ -5,8 +5,6 @@ import hashlib
 import re
 import secrets
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -14,7 +12,7 @@ import pytest
 from kvorum.archive.errors import ArchiveError, StoreUnavailableError
 from kvorum.archive.stores import RetryingStore, open_store
 from tests.archive.small_s3 import URL, SmallS3, error, use_store
-from tests.archive.support import restored_hash, unpack_sample
+from tests.archive.support import interruptible, restored_hash, unpack_sample
 from tests.support.certificates import DAY, Authority
 from tests.support.ports import free_port
 
@@ -181,8 +179,7 @@ def test_retries_end_and_a_wrong_key_gets_none(s3):
 
 def test_an_interrupt_ends_a_tool_that_is_retrying(s3, sample):
     s3.refuse = lambda request: error(503, "SlowDown") if "/changes/" in request.key else None
-    command = [Path(sys.executable).with_name("kvorumutl"), "archive", "verify", URL]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tool:
+    with interruptible("archive", "verify", URL) as tool:
         try:
             assert "retrying" in tool.stderr.readline()
             tool.send_signal(signal.SIGINT)
