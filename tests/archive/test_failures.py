@@ -151,7 +151,7 @@ def test_the_times_of_an_earlier_release_are_searched_in_the_batches(tmp_path):
     assert moments.find(history, Target(time_ms=250_000))[1].entry == 2
     seconds = [100, 9 * HOUR, 9 * HOUR + 100, 17 * HOUR + 105, *range(9 * HOUR + 110, 9 * HOUR + 140, 10)]
     history = written_by_release_dc0a3b7d(tmp_path / "stepped", seconds)
-    with pytest.raises(ArchiveError, match=r"from revision 4 to 7: .* by that time is revision 7 at"):
+    with pytest.raises(ArchiveError, match="from revision 4 to 7: "):
         moments.find(history, Target(time_ms=1000 * (9 * HOUR + 125)))
 
 

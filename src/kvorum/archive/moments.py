@@ -64,11 +64,10 @@ def find(history: ArchivedHistory, target: Target) -> tuple[Span, Target]:
             before = next(one for one in reversed(states[: first + 1]) if one.file not in search.damaged)
             raise ArchiveError(f"{damage}; the last moment before it that can be restored is {before}")
     if later:
-        likely = next((one for one in reversed(states[: last + 1]) if one.latest_ms <= target.time_ms), found)
         raise ArchiveError(
             f"the state at {target} is one from revision {found.revision} to {later[-1].revision}: the member"
             " that stored these changes had restarted or was behind, or a clock was wrong. Choose one with"
-            f" --to-revision; the last one that was recorded by that time is {likely}"
+            " --to-revision"
         )
     if is_after_end:
         raise ArchiveError(f"{refusal}: its last change is {found}; without a target, that is restored")
