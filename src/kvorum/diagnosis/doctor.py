@@ -114,7 +114,8 @@ def _other_clusters(facts: Facts) -> Iterator[Trouble]:
             "The endpoints belong to different clusters",
             f"The cluster ID at {foreign} is not that at {own}. This report and its commands use only {own}.",
             "Correct the endpoints, also those of your clients, whose writes may go to either cluster."
-            " If a member was started with an empty data directory and has formed a new cluster, stop it.",
+            " A member that was started with an empty data directory may have formed a new cluster. It may be"
+            " on either side, so run doctor with each side's endpoints before you stop one.",
             [],
         )
 

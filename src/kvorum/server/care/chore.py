@@ -37,7 +37,7 @@ class Chore(ABC):
                 await self._look()
             except EtcdError as error:
                 self._failed(error.message)
-            except Exception as error:  # otherwise the chore would end for good, unnoticed
+            except Exception as error:  # otherwise the loop would end for good, unnoticed
                 self._log.error("routine care: unexpected error", action=self.action, error=error)
                 self._failed(repr(error))
             if not self._is_needed():

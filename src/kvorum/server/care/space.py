@@ -1,6 +1,6 @@
 """``--auto-defrag``: gives free pages back to the disk, and ends the member's own NOSPACE alarm.
 
-The two chores are independent. The quota counts no free pages, so a compaction is enough to end the
+The two actions are independent. The quota counts no free pages, so a compaction is enough to end the
 alarm, also on a disk that has no room for a defragmentation.
 """
 
