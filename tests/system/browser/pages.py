@@ -14,7 +14,7 @@ class Place(NamedTuple):
 
 PLACES: Final = {
     "overview": Place("overview", "overview-page progress"),
-    "clients": Place("clients", "main tbody td"),
+    "clients": Place("clients", "main :is(tbody td, .stack .hint + .hint)"),  # or only consoles have called
     "slow": Place("slow", "main :is(tbody td, .empty)"),
     "audit": Place("audit", "main :is(tbody td, .empty)"),
     "keys": Place("keys?key=config/web/limits", "key-tree .row"),
