@@ -311,3 +311,26 @@ def test_sigterm_leaves_no_restored_data_behind(s3, start_member, connect, tmp_p
         assert list(temporary.rglob("db"))
         tool.terminate()
     assert (tool.returncode, list(temporary.iterdir())) == (-signal.SIGTERM, [])
+
+
+@pytest.mark.slow
+def test_the_advice_for_an_archive_that_lags_works_as_printed(s3, start_member, connect, kvorumutl, tmp_path):
+    member = start_member(process.kvorum(), flags=archiving(URL))
+    wait_archived(URL, 1)
+    s3.refuse = lambda request: request.command == "PUT" and error(403, "AccessDenied")
+    revision = connect(member).put(b"key", b"value").header.revision
+    wait_until(lambda: metric(member, "lag_seconds") > 1)
+
+    def findings():
+        report = json.loads(kvorumctl("--endpoints", member.endpoint, "doctor", "-w", "json").stdout)
+        return {one["check"]: one for one in report["findings"]}
+
+    (command,) = findings()["archive"]["commands"]
+    path = os.pathsep.join((str(Path(sys.executable).parent), os.defpath))
+    subprocess.run(
+        command, shell=True, cwd=tmp_path, env=process.clean_environment({"PATH": path}), check=True
+    )
+    (backup,) = tmp_path.glob("*.db")
+    assert json.loads(kvorumutl("snapshot", "status", backup, "-w", "json").stdout)["revision"] == revision
+    s3.refuse = lambda _: None
+    wait_until(lambda: not [check for check in findings() if check.startswith("archive")])

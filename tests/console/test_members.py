@@ -59,7 +59,9 @@ def test_the_advertised_url_may_lead_to_another_cluster(start_member: StartMembe
         with Console("--endpoints", first.endpoint) as console:
             members = wait_until(lambda: (found := by_name(console)).get(second.name) and found, "both names")
     assert "status" in members[first.name]
-    assert members[second.name]["problem"] == f"another member answers at {stranger.url}"
+    assert members[second.name]["problem"] == (
+        f"another member answers at {stranger.url}, which belongs to another cluster"
+    )
 
 
 def test_the_stream_sends_only_what_has_changed(console: Console, client: Client) -> None:
