@@ -6,6 +6,7 @@ calls would not notice that. The member lists its own methods and routes, so new
 
 import asyncio
 import gc
+import inspect
 import socket
 import struct
 from collections import Counter
@@ -110,12 +111,17 @@ def is_counted(found: object) -> bool:
     return issubclass(kind, WORK) or (kind.__module__.startswith("kvorum.") and kind not in KEPT)
 
 
+def kind_of(found: object) -> str:
+    """Coroutines count by their function, because each of the member's periodic jobs has one as well."""
+    return found.__qualname__ if inspect.iscoroutine(found) else type(found).__name__
+
+
 @contextmanager
 def nothing_stays(inside: Inside) -> Iterator[None]:
     """Check that the objects of a block are freed without the garbage collector, after all timeouts."""
 
     def left() -> dict[str, int]:
-        found = Counter(type(one).__name__ for one in gc.get_objects() if is_counted(one))
+        found = Counter(kind_of(one) for one in gc.get_objects() if is_counted(one))
         return {name: number for name, number in found.items() if number >= REPEATS}
 
     def is_freed() -> bool:
