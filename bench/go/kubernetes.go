@@ -1,10 +1,10 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"log"
 	"math/rand"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,7 +28,8 @@ var resources = []string{"/registry/pods/", "/registry/nodes/"}
 // shared is what all workers have in common.
 type shared struct {
 	operations, lease, compactAt, compacted, changes atomic.Int64
-	seen                                             []*atomic.Int64 // the revision of each watcher's last event
+	caches                                           *watchCaches
+	timeout                                          time.Duration // of each call but a compaction, or 0
 }
 
 // worker changes its own objects, so that all comparisons must succeed.
@@ -43,49 +44,21 @@ type worker struct {
 
 // kubernetes sends the requests of API servers, and returns the time of each. It ends when every watcher
 // has received every change.
-func kubernetes() []time.Duration {
-	var all shared
-	var received atomic.Int64
-	var clients []*clientv3.Client
-	for range apiServers {
-		client := connect()
-		clients = append(clients, client)
-		for _, resource := range resources {
-			seen := new(atomic.Int64)
-			all.seen = append(all.seen, seen)
-			go follow(watch(client, resource), &received, seen)
-		}
-	}
-	all.lease.Store(int64(must(clients[0].Grant(ctx, 3600)).ID))
-	results := make([]*worker, workers)
-	var running sync.WaitGroup
-	for number := range workers {
-		random := rand.New(rand.NewSource(int64(number)))
-		results[number] = &worker{&all, number, clients[number%apiServers], random, map[string]int64{}, nil}
-		running.Go(results[number].run)
-	}
-	running.Wait()
-	for deadline := time.Now().Add(time.Minute); received.Load() != apiServers*all.changes.Load(); {
-		if time.Now().After(deadline) {
-			log.Fatalf("%d changes, but %d events for %d watchers", all.changes.Load(), received.Load(), apiServers)
-		}
-		time.Sleep(time.Millisecond)
-	}
-	var took []time.Duration
-	for _, w := range results {
-		took = append(took, w.took...)
-	}
-	return took
-}
-
-func follow(responses clientv3.WatchChan, received, seen *atomic.Int64) {
-	for {
-		for _, event := range events(responses) {
-			if !event.IsCreate() && event.PrevKv == nil {
-				log.Fatalf("an event of %s lacks the previous value", event.Kv.Key)
-			}
-			received.Add(1)
-			seen.Store(event.Kv.ModRevision)
+func kubernetes(timeout time.Duration) load {
+	return func() func() []time.Duration {
+		clients := connect(apiServers)
+		must(clients[0].Delete(ctx, "/registry/", clientv3.WithPrefix())) // the objects of an earlier load
+		all := &shared{caches: watchAll(clients, resources...), timeout: timeout}
+		all.lease.Store(int64(must(clients[0].Grant(ctx, 3600)).ID))
+		return func() []time.Duration {
+			took := inParallel(workers, func(number int) []time.Duration {
+				random := rand.New(rand.NewSource(int64(number)))
+				w := &worker{all, number, clients[number%apiServers], random, map[string]int64{}, nil}
+				w.run()
+				return w.took
+			})
+			all.caches.waitForAll(all.changes.Load())
+			return took
 		}
 	}
 }
@@ -113,25 +86,29 @@ func (w *worker) run() {
 	}
 }
 
-// note records the time of a request.
-func (w *worker) note(started time.Time) {
-	w.took = append(w.took, time.Since(started))
+// call makes a request, and records its time.
+func (w *worker) call(request func(context.Context)) {
+	w.took = append(w.took, timed(w.timeout, request))
 }
 
-func (w *worker) get(name string, options ...clientv3.OpOption) *clientv3.GetResponse {
-	defer w.note(time.Now())
-	return must(w.client.Get(ctx, name, options...))
+func (w *worker) get(name string, options ...clientv3.OpOption) (response *clientv3.GetResponse) {
+	w.call(func(ctx context.Context) { response = must(w.client.Get(ctx, name, options...)) })
+	return response
 }
 
-// swap changes an object if it has the revision that the worker knows.
 func (w *worker) swap(name string, change clientv3.Op) {
-	defer w.note(time.Now())
-	isSame := clientv3.Compare(clientv3.ModRevision(name), "=", w.revisions[name])
-	response := must(w.client.Txn(ctx).If(isSame).Then(change).Else(clientv3.OpGet(name)).Commit())
+	w.call(func(ctx context.Context) { w.revisions[name] = swap(ctx, w.client, name, w.revisions[name], change) })
+}
+
+// swap changes an object that must have a known revision, with the transaction that an API server sends for an
+// update. It returns the new revision.
+func swap(ctx context.Context, client *clientv3.Client, name string, revision int64, change clientv3.Op) int64 {
+	isSame := clientv3.Compare(clientv3.ModRevision(name), "=", revision)
+	response := must(client.Txn(ctx).If(isSame).Then(change).Else(clientv3.OpGet(name)).Commit())
 	if !response.Succeeded {
 		log.Fatalf("%s has another revision than its last write", name)
 	}
-	w.revisions[name] = response.Header.Revision
+	return response.Header.Revision
 }
 
 // maintain does the rare operations that are due. As in Kubernetes, a compaction keeps the last interval.
@@ -140,19 +117,13 @@ func (w *worker) maintain(operation int64) {
 		w.list(resources[int(operation/listEvery)%len(resources)])
 	}
 	if operation%grantEvery == 0 {
-		started := time.Now()
-		w.lease.Store(int64(must(w.client.Grant(ctx, 3600)).ID))
-		w.note(started)
+		w.call(func(ctx context.Context) { w.lease.Store(int64(must(w.client.Grant(ctx, 3600)).ID)) })
 	}
 	if operation%compactEvery == 0 {
-		revision := w.compactAt.Swap(w.get("compact_rev_key").Header.Revision)
-		for _, seen := range w.seen { // the interval is short here, and a watcher needs the previous values
-			revision = min(revision, seen.Load())
-		}
+		revision := w.caches.passed(w.compactAt.Swap(w.get("compact_rev_key").Header.Revision))
 		if revision > w.compacted.Load() {
 			w.compacted.Store(revision)
-			defer w.note(time.Now())
-			must(w.client.Compact(ctx, revision))
+			w.took = append(w.took, timed(0, func(ctx context.Context) { must(w.client.Compact(ctx, revision)) }))
 		}
 	}
 }

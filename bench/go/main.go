@@ -1,6 +1,7 @@
-// Command bench-load sends loads through etcd's Go client: bench-load [flags] <kubernetes|watch>.
-// It prints the number of its measurements, and their p50, p99 and maximum in milliseconds, as JSON.
-// Any failed request ends it. scripts/peers.sh builds it in the module of tests/system/ecosystem/go.
+// Command bench-load sends loads through etcd's Go client: bench-load [flags] <load>.
+// It prints JSON: the number of its measurements, their p50, p99 and maximum in milliseconds, and the CPU time
+// of the member for each in microseconds. Any failed request ends it. scripts/peers.sh builds it in the module
+// of tests/system/ecosystem/go.
 package main
 
 import (
@@ -8,24 +9,49 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"time"
+	"unsafe"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
+
+// deadline is the longest time that a Kubernetes API server allows for a write. gRPC sends the remaining time
+// in a header of each call, so no two calls have the same headers.
+const deadline = 34 * time.Second
 
 var (
 	endpoint = flag.String("endpoint", "", "the member's client URL")
 	cacert   = flag.String("cacert", "", "the CA of the member's certificate")
 	cert     = flag.String("cert", "", "the client's certificate")
 	key      = flag.String("key", "", "the client's key")
+	user     = flag.String("user", "", "NAME:PASSWORD, to authenticate with a token")
 	count    = flag.Int("count", 0, "the number of operations or events")
+	pid      = flag.Int("pid", 0, "the member's process, whose CPU time is measured")
 
 	ctx    = context.Background()
 	filler = strings.Repeat("v", 10_000)
 )
+
+// A load prepares its connections and keys, and returns the part that is measured. That part returns the
+// duration of each operation.
+type load func() func() []time.Duration
+
+var loads = map[string]load{
+	"kubernetes":           kubernetes(0),
+	"kubernetes-deadlines": kubernetes(deadline),
+	"nodes":                nodeLeases,
+	"watch":                watchBesideReaders,
+	"get":                  small(1000, (*caller).get),
+	"put":                  small(1000, (*caller).put),
+	"read-txn":             small(100, (*caller).readInTransaction),
+	"write-txn":            small(100, (*caller).writeInTransaction),
+}
 
 func must[T any](value T, err error) T {
 	if err != nil {
@@ -34,20 +60,49 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// connect returns a client with a connection of its own, after the handshake.
-func connect() *clientv3.Client {
+// connect returns clients with a connection each, after the handshake and the login.
+func connect(number int) []*clientv3.Client {
 	config := clientv3.Config{Endpoints: []string{*endpoint}}
+	config.Username, config.Password, _ = strings.Cut(*user, ":")
 	if *cacert != "" {
 		config.TLS = must(transport.TLSInfo{TrustedCAFile: *cacert, CertFile: *cert, KeyFile: *key}.ClientConfig())
 	}
-	client := must(clientv3.New(config))
-	must(client.Get(ctx, "none"))
-	return client
+	clients := make([]*clientv3.Client, number)
+	for at := range clients {
+		clients[at] = must(clientv3.New(config))
+		timed(deadline, func(ctx context.Context) { must(clients[at].Get(ctx, "small/none")) })
+	}
+	return clients
 }
 
-// watch returns the responses for a prefix, after the member has confirmed the watch.
+// timed runs an operation with a timeout, or without one if that is 0, and returns its duration.
+func timed(timeout time.Duration, operation func(context.Context)) time.Duration {
+	started, limited := time.Now(), ctx
+	if timeout != 0 {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	operation(limited)
+	return time.Since(started)
+}
+
+// inParallel runs numbered workers, and returns the durations of all.
+func inParallel(workers int, work func(number int) []time.Duration) []time.Duration {
+	took := make([][]time.Duration, workers)
+	var running sync.WaitGroup
+	for number := range workers {
+		running.Go(func() { took[number] = work(number) })
+	}
+	running.Wait()
+	return slices.Concat(took...)
+}
+
+// watch returns the responses for a prefix, after the member has confirmed the watch. The options are those
+// of a Kubernetes API server.
 func watch(client *clientv3.Client, prefix string) clientv3.WatchChan {
-	responses := client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
+	responses := client.Watch(clientv3.WithRequireLeader(ctx), prefix,
+		clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithProgressNotify(), clientv3.WithCreatedNotify())
 	events(responses)
 	return responses
 }
@@ -61,15 +116,31 @@ func events(responses clientv3.WatchChan) []*clientv3.Event {
 	return response.Events
 }
 
+// cpuTime returns the time that all threads of the member have run. The clock counts nanoseconds, not ticks.
+func cpuTime() time.Duration {
+	var now syscall.Timespec
+	if *pid != 0 {
+		clock := ^*pid<<3 | 2 // as Linux's clock_getcpuclockid
+		if _, _, err := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, uintptr(clock), uintptr(unsafe.Pointer(&now)), 0); err != 0 {
+			log.Fatalf("cannot read the CPU time of process %d: %v", *pid, err)
+		}
+	}
+	return time.Duration(now.Nano())
+}
+
 func main() {
 	flag.Parse()
-	load := map[string]func() []time.Duration{"kubernetes": kubernetes, "watch": watchBesideReaders}[flag.Arg(0)]
-	if load == nil || *count < 1 {
-		log.Fatal("give --count, and kubernetes or watch")
+	prepare := loads[flag.Arg(0)]
+	if prepare == nil || *count < 1 {
+		log.Fatal("give --count, and one of the loads ", slices.Sorted(maps.Keys(loads)))
 	}
-	took := load()
+	measure := prepare()
+	log.Print("the measurement begins") // a profiler can start here
+	started, before := time.Now(), cpuTime()
+	took := measure()
+	used, seconds, n := cpuTime()-before, time.Since(started).Seconds(), len(took)
 	slices.Sort(took)
 	ms := func(at int) float64 { return took[at].Seconds() * 1000 }
-	n := len(took)
-	fmt.Printf(`{"count": %d, "p50": %g, "p99": %g, "worst": %g}`+"\n", n, ms(n/2), ms(n*99/100), ms(n-1))
+	fmt.Printf(`{"count": %d, "seconds": %g, "p50": %g, "p99": %g, "worst": %g, "cpu": %g}`+"\n",
+		n, seconds, ms(n/2), ms(n*99/100), ms(n-1), used.Seconds()*1e6/float64(n))
 }

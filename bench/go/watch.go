@@ -17,8 +17,9 @@ const (
 
 // watchBesideReaders returns the times from sending a put until its event arrives. The watch shares its
 // connection with readers that repeat a large range. The puts have another connection.
-func watchBesideReaders() []time.Duration {
-	shared, writer := connect(), connect()
+func watchBesideReaders() func() []time.Duration {
+	clients := connect(2)
+	shared, writer := clients[0], clients[1]
 	for number := range rangeKeys {
 		must(writer.Put(ctx, fmt.Sprint("listed/", number), filler))
 	}
@@ -30,6 +31,10 @@ func watchBesideReaders() []time.Duration {
 			log.Fatal("a range lacks keys")
 		}()
 	}
+	return func() []time.Duration { return eventDelays(writer, responses) }
+}
+
+func eventDelays(writer *clientv3.Client, responses clientv3.WatchChan) []time.Duration {
 	started := time.Now()
 	go func() {
 		for range time.Tick(putInterval) {

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+const (
+	smallConnections = 10
+	smallValueBytes  = 256
+)
+
+// caller repeats one small request on a key of its own.
+type caller struct {
+	client   *clientv3.Client
+	key      string
+	revision int64
+}
+
+// small returns a load in which each caller sends its next request, with a deadline, when it has the previous
+// response. The loads resemble those of etcd's program benchmark, which sets no deadlines.
+func small(callers int, request func(*caller, context.Context)) load {
+	return func() func() []time.Duration {
+		clients, all := connect(smallConnections), make([]*caller, min(callers, *count))
+		inParallel(len(all), func(number int) []time.Duration {
+			c := &caller{client: clients[number%len(clients)], key: fmt.Sprintf("small/%04d", number)}
+			all[number] = c
+			timed(deadline, c.put)
+			request(c, ctx) // warms the member up
+			return nil
+		})
+		return func() []time.Duration {
+			return inParallel(len(all), func(number int) (took []time.Duration) {
+				for range *count / len(all) {
+					took = append(took, timed(deadline, func(ctx context.Context) { request(all[number], ctx) }))
+				}
+				return took
+			})
+		}
+	}
+}
+
+func (c *caller) get(ctx context.Context) {
+	if kvs := must(c.client.Get(ctx, c.key)).Kvs; len(kvs) != 1 || kvs[0].ModRevision != c.revision {
+		log.Fatalf("a get of %s does not return its last write", c.key)
+	}
+}
+
+func (c *caller) put(ctx context.Context) {
+	c.revision = must(c.client.Put(ctx, c.key, filler[:smallValueBytes])).Header.Revision
+}
+
+// readInTransaction makes two Txn calls: the first reads the key, and the second compares its revision.
+func (c *caller) readInTransaction(ctx context.Context) {
+	must(concurrency.NewSTM(c.client, func(transaction concurrency.STM) error {
+		if len(transaction.Get(c.key)) != smallValueBytes {
+			return fmt.Errorf("a transaction does not return the value of %s", c.key)
+		}
+		return nil
+	}, concurrency.WithIsolation(concurrency.Serializable), concurrency.WithAbortContext(ctx)))
+}
+
+func (c *caller) writeInTransaction(ctx context.Context) {
+	c.revision = swap(ctx, c.client, c.key, c.revision, clientv3.OpPut(c.key, filler[:smallValueBytes]))
+}
