@@ -117,8 +117,8 @@ HEADER_TABLE_SIZE: Final = 4096
 """SETTINGS_HEADER_TABLE_SIZE, the protocol's default: the dynamic table of each connection's decoder."""
 HEADER_CACHE_ENTRIES: Final = 64
 """Decoded header blocks cached for each connection. A full cache is cleared."""
-HEADER_CACHE_BLOCK_BYTES: Final = 512
-"""Longer header blocks are not cached. Blocks that repeat are short: they refer to the dynamic table."""
+HEADER_CACHE_BLOCK_BYTES: Final = 2048
+"""Header blocks that are longer, encoded or decoded, are not cached. A call with a JWT fits."""
 MAX_UNFINISHED_BYTES: Final = 64 * 1024 * 1024
 """Bytes of requests, for each connection, that are incomplete or not yet read by their handlers. Large
 messages get their windows one after another within an eighth of this. If small messages alone exceed it,

@@ -106,12 +106,16 @@ class Recorder:
     def __init__(self) -> None:
         self.events: list[tuple[Any, ...]] = []
         self.made: dict[int, RecordedStream] = {}
+        self.timeouts: dict[int, float] = {}
         self.prepared = 0
 
     def prepare(self, request: Request) -> None:
         self.prepared += 1
 
-    def new_stream(self, stream_id: int, request: Request, send_window: int) -> Stream:
+    def new_stream(
+        self, stream_id: int, request: Request, send_window: int, timeout_seconds: float
+    ) -> Stream:
+        self.timeouts[stream_id] = timeout_seconds
         stream = RecordedStream(self, stream_id, request, send_window)
         self.made[stream_id] = stream
         return stream

@@ -1,5 +1,6 @@
 """HPACK decoding, compared with the ``hpack`` package and the examples of RFC 7541."""
 
+import random
 from contextlib import suppress
 
 import pytest
@@ -11,7 +12,7 @@ from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ConnectionFailed, encode_fields
-from kvorum.net.http2.header_blocks import HUFFMAN_CACHE_ENTRIES, STATIC_TABLE, HeaderDecoder
+from kvorum.net.http2.header_blocks import LITERAL_CACHE_BYTES, STATIC_TABLE, HeaderDecoder
 
 NAMES = st.sampled_from([":path", ":method", "content-type", "grpc-timeout", "x-a", "x-trace-bin", "te"])
 VALUES = st.one_of(
@@ -67,6 +68,19 @@ def test_random_bytes_decode_as_in_hpack(blocks: list[bytes]) -> None:
         assert pairs(decoder, block) == expected
 
 
+def test_huffman_code_is_accepted_and_refused_as_in_hpack() -> None:
+    draw = random.Random(1)
+    codes = [b"", b"\xff" * 4, b"\x07\xff\xff\xff\xff\x00", *(bytes((byte,)) for byte in range(256))]
+    codes += [bytes(draw.choice((255, draw.randrange(256))) for _ in range(n % 9)) for n in range(3000)]
+    for code in codes:
+        block = b"\x00\x01a" + bytes((0x80 | len(code),)) + code
+        try:
+            found = pairs(HeaderDecoder(1 << 20), block)
+        except ConnectionFailed:
+            found = None
+        assert found == hpacks_view(Decoder(), block)
+
+
 def test_the_examples_of_the_rfc() -> None:
     """RFC 7541 C.4: three requests with Huffman code on one connection."""
     decoder = HeaderDecoder(1 << 20)
@@ -84,7 +98,7 @@ def test_the_examples_of_the_rfc() -> None:
         ("custom-key", "custom-value"),
     ]
     assert decoder.size == 164
-    assert len(decoder.table) == 3
+    assert len(decoder.table) == 62 + 3
 
 
 def test_the_static_table_is_that_of_the_rfc() -> None:
@@ -140,10 +154,10 @@ def test_decoding_stops_at_a_bomb() -> None:
 def test_cached_strings_are_bounded() -> None:
     decoder = HeaderDecoder(1 << 20)
     encoder = Encoder()
-    for number in range(3 * HUFFMAN_CACHE_ENTRIES):
+    for number in range(LITERAL_CACHE_BYTES // 20):
         decoder.decode(bytes(encoder.encode([("x-number", f"value-{number}")])))
         decoder.check_invariants()
-    assert 0 < len(decoder.strings) <= HUFFMAN_CACHE_ENTRIES
+    assert 0 < decoder.literal_bytes <= LITERAL_CACHE_BYTES
 
 
 def test_large_integers_are_read() -> None:

@@ -13,6 +13,7 @@ from typing import Final, final
 
 from kvorum.base.golang import quote
 from kvorum.errors import INTERNAL, RESOURCE_EXHAUSTED, UNIMPLEMENTED
+from kvorum.net.http2.requests import TIMEOUT_UNIT_SECONDS
 
 MAX_GZIP_MEMBERS: Final = 1000
 """Members of one compressed message, 2 µs each. Clients send one (Go: no bound)."""
@@ -30,7 +31,6 @@ _GZIP_SECONDS_PER_BYTE: Final = 18e-9
 blocks need 0.1 s for each megabyte, and zlib does not count them."""
 _PERCENT_BYTE: Final = re.compile(rb"%([0-9a-fA-F]{2})")
 
-_UNIT_SECONDS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
 _RESERVED: Final = frozenset(
     (
         "content-type",
@@ -71,13 +71,13 @@ def parse_timeout(text: str) -> float:
         flaw = f"transport: timeout string is too short: {quote(text)}"
     elif len(text) > 9:
         flaw = f"transport: timeout string is too long: {quote(text)}"
-    elif text[-1] not in _UNIT_SECONDS:
+    elif text[-1] not in TIMEOUT_UNIT_SECONDS:
         flaw = f"transport: timeout unit is not recognized: {quote(text)}"
     elif not (text[:-1].isascii() and text[:-1].isdigit()):
         flaw = f"strconv.ParseUint: parsing {quote(text[:-1])}: invalid syntax"
     if flaw:
         raise StatusError(INTERNAL, f"malformed grpc-timeout: {flaw}", 400)
-    return int(text[:-1]) * _UNIT_SECONDS[text[-1]]
+    return int(text[:-1]) * TIMEOUT_UNIT_SECONDS[text[-1]]
 
 
 def encode_status_message(text: str) -> str:

@@ -279,7 +279,7 @@ class GrpcProtocol(CallConnection):
     def prepare(self, request: Request) -> None:
         """Work out what a header section asks for, once for all requests that repeat it."""
         plan = self._server.methods.plan(request)
-        if plan.refusal and self.open_http is not None and not _is_grpc(request):
+        if plan.refusal and self.open_http is not None and not request.is_grpc:
             plan = _HTTP_PLAN
         allows = self._server.allows_origin
         if plan.origin and allows is not None and not allows(plan.origin, request.authority or "", self):
@@ -289,7 +289,9 @@ class GrpcProtocol(CallConnection):
         request.plan = plan
         request.announce = plan.unary_handler is None
 
-    def new_stream(self, stream_id: int, request: Request, send_window: int) -> Stream:
+    def new_stream(
+        self, stream_id: int, request: Request, send_window: int, timeout_seconds: float
+    ) -> Stream:
         """Create the call for a new request, and set its deadline."""
         plan: CallPlan = request.plan
         call: UnaryCall | StreamCall
@@ -301,8 +303,8 @@ class GrpcProtocol(CallConnection):
             return HttpStream(stream_id, request, send_window, self, self._transport, self.open_http())
         else:
             call = StreamCall(stream_id, request, send_window, self, self._lanes.requests)
-        if plan.timeout < NO_DEADLINE:
-            call.deadline = deadline = self._engine.now + plan.timeout
+        if timeout_seconds:
+            call.deadline = deadline = self._engine.now + timeout_seconds
             if deadline < self._next_deadline:
                 self._next_deadline = deadline
                 self._arm(deadline)
@@ -562,11 +564,6 @@ class GrpcProtocol(CallConnection):
         self._sweep_id = engine.last_id
         self._sweep_progress = engine.progress
         self._sweep_at = now + self._server.options.unfinished_request_seconds
-
-
-def _is_grpc(request: Request) -> bool:
-    """Return whether a request is for gRPC. Source: etcd ``server/embed/serve.go`` (grpcHandlerFunc)."""
-    return any(name == "content-type" and "application/grpc" in value for name, value in request.fields)
 
 
 def _address(name: Any) -> str:

@@ -13,7 +13,8 @@ Flow control:
   congested connection delays further requests.
 
 Speed: ``_frames`` makes one pass over the buffer and creates no frame objects. A request whose header block
-was seen before costs one dictionary lookup and one object. ``respond`` sends headers, message and trailers as
+was seen before costs one dictionary lookup and one object. A block with a new ``grpc-timeout`` is decoded,
+and a second lookup finds the request by its other fields. ``respond`` sends headers, message and trailers as
 one packed piece. Unusual frames go to slower methods, which check everything.
 
 The rules are from RFC 9113; comments cite the sections. A stream error resets the stream. A connection error
@@ -39,19 +40,24 @@ from kvorum.net.http2.frames import (
     ConnectionFailed,
 )
 from kvorum.net.http2.header_blocks import Field, HeaderDecoder
-from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Malformed, Request, build_request, check_trailers
+from kvorum.net.http2.requests import (
+    NO_CONTENT_LENGTH,
+    Malformed,
+    Request,
+    build_request,
+    check_trailers,
+    split_timeout,
+)
 from kvorum.net.http2.streams import HALF_CLOSED, OPEN, ReceiveWindow, ResponseTemplate, Stream, StreamFactory
 
 MAX_CONTINUATION_FRAMES: Final = 32
 """Frames of one header block. A client could otherwise cause work with small or empty CONTINUATION frames."""
 HEADER_CACHE_FIELDS: Final = 24
-"""Nor blocks with more fields: 500 fields can be 500 bytes in a block, and need 40 KB. Clients send 12."""
+"""Blocks with more fields are not cached: 500 of them can be 500 bytes, and need 40 KB. Clients send 12."""
 CONNECTION_RECEIVE_WINDOW: Final = 16 * 1024 * 1024
 """Bytes that a client may send on a connection before it has to wait for a WINDOW_UPDATE. The window reopens
 as bytes arrive: MAX_UNFINISHED_BYTES and the streams' own windows bound the memory."""
 
-_CACHED_LIST_BYTES: Final = 2048
-"""Blocks whose fields are longer are not cached. The fields of a call with a signed token fit."""
 _FIELD_BYTES: Final = 80
 """Memory for a header field, besides its text."""
 _DATA: Final = frames.DATA
@@ -74,8 +80,8 @@ class Engine(ConnectionControl):
 
     __slots__ = (
         "block", "block_flags", "block_frames", "block_stream", "blocks", "blocks_version", "buffer",
-        "decoder", "max_streams", "needed", "preface", "progress", "receive_window", "seen_settings",
-        "stream_factory",
+        "decoder", "known_requests", "max_streams", "needed", "preface", "progress", "receive_window",
+        "seen_settings", "stream_factory",
     )  # fmt: skip
 
     def __init__(
@@ -98,7 +104,10 @@ class Engine(ConnectionControl):
         self.receive_window: int = CONNECTION_RECEIVE_WINDOW
         # Header blocks.
         self.decoder: Final = HeaderDecoder(limits.MAX_HEADER_LIST_BYTES)
-        self.blocks: Final[dict[bytes, Request]] = {}
+        self.known_requests: Final[dict[tuple[Field, ...], Request]] = {}
+        """By their fields without the timeout. Changes of the HPACK table do not affect them."""
+        self.blocks: Final[dict[bytes, tuple[Request, float]]] = {}
+        """Known requests and their timeouts, by the blocks that mean them while the table is unchanged."""
         self.blocks_version = 0
         self.block: bytearray | None = None
         self.block_stream = 0
@@ -215,16 +224,17 @@ class Engine(ConnectionControl):
                 else:
                     self._data(data, start, stop, flags, stream_id & 0x7FFFFFFF)
             elif kind == _HEADERS:
-                request = blocks.get(data[start:stop])
+                known = blocks.get(data[start:stop])
                 if (
-                    request is not None
+                    known is not None
                     and flags & _PLAIN_HEADERS_MASK == _END_HEADERS
                     and stream_id == self.last_id + 2
                     and len(streams) < self.max_streams
                     and not self.draining
                 ):
                     self.last_id = stream_id
-                    self._open(stream_id, request, flags)
+                    request, timeout_seconds = known
+                    self._open(stream_id, request, timeout_seconds, flags)
                     if not (request.announce or flags & _END_STREAM):  # no handler has run
                         pos = stop
                         continue
@@ -338,49 +348,55 @@ class Engine(ConnectionControl):
 
         A block is decoded even if its stream is refused, because it can change the HPACK table.
         """
-        request = self.blocks.get(block)
-        fields: list[Field] | None = None
-        cacheable = False
-        if request is None:
-            fields = self.decoder.decode(block)
-            if self.blocks_version != self.decoder.changes:
-                self.blocks_version = self.decoder.changes
-                self.blocks.clear()
-            else:
-                cacheable = (
-                    len(block) <= limits.HEADER_CACHE_BLOCK_BYTES
-                    and self.decoder.list_size <= _CACHED_LIST_BYTES
-                    and fields is not None
-                    and len(fields) <= HEADER_CACHE_FIELDS
-                )
-        ended = bool(flags & _END_STREAM)
+        fields = self.decoder.decode(block)
+        has_changed_table = self.blocks_version != self.decoder.changes
+        if has_changed_table:
+            self.blocks_version = self.decoder.changes
+            self.blocks.clear()
         if stream_id <= self.last_id:
-            self._trailers(stream_id, fields if request is None else [], ended, request is not None)
+            self._trailers(stream_id, fields, bool(flags & _END_STREAM))
             return
         if not self._accept_stream(stream_id):
             return
-        if request is None:
-            if fields is None or len(fields) > limits.MAX_HEADER_FIELDS:
-                self._refuse(stream_id, ENHANCE_YOUR_CALM)
-                return
-            try:
-                request = build_request(fields)
-            except Malformed:
-                self._refuse(stream_id, PROTOCOL_ERROR)
-                return
-            self.stream_factory.prepare(request)
-            if cacheable:
-                if len(self.blocks) >= limits.HEADER_CACHE_ENTRIES:
-                    self.blocks.clear()
-                self.blocks[block] = request
-        if fields is not None and not cacheable:
-            self.hold_headers(stream_id, self.decoder.list_size + _FIELD_BYTES * len(fields))
-        self._open(stream_id, request, flags)
+        if fields is None or len(fields) > limits.MAX_HEADER_FIELDS:
+            self._refuse(stream_id, ENHANCE_YOUR_CALM)
+            return
+        size = self.decoder.list_size
+        is_cached = size <= limits.HEADER_CACHE_BLOCK_BYTES and len(fields) <= HEADER_CACHE_FIELDS
+        try:
+            request, timeout_seconds = self._request_of(fields, is_cached)
+        except Malformed:
+            self._refuse(stream_id, PROTOCOL_ERROR)
+            return
+        if not is_cached:
+            self.hold_headers(stream_id, size + _FIELD_BYTES * len(fields))
+        elif not has_changed_table and len(block) <= limits.HEADER_CACHE_BLOCK_BYTES:
+            if len(self.blocks) >= limits.HEADER_CACHE_ENTRIES:
+                self.blocks.clear()
+            self.blocks[block] = request, timeout_seconds
+        self._open(stream_id, request, timeout_seconds, flags)
 
-    def _open(self, stream_id: int, request: Request, flags: int) -> None:
+    def _request_of(self, fields: list[Field], is_cached: bool) -> tuple[Request, float]:
+        """Return the request, which earlier streams may share, and its timeout or 0. Raises Malformed."""
+        common, timeout_seconds = split_timeout(fields)
+        key = tuple(common)
+        request = self.known_requests.get(key)
+        if request is None:
+            request = build_request(common)
+            if timeout_seconds and not request.is_grpc:  # an HTTP route reads the field itself
+                request, key, timeout_seconds = build_request(fields), tuple(fields), 0.0
+            self.stream_factory.prepare(request)
+            if is_cached:
+                if len(self.known_requests) >= limits.HEADER_CACHE_ENTRIES:
+                    self.known_requests.clear()
+                    self.blocks.clear()
+                self.known_requests[key] = request
+        return request, timeout_seconds
+
+    def _open(self, stream_id: int, request: Request, timeout_seconds: float, flags: int) -> None:
         """Open the stream of an accepted request."""
         self.requests += 1
-        stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window)
+        stream = self.stream_factory.new_stream(stream_id, request, self.initial_send_window, timeout_seconds)
         self.streams[stream_id] = stream
         if request.announce:
             stream.opened()
@@ -409,11 +425,8 @@ class Engine(ConnectionControl):
             return False
         return True
 
-    def _trailers(self, stream_id: int, fields: list[Field] | None, ended: bool, request: bool) -> None:
-        """Handle a header block on a stream that exists or existed.
-
-        ``request`` is set if the block is a valid request that is in the cache. Then it cannot be trailers.
-        """
+    def _trailers(self, stream_id: int, fields: list[Field] | None, ended: bool) -> None:
+        """Handle a header block on a stream that exists or existed."""
         stream = self.streams.get(stream_id)
         if stream is None:
             self._headers_on_closed(stream_id)
@@ -421,7 +434,7 @@ class Engine(ConnectionControl):
         if stream.state != OPEN:
             self._stream_error(stream_id, STREAM_CLOSED)
             return
-        if fields is None or request or not ended:
+        if fields is None or not ended:
             self._stream_error(stream_id, PROTOCOL_ERROR if fields is not None else ENHANCE_YOUR_CALM)
             return
         try:
@@ -443,5 +456,6 @@ class Engine(ConnectionControl):
         self.decoder.check_invariants()
         assert len(self.streams) <= self.max_streams
         assert len(self.blocks) <= limits.HEADER_CACHE_ENTRIES
+        assert len(self.known_requests) <= limits.HEADER_CACHE_ENTRIES
         assert self.receive_window <= CONNECTION_RECEIVE_WINDOW
         assert all(stream_id <= self.last_id for stream_id in self.streams)

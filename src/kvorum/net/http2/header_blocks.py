@@ -3,8 +3,9 @@
 Go clients put every new value into the dynamic table, also a ``grpc-timeout`` that differs with each call. So
 most blocks change the table, and decoding has to be cheap:
 
-* Table entries keep what is expensive to compute: the validity of name and value, and the size.
-* Decoded Huffman strings are cached.
+* A field keeps what is expensive to compute: the validity of name and value, and the size.
+* Literal fields are cached by their bytes. A field that the timeouts have pushed out of the table, such as a
+  long token, is not decoded again, and remains the same object.
 * A block that did not change the table means the same until the table changes. The caller may cache its
   result; ``HeaderDecoder.changes`` counts the changes.
 
@@ -13,11 +14,9 @@ Bounds: the table has at most ``HEADER_TABLE_SIZE`` bytes. One block yields at m
 """
 
 import re
-from collections import deque
-from typing import Final, NamedTuple, final
+from typing import Final, final
 
-from hpack.exceptions import HPACKError
-from hpack.huffman_table import decode_huffman
+from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
 
 from kvorum.base import limits
 from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, ConnectionFailed
@@ -25,40 +24,48 @@ from kvorum.net.http2.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Connec
 HEADER_BOMB_FACTOR: Final = 4
 """A decompressed header list this many times larger than allowed is an attack: the connection ends with
 GOAWAY and the rest stays unread."""
-HUFFMAN_CACHE_ENTRIES: Final = 256
-"""Decoded Huffman strings cached for each connection. A full cache is cleared."""
-HUFFMAN_CACHE_STRING_BYTES: Final = 64
-"""Longer strings are not cached."""
+LITERAL_CACHE_BYTES: Final = 4 * limits.HEADER_TABLE_SIZE
+"""Literal fields cached for each connection, in their encoded and decoded form. A full cache is cleared."""
+TIMEOUT_NAME: Final = "grpc-timeout"
+"""The field that differs with each call. It is not cached, because it would displace the others."""
 
 ENTRY_OVERHEAD: Final = 32
 """What an entry counts beyond its bytes (RFC 7541 4.1)."""
 
+_OUTSIDE: Final = "header index outside the table"
 _NAME: Final = re.compile(r":?[!#$%&'*+\-.^_`|~0-9a-z]+")
 """A token in lower case (RFC 9113 8.2.1), with the colon of a pseudo-header."""
 _BAD_VALUE: Final = re.compile(r"[\0\r\n]|\A[ \t]|[ \t]\Z")
 """What RFC 9113 8.2.1 forbids in a value."""
+_HUFFMAN_STEPS: Final[list[tuple[int, str]]] = [
+    (-1 if flags & HUFFMAN_FAIL else state << 4, chr(byte) if flags & HUFFMAN_EMIT_SYMBOL else "")
+    for state, flags, byte in HUFFMAN_TABLE
+]
+"""By a state plus the next four bits: the next state (-1 for an invalid code), and the decoded text."""
+_HUFFMAN_ENDS: Final = {state << 4 for state, flags, _ in HUFFMAN_TABLE if flags & HUFFMAN_COMPLETE} | {0}
+"""The states in which a string may end."""
 
 
-class Field(NamedTuple):
-    """One header field.
+@final
+class Field:
+    """One header field. It never changes, and is compared by identity, which makes it a fast key.
 
     ``valid`` says whether RFC 9113 8.2.1 allows it. Strings are Latin-1: one character per byte.
     """
 
-    name: str
-    value: str
-    size: int
-    valid: bool
+    __slots__ = ("name", "size", "valid", "value")
 
-
-def make_field(name: str, value: str) -> Field:
-    """Return a field with its size and validity."""
-    valid = _NAME.fullmatch(name) is not None and _BAD_VALUE.search(value) is None
-    return Field(name, value, len(name) + len(value) + ENTRY_OVERHEAD, valid)
+    def __init__(self, name: str, value: str) -> None:
+        self.name: Final = name
+        self.value: Final = value
+        self.size: Final = len(name) + len(value) + ENTRY_OVERHEAD
+        self.valid: Final = (name == TIMEOUT_NAME and value.isalnum()) or (
+            _NAME.fullmatch(name) is not None and _BAD_VALUE.search(value) is None
+        )
 
 
 STATIC_TABLE: Final = tuple(
-    make_field(name, value)
+    Field(name, value)
     for name, value in (
         (":authority", ""),
         (":method", "GET"),
@@ -123,30 +130,34 @@ STATIC_TABLE: Final = tuple(
         ("www-authenticate", ""),
     )
 )
-_STATIC: Final = (make_field("x", ""), *STATIC_TABLE)
-"""The static table by HPACK index, which starts at 1."""
-_FIRST_DYNAMIC: Final = len(_STATIC)
+_FIRST_DYNAMIC: Final = 1 + len(STATIC_TABLE)
 
 
 @final
 class HeaderDecoder:
     """The HPACK decoder of one connection.
 
-    Invariant: ``size`` is the sum of the sizes in ``table``. It is at most ``capacity``, which is at most
+    ``table`` has the fields by their index: an unused one, the static table, and then the dynamic table.
+
+    Invariant: ``size`` is the size of the dynamic table. It is at most ``capacity``, which is at most
     ``limits.HEADER_TABLE_SIZE``.
     """
 
-    __slots__ = ("capacity", "changes", "list_size", "max_list_size", "size", "strings", "table")
+    __slots__ = (
+        "capacity", "changes", "list_size", "literal_bytes", "literals", "max_list_size", "size", "table",
+    )  # fmt: skip
 
     def __init__(self, max_list_size: int) -> None:
         self.max_list_size = max_list_size
-        self.table: deque[Field] = deque()
+        self.table: Final = [STATIC_TABLE[0], *STATIC_TABLE]
         self.size = 0
         self.capacity: int = limits.HEADER_TABLE_SIZE
         self.changes = 0
         self.list_size = 0
         """The size of the last block's fields."""
-        self.strings: dict[bytes, str] = {}
+        self.literals: Final[dict[tuple[str, bool, bytes], Field]] = {}
+        """By the name, whether the value has Huffman code, and its bytes."""
+        self.literal_bytes = 0
 
     def decode(self, block: bytes) -> list[Field] | None:
         """Return the fields of a complete block, or None if the list is too long.
@@ -158,39 +169,31 @@ class HeaderDecoder:
         """
         fields: list[Field] = []
         left = self.max_list_size
+        table = self.table
         pos = 0
         end = len(block)
         while pos < end:
             byte = block[pos]
-            if byte & 0x80:
-                index = byte & 0x7F
-                pos += 1
-                if index < _FIRST_DYNAMIC and index:
-                    field = _STATIC[index]
-                else:
-                    if index == 0x7F:
-                        index, pos = _integer(block, pos, 0x7F)
-                    field = self._entry(index)
+            pos += 1
+            if byte >= 0x80:
+                index = byte - 0x80
+                if index == 0x7F:
+                    index, pos = _integer(block, pos, 0x7F)
+                if not 0 < index < len(table):
+                    raise ConnectionFailed(COMPRESSION_ERROR, _OUTSIDE)
+                field = table[index]
             elif byte & 0x60 == 0x20:
                 if fields or left < self.max_list_size:
                     raise ConnectionFailed(COMPRESSION_ERROR, "table size update inside a header block")
-                pos = self._resize(block, pos)
+                pos = self._resize(block, pos, byte & 0x1F)
                 continue
+            elif byte & 0x40:
+                field, pos = self._literal(block, pos, byte & 0x3F, 0x3F)
+                table.insert(_FIRST_DYNAMIC, field)
+                self.size += field.size
+                self._table_changed()
             else:
-                keep = byte & 0x40
-                mask = 0x3F if keep else 0x0F
-                index = byte & mask
-                pos += 1
-                if index == mask:
-                    index, pos = _integer(block, pos, mask)
-                if index:
-                    name = self._entry(index).name
-                else:
-                    name, pos = self._string(block, pos)
-                value, pos = self._string(block, pos)
-                field = make_field(name, value)
-                if keep:
-                    self._insert(field)
+                field, pos = self._literal(block, pos, byte & 0x0F, 0x0F)
             left -= field.size
             if left >= 0:
                 fields.append(field)
@@ -201,67 +204,87 @@ class HeaderDecoder:
 
     def check_invariants(self) -> None:
         """Assert the invariants of the class, for tests."""
-        assert self.size == sum(field.size for field in self.table)
+        assert self.size == sum(field.size for field in self.table[_FIRST_DYNAMIC:])
         assert self.size <= self.capacity <= limits.HEADER_TABLE_SIZE
-        assert len(self.strings) <= HUFFMAN_CACHE_ENTRIES
+        assert self.literal_bytes == sum(
+            len(raw) + field.size for (_, _, raw), field in self.literals.items()
+        )
+        assert self.literal_bytes <= LITERAL_CACHE_BYTES
 
-    def _entry(self, index: int) -> Field:
-        if 0 < index < _FIRST_DYNAMIC:
-            return _STATIC[index]
-        index -= _FIRST_DYNAMIC
-        if 0 <= index < len(self.table):
-            return self.table[index]
-        raise ConnectionFailed(COMPRESSION_ERROR, "header index outside the table")
+    def _literal(self, block: bytes, pos: int, index: int, mask: int) -> tuple[Field, int]:
+        """Return a literal field (RFC 7541 6.2), and the position after it."""
+        if index == mask:
+            index, pos = _integer(block, pos, mask)
+        if not index:
+            is_huffman, raw, pos = _string(block, pos)
+            name = _text(is_huffman, raw)
+        elif index < len(self.table):
+            name = self.table[index].name
+        else:
+            raise ConnectionFailed(COMPRESSION_ERROR, _OUTSIDE)
+        is_huffman, raw, pos = _string(block, pos)
+        if name == TIMEOUT_NAME:
+            return Field(name, _text(is_huffman, raw)), pos
+        field = self.literals.get((name, is_huffman, raw))
+        if field is None:
+            field = Field(name, _text(is_huffman, raw))
+            if field.size <= limits.HEADER_CACHE_BLOCK_BYTES:
+                if self.literal_bytes + len(raw) + field.size > LITERAL_CACHE_BYTES:
+                    self.literals.clear()
+                    self.literal_bytes = 0
+                self.literals[name, is_huffman, raw] = field
+                self.literal_bytes += len(raw) + field.size
+        return field, pos
 
-    def _insert(self, field: Field) -> None:
+    def _table_changed(self) -> None:
         self.changes += 1
-        self.size += field.size
-        self.table.appendleft(field)
-        self._evict()
-
-    def _evict(self) -> None:
         while self.size > self.capacity:
             self.size -= self.table.pop().size
 
-    def _resize(self, block: bytes, pos: int) -> int:
-        capacity = block[pos] & 0x1F
-        pos += 1
+    def _resize(self, block: bytes, pos: int, capacity: int) -> int:
         if capacity == 0x1F:
             capacity, pos = _integer(block, pos, 0x1F)
         if capacity > limits.HEADER_TABLE_SIZE:
             raise ConnectionFailed(COMPRESSION_ERROR, "header table larger than allowed")
-        self.changes += 1
         self.capacity = capacity
-        self._evict()
+        self._table_changed()
         return pos
 
-    def _string(self, block: bytes, pos: int) -> tuple[str, int]:
-        if pos >= len(block):
-            raise ConnectionFailed(COMPRESSION_ERROR, "truncated header block")
-        byte = block[pos]
-        length = byte & 0x7F
-        pos += 1
-        if length == 0x7F:
-            length, pos = _integer(block, pos, 0x7F)
-        stop = pos + length
-        raw = block[pos:stop]
-        if len(raw) != length:
-            raise ConnectionFailed(COMPRESSION_ERROR, "truncated header block")
-        if not byte & 0x80:
-            return raw.decode("latin-1"), stop
-        known = self.strings.get(raw)
-        return (self._huffman(raw) if known is None else known), stop
 
-    def _huffman(self, raw: bytes) -> str:
-        try:
-            text = decode_huffman(raw).decode("latin-1")
-        except HPACKError:
-            raise ConnectionFailed(COMPRESSION_ERROR, "bad Huffman code") from None
-        if len(raw) <= HUFFMAN_CACHE_STRING_BYTES:
-            if len(self.strings) >= HUFFMAN_CACHE_ENTRIES:
-                self.strings.clear()
-            self.strings[raw] = text
-        return text
+def _string(block: bytes, pos: int) -> tuple[bool, bytes, int]:
+    """Return whether a string (RFC 7541 5.2) has Huffman code, its bytes, and the position after it."""
+    if pos >= len(block):
+        raise ConnectionFailed(COMPRESSION_ERROR, "truncated header block")
+    byte = block[pos]
+    length = byte & 0x7F
+    pos += 1
+    if length == 0x7F:
+        length, pos = _integer(block, pos, 0x7F)
+    stop = pos + length
+    if stop > len(block):
+        raise ConnectionFailed(COMPRESSION_ERROR, "truncated header block")
+    return byte >= 0x80, block[pos:stop], stop
+
+
+def _text(is_huffman: bool, raw: bytes) -> str:
+    """Decode a string. The loop of ``hpack`` is not used, because it would not be compiled."""
+    if not is_huffman:
+        return raw.decode("latin-1")
+    state = 0
+    pieces: list[str] = []
+    for at in range(len(raw)):
+        byte = raw[at]
+        state, piece = _HUFFMAN_STEPS[state + (byte >> 4)]
+        if state < 0:
+            break
+        pieces.append(piece)
+        state, piece = _HUFFMAN_STEPS[state + (byte & 0x0F)]
+        if state < 0:
+            break
+        pieces.append(piece)
+    if state not in _HUFFMAN_ENDS:
+        raise ConnectionFailed(COMPRESSION_ERROR, "bad Huffman code")
+    return "".join(pieces)
 
 
 def _integer(block: bytes, pos: int, value: int) -> tuple[int, int]:

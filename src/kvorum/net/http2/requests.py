@@ -1,12 +1,12 @@
 """From header fields to a checked request, by the rules of RFC 9113 8.2 and 8.3.
 
-A :class:`Request` contains nothing about the stream it came on. So one object serves all streams that sent
-the same header block (``engine.py`` keeps a bounded cache).
+A :class:`Request` contains nothing about the stream it came on, not even the timeout of a gRPC call. So one
+object serves all streams of a connection whose other fields are equal (``engine.py`` keeps a bounded cache).
 """
 
 from typing import Any, Final, final
 
-from kvorum.net.http2.header_blocks import Field
+from kvorum.net.http2.header_blocks import TIMEOUT_NAME, Field
 
 _PSEUDO_NAMES: Final = frozenset((":method", ":scheme", ":path", ":authority"))
 _CONNECTION_NAMES: Final = frozenset(
@@ -15,6 +15,8 @@ _CONNECTION_NAMES: Final = frozenset(
 """Connection-specific fields, which make an HTTP/2 message malformed (RFC 9113 8.2.2)."""
 _SPECIAL_NAMES: Final = _CONNECTION_NAMES | {"te", "content-length"}
 NO_CONTENT_LENGTH: Final = -1
+TIMEOUT_UNIT_SECONDS: Final = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
+_BLANK_TIMEOUT: Final = Field(TIMEOUT_NAME, "")
 
 
 @final
@@ -28,7 +30,7 @@ class Request:
 
     ``fields`` are the regular fields in their order, with lower-case names and Latin-1 values.
     ``content_length`` is -1 without that field. ``announce`` and ``plan`` are for the calls:
-    ``StreamFactory.prepare`` sets them once per decoded block.
+    ``StreamFactory.prepare`` sets them once for all streams that share the request.
     """
 
     __slots__ = ("announce", "authority", "content_length", "fields", "method", "path", "plan", "scheme")
@@ -51,6 +53,11 @@ class Request:
         self.announce = True
         self.plan: Any = None
 
+    @property
+    def is_grpc(self) -> bool:
+        """Whether the request is for gRPC. Source: etcd ``server/embed/serve.go`` (grpcHandlerFunc)."""
+        return any(name == "content-type" and "application/grpc" in value for name, value in self.fields)
+
     def text_bytes(self) -> int:
         """Return the size of the texts whose length a client chooses."""
         fields = sum(len(name) + len(value) for name, value in self.fields)
@@ -63,6 +70,26 @@ class Request:
         return short
 
 
+def split_timeout(fields: list[Field]) -> tuple[list[Field], float]:
+    """Return the fields with an empty value for the last ``grpc-timeout``, and its seconds.
+
+    A timeout that is malformed or zero stays in the fields, so that the call is refused. The result is then
+    0 seconds, as without a timeout.
+    """
+    for at in range(len(fields) - 1, -1, -1):
+        if fields[at].name == TIMEOUT_NAME:
+            text = fields[at].value
+            digits = text[:-1]
+            if len(digits) <= 8 and digits.isdecimal():  # Latin-1 has no other decimals than ASCII's
+                seconds = int(digits) * TIMEOUT_UNIT_SECONDS.get(text[-1], 0.0)
+                if seconds:
+                    common = fields.copy()
+                    common[at] = _BLANK_TIMEOUT
+                    return common, seconds
+            break
+    return fields, 0.0
+
+
 def build_request(fields: list[Field]) -> Request:
     """Check a request's header section and return the request.
 
@@ -72,8 +99,9 @@ def build_request(fields: list[Field]) -> Request:
     pseudo: dict[str, str] = {}
     regular: list[tuple[str, str]] = []
     content_length = NO_CONTENT_LENGTH
-    for name, value, _size, valid in fields:
-        if not valid:
+    for field in fields:
+        name, value = field.name, field.value
+        if not field.valid:
             raise Malformed("field with characters that are not allowed")
         if name[0] == ":":
             if regular or name in pseudo or name not in _PSEUDO_NAMES:
@@ -101,8 +129,9 @@ def check_trailers(fields: list[Field]) -> None:
     Raises:
         Malformed: the section breaks a rule.
     """
-    for name, value, _size, valid in fields:
-        if not valid or name[0] == ":":
+    for field in fields:
+        name, value = field.name, field.value
+        if not field.valid or name[0] == ":":
             raise Malformed("trailer field that is not allowed")
         if name in _CONNECTION_NAMES or (name == "te" and value != "trailers"):
             raise Malformed(f"connection-specific trailer {name}")

@@ -92,11 +92,13 @@ class StreamFactory(Protocol):
     def prepare(self, request: Request) -> None:
         """Set ``plan`` and ``announce`` of a newly decoded request.
 
-        All streams that repeat the header block share the request.
+        All streams of the connection that repeat its fields share the request.
         """
 
-    def new_stream(self, stream_id: int, request: Request, send_window: int) -> Stream:
-        """Return the stream of a new request."""
+    def new_stream(
+        self, stream_id: int, request: Request, send_window: int, timeout_seconds: float
+    ) -> Stream:
+        """Return the stream of a new request. ``timeout_seconds`` is its ``grpc-timeout``, or 0."""
 
     def lost(self, streams: list[Stream]) -> None:
         """Call ``aborted`` of streams, because the connection is lost. They are closed already."""
