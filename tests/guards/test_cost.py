@@ -27,7 +27,7 @@ RECORDED = {
     "put": 64,
     "get": 28,
     "compare_and_put": 90,
-    "watched_put": 120,
+    "watched_put": 100,
     "v2_put": 126,
     "replicated_put": 153,
 }

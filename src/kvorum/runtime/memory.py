@@ -6,7 +6,6 @@ of keys, the leases and the v2 tree are data, and are outside the budget. etcd h
 """
 
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple, Protocol, final
@@ -118,7 +117,7 @@ class SharedPool(Pool):
 
     def __init__(self, limit: int = sys.maxsize) -> None:
         super().__init__(limit)
-        self._references: Final[Counter[int]] = Counter()
+        self._references: Final[dict[int, int]] = {}
 
     def share(self, pieces: list[bytes]) -> None:
         """Count the pieces of a message that enters a queue."""
@@ -131,9 +130,10 @@ class SharedPool(Pool):
             self.used -= sum(len(piece) for piece in pieces if not self._count(piece, -1))
 
     def _count(self, thing: object, change: int) -> int:
-        count = self._references[id(thing)] = self._references[id(thing)] + change
-        if not count:
-            del self._references[id(thing)]
+        name = id(thing)
+        count = self._references.pop(name, 0) + change
+        if count:
+            self._references[name] = count
         return count
 
 

@@ -154,6 +154,8 @@ class ApplyQueue:
         if store.backend.is_held:
             gap = limits.HASH_POLL_SECONDS
             self._loop.timeline.held.add(now, now + gap)
+        if len(waiting) > 1:
+            self._watch_hub.begin_gathering()
         while waiting:
             if gap > 0 or self._watch_hub.delivery is not None:
                 self._is_deferred = True
@@ -178,6 +180,7 @@ class ApplyQueue:
                 result = applier.begin(number, body, proposals.parsed(request_id, entry.data), identity)
                 if isinstance(result, LongRequest):
                     times.end()
+                    self._watch_hub.end_gathering()
                     self._lease_clock.pause()
                     self._long_since = now
                     self._schedule_step(entry, result, last_term)
@@ -195,6 +198,7 @@ class ApplyQueue:
             else:
                 self._begin_term()
             now = time()
+        self._watch_hub.end_gathering()
         self._after_apply(position.applied_index)
 
     def _is_awaited(self) -> bool:

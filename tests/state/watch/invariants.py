@@ -8,6 +8,7 @@ from kvorum.state.watch.stream import WatchStream
 
 def check_hub(hub: WatchHub, streams: Iterable[WatchStream]) -> None:
     """Assert that every watcher is in one place that fits its revision, and that the totals are correct."""
+    assert not hub.gathered.watchers, "events wait after the apply pass"
     hub.synced.check_invariants()
     hub.unsynced.check_invariants()
     blocked = watchers = slow = queued = 0

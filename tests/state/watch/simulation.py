@@ -46,6 +46,13 @@ class HubSimulation:
         if changes:
             self.hub.notify(self.history.revision, changes)
 
+    def apply_pass(self, transactions: list[Operations]) -> None:
+        """Apply transactions as one pass of the apply queue does, so that their events share responses."""
+        self.hub.begin_gathering()
+        for operations in transactions:
+            self.transact(operations)
+        self.hub.end_gathering()
+
     def create(self, place: int, past: int | None, watch_id: int, options: dict[str, Any]) -> None:
         reader = self.reader(place)
         start = 0 if past is None else max(1, self.history.revision - past)

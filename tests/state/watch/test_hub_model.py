@@ -39,6 +39,10 @@ class HubMachine(RuleBasedStateMachine):
     def transact(self, operations: Operations) -> None:
         self.simulation.transact(operations)
 
+    @rule(transactions=st.lists(OPERATIONS, max_size=5))
+    def apply_pass(self, transactions: list[Operations]) -> None:
+        self.simulation.apply_pass(transactions)
+
     @rule(
         place=PLACE,
         past=st.none() | st.integers(-3, 12),
@@ -112,8 +116,8 @@ class RandomSteps:
     """The same steps from a seed, in realistic proportions, in longer runs than Hypothesis would make."""
 
     WEIGHTS: Final = {
-        "transact": 40, "create": 12, "cancel": 3, "request_progress": 4, "open": 2, "close": 1,
-        "read": 12, "catch_up": 14, "compact": 3, "tick": 3, "restore": 1,
+        "transact": 25, "apply_pass": 5, "create": 12, "cancel": 3, "request_progress": 4, "open": 2,
+        "close": 1, "read": 12, "catch_up": 14, "compact": 3, "tick": 3, "restore": 1,
     }  # fmt: skip
 
     def __init__(self, seed: int) -> None:
@@ -144,6 +148,7 @@ class RandomSteps:
         place = draw.randrange(8)
         arguments: dict[str, tuple[Any, ...]] = {
             "transact": (self.operations(),),
+            "apply_pass": ([self.operations() for _ in range(draw.randrange(8))],),
             "create": (place, self.past(), draw.choice(IDS), self.options()),
             "cancel": (place, draw.randrange(8)),
             "request_progress": (place,),
@@ -165,6 +170,7 @@ def test_long_programs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     simulation = HubSimulation(choose(QUEUES), choose(STEPS), choose(MATCHES))
     if not seed % 3:
         monkeypatch.setattr("kvorum.state.watch.response._COPIED_BYTES", 30)
+        monkeypatch.setattr("kvorum.state.watch.gathered.GATHERED_BYTES", 150)
         simulation.hub.memory.watch_events.limit = 100
     for _ in range(500):
         chance.step(simulation)

@@ -1,7 +1,8 @@
 """The watch hub: all watchers, synced or catching up, and the totals of the streams' response queues.
 
 ``notify`` queues the events of a transaction for the synced watchers. It is called for every transaction, in
-the order of revisions, within the apply pass. So every queued event is durable in the log and readable.
+the order of revisions, within the apply pass. So every queued event is durable in the log and readable. The
+small revisions of one pass share a response (``gathered.py``), which is queued when the pass ends.
 
 Watchers that start in the past, or whose stream's queue was full, are unsynced. They catch up from the
 store's history, one slice at a time (``catch_up``), and become synced once they have reached the current
@@ -51,6 +52,7 @@ from kvorum.base.untracked import untracked
 from kvorum.runtime import failpoint
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.state.watch import response
+from kvorum.state.watch.gathered import GATHERED_LISTS, GatheredEvents
 from kvorum.state.watch.history import History, in_parts, read_changes, read_large
 from kvorum.state.watch.large_revisions import Change, LargeRevision, LargeRevisions
 from kvorum.state.watch.long_delivery import LongDelivery
@@ -106,6 +108,7 @@ class WatchHub:
     __slots__ = (
         "_catch_up_steps",
         "_history",
+        "_is_gathering",
         "_large_new",
         "_large_old",
         "_large_recent",
@@ -114,6 +117,7 @@ class WatchHub:
         "delivery",
         "events",
         "events_built",
+        "gathered",
         "header",
         "max_response_bytes",
         "memory",
@@ -160,6 +164,8 @@ class WatchHub:
         self.revision = revision
         """The last revision passed to ``notify``."""
         self.synced = WatcherGroup()
+        self._is_gathering = False
+        self.gathered: Final = GatheredEvents()
         self.unsynced: Final = UnsyncedWatchers()
         self._large_new: Final = LargeRevisions()
         """Large revisions for watchers that were synced. The next two are for those that read the history."""
@@ -267,19 +273,9 @@ class WatchHub:
         if not synced.size:
             return
         if len(changes) == 1:
-            kv = changes[0]
-            key = key_of(kv)
-            subscriber_lists = synced.match_some(key, self._catch_up_steps + 1)
-            if subscriber_lists:
-                self.events_built += 1
-                batch = EventBatch(self.header(revision), [Event(revision, key, kv)], self)
-                if sum(map(len, subscriber_lists)) > self._catch_up_steps:
-                    self._begin_delivery(self._match_lazily(synced, batch))
-                    return
-                bound = self.queue_bound()
-                for subscribers in subscriber_lists:
-                    self._block(self._deliver(subscribers, batch, revision, bound), revision)
+            self._notify_change(revision, changes[0])
             return
+        self._deliver_gathered()
         if len(changes) > self._max_changes_at_once or sum(map(len, changes)) > 2 * WATCH_CATCH_UP_BYTES:
             self._notify_in_steps(revision, untracked(list(changes)))
             return
@@ -292,6 +288,47 @@ class WatchHub:
             self._notify_in_steps(revision, list(changes))
             return
         self._begin_delivery(matched)
+
+    def _notify_change(self, revision: int, kv: bytes) -> None:
+        """Gather or deliver the only change of a revision."""
+        key = key_of(kv)
+        subscriber_lists = self.synced.match_some(key, self._catch_up_steps + 1)
+        if not subscriber_lists:
+            return
+        self.events_built += 1
+        event = Event(revision, key, kv)
+        watchers = 0
+        for subscribers in subscriber_lists:
+            watchers += len(subscribers)
+        bound, gathered = self.queue_bound(), self.gathered
+        is_small = watchers <= self._catch_up_steps and len(subscriber_lists) <= GATHERED_LISTS
+        if self._is_gathering and is_small and bound == self.queue_bytes:  # not under memory pressure
+            while gathered.watchers > self._catch_up_steps or not gathered.add(event, subscriber_lists, self):
+                self._deliver_gathered()
+            return
+        self._deliver_gathered()
+        batch = EventBatch(self.header(revision), [event], self)
+        if watchers > self._catch_up_steps:
+            self._begin_delivery(self._match_lazily(self.synced, batch))
+            return
+        for subscribers in subscriber_lists:
+            self._block(self._deliver(subscribers, batch, revision, bound), revision)
+
+    def begin_gathering(self) -> None:
+        """Let the next revisions share responses. Until ``end_gathering``, only ``notify`` may be called."""
+        self._is_gathering = True
+
+    def end_gathering(self) -> None:
+        """Queue the events that ``notify`` has gathered."""
+        self._is_gathering = False
+        self._deliver_gathered()
+
+    def _deliver_gathered(self) -> None:
+        if not self.gathered.watchers:
+            return
+        for subscribers, events in self.gathered.take():
+            batch, first = EventBatch(self.header(events[-1].revision), events, self), events[0].revision
+            self._block(self._deliver(subscribers, batch, first, self.queue_bound()), first)
 
     def _match_lazily(
         self, group: WatcherGroup, batch: EventBatch

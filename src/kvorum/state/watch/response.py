@@ -16,7 +16,7 @@ from typing import Final, Protocol, final
 from kvorum.base.limits import WATCH_CATCH_UP_BYTES
 from kvorum.proto.wire import varint
 from kvorum.state.watch.watcher import NO_DELETE, NO_PUT, PREV_KV, VARIANTS, Watcher, WatcherGroup, encode_id
-from kvorum.storage.mvcc.keyvalue import is_delete, parse
+from kvorum.storage.mvcc.keyvalue import is_creation, is_delete
 
 _CREATED: Final = b"\x18\x01"
 _CANCELED: Final = b"\x20\x01"
@@ -105,7 +105,7 @@ class Event:
         """Return the event as a field of a WatchResponse; each form is serialized only once."""
         if with_prev:
             if self._with_prev is None:
-                prev = past.previous(self.key, self.revision - 1) if self._has_previous() else None
+                prev = None if is_creation(self.kv) else past.previous(self.key, self.revision - 1)
                 self._with_prev = self.field(False, past) if prev is None else self._serialize(prev)
             return self._with_prev
         if self._plain is None:
@@ -117,18 +117,15 @@ class Event:
         """The size of the KeyValue, together with the previous one if that was read."""
         return len(self._with_prev or self.kv)
 
-    def _has_previous(self) -> bool:
-        if self.deleted:
-            return True
-        fields = parse(self.kv)
-        return fields.create_revision != fields.mod_revision
-
     def _serialize(self, prev: bytes | None) -> bytes:
-        kind = _DELETE_TYPE if self.deleted else b""
-        body = b"".join((kind, _KV_TAG, varint(len(self.kv)), self.kv))
-        if prev is not None:
-            body = b"".join((body, _PREV_KV_TAG, varint(len(prev)), prev))
-        return b"".join((_EVENTS_TAG, varint(len(body)), body))
+        kind = _DELETE_TYPE + _KV_TAG if self.deleted else _KV_TAG
+        kv, kv_size = self.kv, varint(len(self.kv))
+        size = len(kind) + len(kv_size) + len(kv)
+        if prev is None:
+            return b"".join((_EVENTS_TAG, varint(size), kind, kv_size, kv))
+        prev_size = varint(len(prev))
+        size += len(_PREV_KV_TAG) + len(prev_size) + len(prev)
+        return b"".join((_EVENTS_TAG, varint(size), kind, kv_size, kv, _PREV_KV_TAG, prev_size, prev))
 
 
 @final

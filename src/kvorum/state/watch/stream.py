@@ -233,6 +233,7 @@ class WatchStream:
                 self._hub.waiting_for_delivery[self] = None
                 return
             self.progress_wanted = False
+            assert not self._hub.gathered.watchers, "progress would overtake events"
             if not self._begins_later():
                 self.push(response.progress(self._hub.header(self._hub.revision), INVALID_WATCH_ID))
 
