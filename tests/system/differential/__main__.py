@@ -5,15 +5,17 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
 from tests.system.differential.members import PROGRAMS, Members
 from tests.system.differential.programs import SURFACES, make
 from tests.system.differential.runner import Pair, shrunk
+from tests.system.differential.sessions import KINDS
 
 STEPS: Final = 40
-SEEDS: Final = "0-399"  # of each surface: 2,400 programs
+SEEDS: Final = "0-399"  # of each surface: 4,000 programs
 PROGRESS_SECONDS: Final = 10.0
 
 
@@ -22,15 +24,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = _options(arguments)
     surfaces = options.surface or list(SURFACES)
     failed = 0
-    with tempfile.TemporaryDirectory(prefix="kvorum-differential-") as folder:
-        members = Members(Path(folder), tuple(options.servers))
-        pair = Pair(members)
-        try:
-            for surface in surfaces:
-                failed += _surface(pair, surface, options.seeds, options.steps)
-        finally:
-            pair.close()
-            members.close()
+    for surface in surfaces:
+        kind = surface if surface in KINDS else ""
+        servers = options.servers or ("etcd-3.7" if kind else "etcd", "kvorum")
+        with (
+            tempfile.TemporaryDirectory(prefix="kvorum-differential-") as folder,
+            closing(Members(Path(folder), tuple(servers), kind)) as members,
+            closing(Pair(members)) as pair,
+        ):
+            failed += _surface(pair, surface, options.seeds, options.steps)
     return 1 if failed else 0
 
 
@@ -54,6 +56,7 @@ def _surface(pair: Pair, surface: str, seeds: range, steps: int) -> int:
             _say(f"{surface}: {done} of {len(seeds)}, {len(failed)} differ, {now - began:.0f} s")
     seconds = time.monotonic() - began
     _say(f"{surface}: {len(seeds)} programs of {steps} steps, {len(failed)} differ {failed}, {seconds:.0f} s")
+    _say("  " + ", ".join(f"{count} {text}" for text, count in pair.outcomes.most_common(5)))
     return len(failed)
 
 
@@ -66,7 +69,10 @@ def _options(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--steps", type=int, default=STEPS, help=f"calls of a program ({STEPS})")
     parser.add_argument("--surface", action="append", choices=list(SURFACES), help="may be repeated (all)")
     parser.add_argument(
-        "--servers", nargs=2, choices=list(PROGRAMS), default=["etcd", "kvorum"], help="(etcd kvorum)"
+        "--servers",
+        nargs=2,
+        choices=list(PROGRAMS),
+        help="(etcd kvorum; with authentication etcd-3.7 kvorum)",
     )
     return parser.parse_args(arguments)
 

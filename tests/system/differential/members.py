@@ -8,16 +8,25 @@ from tests.support import process
 from tests.support.client import Client
 from tests.support.process import Member, Program
 from tests.system.differential.runner import Sides
+from tests.system.differential.sessions import Credentials, Sessions
 from tests.system.differential.side import Side
 
-PROGRAMS: Final[dict[str, Callable[[], Program]]] = {"etcd": process.etcd, "kvorum": process.kvorum}
+PROGRAMS: Final[dict[str, Callable[[], Program]]] = {
+    "etcd": process.etcd,
+    "etcd-3.7": process.etcd37,
+    "kvorum": process.kvorum,
+}
 
 
 @final
 class Members:
-    """Starts pairs of members in a folder. ``close`` stops the current pair."""
+    """Starts pairs of members in a folder. ``close`` stops the current pair.
 
-    def __init__(self, folder: Path, names: tuple[str, str] = ("etcd", "kvorum")) -> None:
+    With a ``kind`` of credentials, the members have authentication enabled.
+    """
+
+    def __init__(self, folder: Path, names: tuple[str, str] = ("etcd", "kvorum"), kind: str = "") -> None:
+        self._credentials: Final = Credentials(kind, folder) if kind else None
         self._folder: Final = folder
         self._names: Final = names
         self._running: Final[list[Member]] = []
@@ -42,10 +51,15 @@ class Members:
 
     def _member(self, name: str) -> Member:
         self._started += 1
-        member = Member(PROGRAMS[name](), self._folder / f"{name}-{self._started}.etcd")
+        flags, scheme = (
+            (self._credentials.flags, self._credentials.scheme) if self._credentials else ((), "http")
+        )
+        data_dir = self._folder / f"{name}-{self._started}.etcd"
+        member = Member(PROGRAMS[name](), data_dir, flags=flags, client_scheme=scheme)
         self._running.append(member)
         return member.start(wait=False)
 
     def _side(self, name: str, member: Member) -> Side:
-        self._clients.append(Client(member.endpoint))
-        return Side(name, self._clients[-1], streams_ranges=name == "kvorum")
+        sessions = Sessions(self._credentials, member.endpoint) if self._credentials else None
+        self._clients.append(sessions.root if sessions else Client(member.endpoint))
+        return Side(name, self._clients[-1], streams_ranges=name != "etcd", sessions=sessions)

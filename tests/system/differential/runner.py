@@ -1,5 +1,6 @@
 """Run a program on both servers, compare the responses, and shrink programs that get different ones."""
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, final
@@ -27,6 +28,11 @@ class Pair:
         self._sides = start()
         self._stuck = False
         self._threads: Final = ThreadPoolExecutor(2, "side")
+
+    @property
+    def outcomes(self) -> Counter[str]:
+        """How the unary calls of the programs have ended on the first server."""
+        return self._sides[0].outcomes
 
     def run(self, steps: Sequence[Step]) -> str | None:
         """Run a program on emptied stores. Returns a description of the first difference, or None."""

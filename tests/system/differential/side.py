@@ -1,7 +1,9 @@
 """One of the two servers: runs a program's steps and makes the responses comparable."""
 
 import time
+from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final, cast, final
 
 import grpc
@@ -12,34 +14,61 @@ from kvorum.proto.v3election_pb2 import CampaignResponse, LeaderKey
 from tests.support.client import Client
 from tests.system.differential import normalize
 from tests.system.differential.responses import RESPONSES
+from tests.system.differential.sessions import Sessions
 from tests.system.differential.transcript import MARKER
 from tests.system.differential.waiting import Waits
 from tests.system.differential.watching import Watching
 
 GIVEN_LEASES: Final = (1, 2, 3, 7, 0x1F, 1 << 40, (1 << 63) - 1, -7)
 """Lease IDs that programs choose themselves. A server chose all others."""
+_MALFORMED: Final = {
+    f"etcdserver: {text}"
+    for text in (
+        "key is not provided",
+        "value is provided",
+        "lease is provided",
+        "key not found",
+        "duplicate key given in txn request",
+    )
+}
+_BAD_CREDENTIALS: Final = {"etcdserver: user name is empty", "etcdserver: invalid auth token"}
 
 
 @final
 class Side:
-    """A server, the calls and streams that a program has open, and the revision at which it began."""
+    """A server, the calls and streams that a program has open, and the revision at which it began.
 
-    def __init__(self, name: str, client: Client, *, streams_ranges: bool) -> None:
+    ``client`` makes the harness's own calls, and ``user`` those of the program. They are the same unless
+    authentication is enabled (``sessions``).
+    """
+
+    def __init__(
+        self, name: str, client: Client, *, streams_ranges: bool, sessions: Sessions | None = None
+    ) -> None:
+        self.sessions: Final = sessions
+        self.outcomes: Final[Counter[str]] = Counter()  # of unary calls: "OK", or the text of an error
         self.name: Final = name
         self.client: Final = client
         self.streams_ranges: Final = streams_ranges
-        self.watching: Final = Watching(client)
+        self.watching: Final = Watching(client, lambda: self.user)
         self.waits: Final = Waits(client, self.comparable)
         self.leaders: Final[list[LeaderKey]] = []  # of the campaigns that were won
         self._ttls: Final[dict[int, int]] = {}  # granted, by lease
         self.base = 0
         self._began = time.monotonic()
 
+    @property
+    def user(self) -> Client:
+        """The connection for the program's next call."""
+        return self.client if self.sessions is None else self.sessions.client
+
     # --- calls --------------------------------------------------------------------------------------------
 
     def call(self, method: str, request: Message) -> object:
         """Make a unary call. Returns the comparable response."""
-        return self.comparable(self.outcome(method, self.placed(request)))
+        answer = self.comparable(self.outcome(method, self.placed(request)))
+        self.outcomes[answer[1] if isinstance(answer, tuple) else "OK"] += 1
+        return answer
 
     def won(self, answer: object) -> object:
         """Remember the leader key of a won campaign. Returns the response unchanged."""
@@ -54,13 +83,26 @@ class Side:
     def outcome(self, method: str, request: Message) -> Message | grpc.RpcError:
         """Make a unary call with the request as it is. Returns the response or the error."""
         try:
-            return self.client.call(method, request, RESPONSES[method])
+            return self.user.call(method, request, RESPONSES[method])
         except grpc.RpcError as refusal:
-            return refusal
+            return self.first_refusal(refusal)
+
+    def first_refusal(self, refusal: grpc.RpcError) -> grpc.RpcError:
+        """Replace the error of a malformed request by that of the user's credentials, if they are bad.
+
+        etcd checks the form of a request first, and Kvorum the credentials.
+        """
+        if self.sessions is not None and cast("grpc.Call", refusal).details() in _MALFORMED:
+            try:
+                self.user.range(MARKER, serializable=True)
+            except grpc.RpcError as other:
+                if cast("grpc.Call", other).details() in _BAD_CREDENTIALS:
+                    return other
+        return refusal
 
     def call_raw(self, method: str, body: bytes) -> object:
         """Make a unary call with an arbitrary body. Returns the comparable response."""
-        stub = self.client.channel.unary_unary(
+        stub = self.user.channel.unary_unary(
             f"/{method}",
             request_serializer=lambda raw: raw,
             response_deserializer=RESPONSES[method].FromString,
@@ -105,6 +147,9 @@ class Side:
     def clean(self) -> int:
         """Close what a program left open and empty the store. Returns the revision."""
         self.watching.abandon()
+        if self.sessions is not None:
+            self.watching.close_control()
+            self.sessions.clean()
         self.leaders.clear()
         self._revoke_all()
         self.client.delete(b"\0", b"\0")
@@ -127,11 +172,13 @@ class Side:
         """Close all open calls and streams."""
         self.waits.abandon()
         self.watching.close()
+        if self.sessions is not None:
+            self.sessions.close()
 
     def _revoke_all(self) -> None:
         leases = self.client.call(
             "etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse
         ).leases
         for lease in leases:
-            request = pb.LeaseRevokeRequest(ID=lease.ID)
-            self.outcome("etcdserverpb.Lease/LeaseRevoke", request)  # it may have expired meanwhile
+            with suppress(grpc.RpcError):  # it may have expired meanwhile
+                self.client.revoke(lease.ID)

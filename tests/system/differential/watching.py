@@ -9,6 +9,7 @@ Watches that begin in the past catch up in passes over all of them. Once a later
 event, the earlier ones have had their turn, and the next write comes after their events.
 """
 
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.proto import rpc_pb2 as pb
@@ -31,7 +32,9 @@ class ProgramStream:
     def __init__(self, client: Client) -> None:
         self._stream: Final = WatchStream(client)
         self._stream.create(watch_id=MARKER_ID, key=MARKER)
-        self._stream.wait(lambda response: response.created, "the marker's watch")
+        at = self._stream.wait(lambda response: response.created, "the marker's watch")
+        self.refusal: Final = self._stream.responses[at].cancel_reason
+        """Why the user may not watch the marker, which makes the stream useless; else empty."""
 
     def create(self, request: pb.WatchCreateRequest) -> pb.WatchResponse:
         """Create a watch. Returns the response."""
@@ -137,10 +140,11 @@ class Control:
 
 @final
 class Watching:
-    """All of a program's streams on one server."""
+    """All of a program's streams on one server. ``user`` returns the connection for a new stream."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, user: Callable[[], Client]) -> None:
         self._client: Final = client
+        self._user: Final = user
         self._streams: Final[dict[int, ProgramStream]] = {}
         self._half_closed: Final[list[ProgramStream]] = []
         self._control: Control | None = None
@@ -160,11 +164,14 @@ class Watching:
     def stream(self, number: int) -> ProgramStream:
         """Return a stream of the program, opened at first use."""
         if number not in self._streams:
-            self._streams[number] = ProgramStream(self._client)
+            self._streams[number] = ProgramStream(self._user())
         return self._streams[number]
 
-    def create(self, number: int, request: pb.WatchCreateRequest) -> pb.WatchResponse:
-        """Create a watch on a stream. Returns the response."""
+    def create(self, number: int, request: pb.WatchCreateRequest) -> pb.WatchResponse | str:
+        """Create a watch on a stream. Returns the response, or why the stream could not be opened."""
+        if refusal := self.stream(number).refusal:
+            self._streams.pop(number).close()
+            return refusal
         answer = self.stream(number).create(request)
         copy = pb.WatchResponse.FromString(answer.SerializeToString())
         if request.start_revision != 0 and request.start_revision <= copy.header.revision:
@@ -224,8 +231,13 @@ class Watching:
     def close(self) -> None:
         """Close all streams."""
         self.abandon()
+        self.close_control()
+
+    def close_control(self) -> None:
+        """Close the harness's own stream. Its next use opens another."""
         if self._control is not None:
             self._control.close()
+            self._control = None
 
     def _write_marker(self) -> int:
         return self._client.put(MARKER, b"").header.revision

@@ -12,7 +12,10 @@ from tests.system.differential.programs.draw import Draw, Surface
 from tests.system.differential.programs.kv import Kv
 from tests.system.differential.programs.lease import Lease
 from tests.system.differential.programs.locks import BriefLocks, Locks
-from tests.system.differential.programs.watch import Watch
+from tests.system.differential.programs.small import Small
+from tests.system.differential.programs.users import Users
+from tests.system.differential.programs.watch import NewWatches, Watch
+from tests.system.differential.sessions import KINDS
 from tests.system.differential.steps import Step
 
 SURFACES: Final[dict[str, Sequence[tuple[type[Surface], int]]]] = {
@@ -23,8 +26,12 @@ SURFACES: Final[dict[str, Sequence[tuple[type[Surface], int]]]] = {
     "chosen": [(BriefLocks, 1), (Lease, 2)],
     "bad": [(BadInput, 4), (Kv, 1), (Lease, 1)],
     "all": [(Kv, 6), (Lease, 3), (Watch, 4), (Locks, 3), (BadInput, 1)],
+    **dict.fromkeys(KINDS, ((Users, 5), (Small, 6), (Kv, 4), (Lease, 2), (NewWatches, 2))),
 }
-"""The services that a program of each surface uses, with weights."""
+"""The services that a program of each surface uses, with weights.
+
+The surfaces that are named after a kind of credentials run with authentication enabled, beside etcd 3.7.
+"""
 
 
 def make(surface: str, seed: int, steps: int) -> list[Step]:

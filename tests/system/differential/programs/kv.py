@@ -27,14 +27,14 @@ class RangeBothWays:
 
     def _streamed(self, side: Side) -> object:
         whole = pb.RangeResponse()
-        chunks = side.client.stream(
+        chunks = side.user.stream(
             "etcdserverpb.KV/RangeStream", side.placed(self.request), pb.RangeStreamResponse
         )
         try:
             for chunk in chunks:
                 whole.MergeFrom(chunk.range_response)
         except grpc.RpcError as refusal:
-            return side.comparable(refusal)
+            return side.comparable(side.first_refusal(refusal))
         return side.comparable(whole)
 
     def __str__(self) -> str:

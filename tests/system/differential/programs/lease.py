@@ -23,7 +23,9 @@ class KeepAlive:
     leases: tuple[int, ...]
 
     def perform(self, side: Side) -> object:
-        stub = side.client.channel.stream_stream(
+        if side.sessions is not None and not self.leases:
+            return "left out: Kvorum checks the credentials when the stream opens, etcd at its first request"
+        stub = side.user.channel.stream_stream(
             "/etcdserverpb.Lease/LeaseKeepAlive",
             request_serializer=pb.LeaseKeepAliveRequest.SerializeToString,
             response_deserializer=pb.LeaseKeepAliveResponse.FromString,

@@ -154,3 +154,10 @@ class Watch(Surface):
             for at in range(16)
         ]
         return Call("etcdserverpb.KV/Txn", pb.TxnRequest(success=puts))
+
+
+class NewWatches(Watch):
+    """Draws only create requests, which are all that a server checks permissions for."""
+
+    def step(self) -> Step:
+        return CreateWatch(self.random.randrange(STREAMS), self._request())
