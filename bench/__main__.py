@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import os
 import sys
 import time
 from collections.abc import Sequence
@@ -19,7 +20,7 @@ from bench.run import Samples, missing, run
 from bench.servers import COMPILED, ETCD, FOLDERS, INTERPRETED, Server
 
 OUT: Final = Path(__file__).parent / "out"
-_TABLE_COLUMNS: Final = 150
+_TABLE_COLUMNS: Final = 200
 
 
 def _say(text: str) -> None:
@@ -57,7 +58,7 @@ def _arguments() -> argparse.Namespace:
         action="append",
         default=[],
         metavar="NAME=FOLDER",
-        help="a further Kvorum, such as old=../kvorum-old/src",
+        help="a further Kvorum to compare the compiled build with, such as old=../old/dist/unpacked",
     )
     arguments = parser.parse_args()
     arguments.folders = FOLDERS | dict(arguments.add)
@@ -112,21 +113,28 @@ def main() -> int:
         for server in measured
         if server.name == ETCD
     )
-    about = report.about(
-        "bench", f"rounds: {rounds or 'default'}", *releases, build=f"{INTERPRETED} and {COMPILED}"
-    )
+    go_settings = (f"{name}={os.environ[name]}" for name in ("GOGC", "GOMEMLIMIT") if name in os.environ)
+    conditions = f"rounds: {rounds or 'default'}", *releases, "tuned flags", *go_settings
+    about = report.about("bench", *conditions, build=f"{INTERPRETED} and {COMPILED}")
     file, began = OUT / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json", time.monotonic()
     samples: Samples = {}
     failures: list[str] = []
-    for row, server, sample in run(parts, measured, rounds, sizes, OUT, failures.append):
-        _say(f"{time.monotonic() - began:4.0f} s  {server.name:12} {row.name:18} {report.cell(row, sample)}")
-        samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
-        file.write_text(json.dumps(report.as_json(samples, about), indent=1))
-        if sizes == FULL:  # the titles of the rows name these sizes
-            report.record(report.lines({row.name: samples[row.name]}), about)
+    for part in parts:
+        earlier = len(failures)
+        for row, server, sample in run([part], measured, rounds, sizes, OUT, failures.append):
+            took = time.monotonic() - began
+            _say(f"{took:4.0f} s  {server.name:12} {row.name:20} {report.cell(row, sample)}")
+            samples.setdefault(row.name, {}).setdefault(server.name, []).append(sample)
+            file.write_text(json.dumps(report.as_json(samples, about), indent=1))
+        if len(failures) > earlier:
+            _say(f"bench: the part {part.name} FAILED, so none of its rows is shown or recorded")
+            for row in part.rows:
+                samples.pop(row.name, None)
+        elif sizes == FULL:  # the titles of the rows name these sizes
+            report.record(report.lines({row.name: samples[row.name] for row in part.rows}), about)
     if samples:
         console = Console(width=None if sys.stdout.isatty() else _TABLE_COLUMNS)
-        console.print(report.table(report.lines(samples), [server.name for server in measured]))
+        console.print(*report.tables(report.lines(samples), [server.name for server in measured]))
         _say(f"{about['conditions']}\nAll samples are in bench/out/{file.name}")
     for failure in failures:
         _say(f"bench: {failure}")

@@ -28,7 +28,7 @@ STORE_KEYS: Final = (100_000, 500_000)
 
 
 def _puts(member: Member, folder: Path, url: str) -> tuple[float, float]:
-    """Return the rate, and the member's processor time for a put, until the archive has the last one."""
+    """Return the rate, and the member's CPU time for a put, until the archive has the last one."""
     os.sync()
     load, used = h2load.Load(PUTS, clients=16, streams=64), servers.ProcessorTime(member.pid)
     rate = h2load.run(load, member.url, messages.PUT_PATH, messages.put(0), folder).per_second
@@ -68,7 +68,7 @@ def _puts_and_restore(server: servers.Server, folder: Path, env: dict[str, str])
     return [
         ("puts without an archive", cells[0]),
         ("puts with an archive", cells[1]),
-        ("ratio of their rates (target: 90%)", spread),
+        ("ratio of their rates", spread),
         ("puts that a restore replays", f"{replayed:,.0f}/s"),
     ]
 

@@ -123,4 +123,4 @@ SHARES: Final = tuple(
         ("proxy-cached", "gRPC proxy: a serializable get from its cache", _proxy_shares),
     )
 )
-"""The processor time of one process for a request, with 1,024 requests in flight."""
+"""The CPU time of one process for a request, with 1,024 requests in flight."""

@@ -37,7 +37,7 @@ LIVE_PAGES: Final = (NO_PAGE, "keys", "watch", "v2", "leases", "locks", "members
 
 
 class Window(NamedTuple):
-    """Puts in a second, and the member's processor time for each."""
+    """Puts in a second, and the member's CPU time for each."""
 
     rate: float
     seconds_per_put: float
@@ -71,7 +71,7 @@ def measure_window(member: Member, client: Client, seconds: float) -> Window:
 
 
 def measure_page(member: Member, page: Page, name: str, seconds: float, rounds: int) -> list[float]:
-    """Return the rate without the page, and the ratios of the rate and of the processor time with it."""
+    """Return the rate without the page, and the ratios of the rate and of the CPU time with it."""
     rows = []
     with Client(member.endpoint) as client:
         before = measure_window(member, client, seconds)

@@ -1,6 +1,6 @@
 """Loads from etcd's Go client: etcd's own program ``benchmark``, and the program in ``bench/go``.
 
-These programs take much of a small machine themselves. So most of their rows compare the members' processor
+These programs take much of a small machine themselves. So most of their rows compare the members' CPU
 time for a request. ``scripts/peers.sh bench`` builds both.
 """
 
@@ -65,7 +65,7 @@ def _send(bench: Bench, command: Sequence[str], total: int) -> Sample:
 
 
 def _cost(connections: int, clients: int, load: str, divisor: int) -> Callable[[Bench], Sample]:
-    """Measure the processor time of all members for a request. The clients use all members."""
+    """Measure the CPU time of all members for a request. The clients use all members."""
 
     def measure(bench: Bench) -> Sample:
         members, total = bench.cluster.members, bench.sizes.many // divisor
@@ -82,9 +82,10 @@ put_cost: Final = _cost(100, 1000, _PUT, 3)
 get_cost: Final = _cost(16, 16, _GET, 6)
 
 
-def put_many(bench: Bench) -> Sample:
-    """Measure the rate of puts from 1,000 clients."""
-    return _send(bench, _command(bench, [bench.member], 100, 1000, _PUT), bench.sizes.many // 3)
+def put_many(bench: Bench) -> dict[str, Sample]:
+    """Measure the rate and the p99 of puts from 1,000 clients. The first puts wait for the TLS handshakes."""
+    sample = _send(bench, _command(bench, [bench.member], 100, 1000, _PUT), bench.sizes.many // 3)
+    return {"tls-put": sample, "tls-put-p99": replace(sample, value=sample.p99_ms)}
 
 
 def _rate(bench: Bench, members: Sequence[Member], clients: int, load: str) -> Sample:
@@ -122,21 +123,37 @@ def get_beside_writers(bench: Bench) -> Sample:
             writers.kill()
 
 
-def _own_load(bench: Bench, *arguments: str) -> dict[str, float]:
-    return json.loads(output_of(OWN_LOAD, f"--endpoint={bench.member.url}", *bench.tls_flags, *arguments))
+def _own_load(bench: Bench, load: str, count: int, *flags: str) -> dict[str, float]:
+    member = f"--endpoint={bench.member.url}", f"--pid={bench.member.pid}", *bench.tls_flags
+    return json.loads(output_of(OWN_LOAD, *member, f"--count={count}", *flags, load))
+
+
+def own_cost(bench: Bench, load: str, count: int, *flags: str) -> Sample:
+    """Measure the member's CPU time for a request of a load in ``bench/go``, without its preparation."""
+    took = _own_load(bench, load, count, *flags)
+    return Sample(took["cpu"], took["p50"], took["p99"])
 
 
 def kubernetes(bench: Bench) -> dict[str, Sample]:
-    """Measure the processor time for a request and the p99, under the load of ``go/kubernetes.go``."""
-    used = ProcessorTime(bench.member.pid)
-    took = _own_load(bench, f"--count={bench.sizes.many // 5}", "kubernetes")
+    """Measure the CPU time for a request and the p99, under the load of ``go/kubernetes.go``."""
+    took = _own_load(bench, "kubernetes", bench.sizes.many // 5)
     return {
-        "kubernetes": Sample(used.per_request(int(took["count"]))),
+        "kubernetes": Sample(took["cpu"]),
         "kubernetes-p99": Sample(took["p99"], took["p50"], took["p99"], took["worst"]),
     }
 
 
+def kubernetes_with_deadlines(bench: Bench) -> Sample:
+    """Measure the CPU time for a request of the same load, with a deadline on each call."""
+    return own_cost(bench, "kubernetes-deadlines", bench.sizes.many // 5)
+
+
+def node_leases(bench: Bench) -> Sample:
+    """Measure the CPU time for an update, under the load of ``go/nodes.go``."""
+    return own_cost(bench, "nodes", bench.sizes.nodes, f"--nodes={bench.sizes.nodes}")
+
+
 def watch_delay(bench: Bench) -> Sample:
     """Measure the longest delay of an event, under the load of ``go/watch.go``."""
-    took = _own_load(bench, f"--count={bench.sizes.paced_puts}", "watch")
+    took = _own_load(bench, "watch", bench.sizes.paced_puts)
     return Sample(took["worst"], took["p50"], took["p99"], took["worst"])

@@ -24,12 +24,13 @@ BOUND: Final = "bound"
 class Sizes:
     """How much is sent. The defaults are the sizes that the titles of the rows name.
 
-    - A load for a rate takes about ``seconds``. A load for processor time has ``many`` requests, or a fixed
+    - A load for a rate takes about ``seconds``. A load for CPU time has ``many`` requests, or a fixed
       part of that. ``single`` requests are sent one after the other.
     - The large store has ``keys``, and gets ``queries`` for a page.
     - ``watchers`` receive ``paced_puts`` at a fixed rate, and ``watched_puts`` as fast as they are delivered.
     - ``idle`` is the number of watchers without events.
     - ``leases`` are renewed ``keepalives`` times in total, and ``expiring`` leases expire together.
+    - ``nodes`` is the number of Kubernetes' Lease objects, each of which is updated once.
     - ``failovers`` is how often the leader of three members is killed.
     """
 
@@ -45,6 +46,7 @@ class Sizes:
     leases: int = 1_000
     keepalives: int = 150_000
     expiring: int = 10_000
+    nodes: int = 100_000
     failovers: int = 5
 
 
@@ -59,6 +61,7 @@ QUICK: Final = Sizes(
     idle=10_000,
     keepalives=20_000,
     expiring=1_000,
+    nodes=5_000,
     failovers=2,
 )
 
@@ -68,7 +71,8 @@ class Sample:
     """One measurement of one row: its value in the row's unit, and the latencies.
 
     ``generator_share`` is the share of one core that our own generator used (NaN: not measured). Near 1, the
-    generator was the limit and not the server.
+    generator was the limit and not the server. ``auth_ratio`` is the value divided by that of the same load
+    without authentication.
     """
 
     value: float
@@ -76,6 +80,7 @@ class Sample:
     p99_ms: float = math.nan
     worst_ms: float = math.nan
     generator_share: float = math.nan
+    auth_ratio: float = math.nan
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,8 +136,10 @@ class Row:
 class Part:
     """Rows that run one after the other on the same new members, and their section of the results.
 
-    ``sync_ms`` has one number for each member: how much longer each of its syncs takes. ``prepare`` runs
-    before the first row. A part that takes long, or whose values hardly vary, has fewer ``rounds``.
+    ``sync_ms`` has one number for each member: how much longer each of its syncs takes. ``write_files`` runs
+    before the members start, and ``prepare`` before the first row. Rows that send HTTP to the client port
+    need ``has_one_port``, and rows that start a member again need ``reads_log`` to learn when it serves.
+    A part that takes long, or whose values hardly vary, has fewer ``rounds``.
     """
 
     name: str
@@ -141,7 +148,10 @@ class Part:
     sync_ms: Sequence[int] = (0,)
     flags: Sequence[str] = ()
     prepare: Callable[[Bench], None] | None = None
+    write_files: Callable[[Path], None] | None = None
     has_tls: bool = False
+    has_one_port: bool = False
+    reads_log: bool = False
     is_v2: bool = False
     rounds: int = 2
 

@@ -22,7 +22,7 @@ PUTS: Final = 100_000
 
 
 def _puts(member: Member) -> float:
-    """Return the member's processor time for a put of one load."""
+    """Return the member's CPU time for a put of one load."""
     load, used = h2load.Load(PUTS, clients=16, streams=16), servers.ProcessorTime(member.pid)
     h2load.run(load, member.url, messages.PUT_PATH, messages.put(0), member.data_dir.parent)
     return used.per_request(PUTS)
@@ -51,8 +51,8 @@ def main() -> int:
     about["command"] = "python -m bench.observing --before FOLDER"
     rows = [
         _row("no change, to show the noise", (old, []), (old, [])),
-        _row("top, slow and the times of revisions (target: 97%)", (old, []), (new, [])),
-        _row("--audit-log (target: 85%)", (new, []), (new, ["--audit-log=audit.log"])),
+        _row("top, slow and the times of revisions", (old, []), (new, [])),
+        _row("--audit-log", (new, []), (new, ["--audit-log=audit.log"])),
     ]
     print(*map("  ".join, rows), sep="\n")
     results.record("Observing requests", ("", "a put without", "with", "relative rate"), rows, about)

@@ -1,8 +1,9 @@
-"""Turn samples into tables with medians, ratios and targets: for the terminal and for the documents."""
+"""Turn samples into tables with medians and ratios: for the documents, and with targets for the terminal."""
 
 import math
 import os
 import platform
+import re
 import statistics
 import subprocess
 import sys
@@ -24,20 +25,26 @@ from kvorum.runtime.system.build import build_kind
 
 _RECORDED: Final = (ETCD, INTERPRETED, COMPILED)
 _BUSY_LOAD: Final = 0.7
+AUTH_COST: Final = "The cost of authentication"
+"""The section with the ratios of the CPU time with authentication to that without."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A line of the table: the medians of each server that was measured."""
+    """A line of the table: the medians of each server that was measured.
+
+    ``spread`` is the largest difference between two rounds of a server, as a share of its median.
+    """
 
     row: Row
     medians: Mapping[str, Sample]
+    spread: float = 0.0
 
-    def ratio(self, server: str) -> float:
-        """Return a server's value divided by etcd's, or NaN without both."""
-        if server not in self.medians or ETCD not in self.medians or not self.medians[ETCD].value:
+    def ratio(self, server: str, base: str = ETCD) -> float:
+        """Return a server's value divided by that of ``base``, or NaN without both."""
+        if server not in self.medians or base not in self.medians or not self.medians[base].value:
             return math.nan
-        return self.medians[server].value / self.medians[ETCD].value
+        return self.medians[server].value / self.medians[base].value
 
     @property
     def reached(self) -> bool | None:
@@ -56,12 +63,27 @@ class Line:
             cells.append(cell(self.row, self.medians.get(server)))
             if server != ETCD:
                 cells.append(ratio_text(self.ratio(server)))
-        return [*cells, target_text(self.row), {None: "", True: "yes", False: "**no**"}[self.reached]]
+        return cells
+
+    def verdict(self) -> list[str]:
+        """Return the target, and whether it is reached."""
+        return [target_text(self.row), {None: "", True: "yes", False: "no"}[self.reached]]
+
+    def change_since(self, added: str) -> str:
+        """Return the compiled build's ratio to an added server, and say so if it is more than 5% worse."""
+        ratio = self.ratio(COMPILED, added)
+        is_worse = ratio < 1 / 1.05 if self.row.kind == RATE else ratio > 1.05
+        return f"{'worse: ' if is_worse else ''}{ratio_text(ratio)}"
 
 
 def _headings(servers: Sequence[str]) -> list[str]:
     columns = (["etcd 3.7"] if server == ETCD else [server, "ratio"] for server in servers)
-    return ["", *(heading for headings in columns for heading in headings), "target", "reached"]
+    return ["", *(heading for headings in columns for heading in headings)]
+
+
+def _spread(samples: Sequence[Sample]) -> float:
+    values = [sample.value for sample in samples]
+    return (max(values) - min(values)) / (abs(statistics.median(values)) or 1)
 
 
 def median(samples: Sequence[Sample]) -> Sample:
@@ -72,7 +94,11 @@ def median(samples: Sequence[Sample]) -> Sample:
 def lines(samples: Samples) -> list[Line]:
     """Return the table's lines."""
     return [
-        Line(ROWS[name], {server: median(rounds) for server, rounds in servers.items()})
+        Line(
+            ROWS[name],
+            {server: median(rounds) for server, rounds in servers.items()},
+            max(map(_spread, servers.values())),
+        )
         for name, servers in samples.items()
     ]
 
@@ -117,16 +143,42 @@ def target_text(row: Row) -> str:
     return f"{'≥' if row.kind == RATE else '≤'} {row.target:g}{f' {row.unit}' if row.kind == BOUND else 'x'}"
 
 
-def table(all_lines: Sequence[Line], servers: Sequence[str]) -> Table:
-    """Return the table for a terminal. It is narrow, so it leaves out the latencies."""
-    made = Table(*_headings(servers))
+def _auth_costs(all_lines: Sequence[Line], servers: Sequence[str]) -> list[list[str]]:
+    """Return the cells of the rows with authentication: each server's time divided by its time without."""
+    absent = Sample(math.nan)
+    return [
+        [
+            line.row.title.removeprefix("CPU time: "),
+            *(ratio_text(line.medians.get(server, absent).auth_ratio) for server in servers),
+        ]
+        for line in all_lines
+        if any(not math.isnan(sample.auth_ratio) for sample in line.medians.values())
+    ]
+
+
+def _table(*headings: str) -> Table:
+    made = Table(*headings)
     for column in made.columns[1:]:
         column.justify, column.no_wrap = "right", True
+    return made
+
+
+def tables(all_lines: Sequence[Line], servers: Sequence[str]) -> list[Table]:
+    """Return the tables for a terminal. It is narrow, so they leave out the latencies."""
+    added = [server for server in servers if server not in _RECORDED and COMPILED in servers]
+    main = _table(
+        *_headings(servers), *(f"{COMPILED} / {name}" for name in added), "spread", "target", "reached"
+    )
     for line in all_lines:
         title, *cells = line.cells(servers)
-        cells = [results.bare(text).strip("*") for text in cells]
-        made.add_row(title, *cells, style="yellow" if line.reached is False else "")
-    return made
+        further = *map(line.change_since, added), f"{line.spread:.0%}", *line.verdict()
+        main.add_row(
+            title, *map(results.bare, cells), *further, style="yellow" if line.reached is False else ""
+        )
+    auth = _table("CPU time with authentication / without", *servers)
+    for cells in _auth_costs(all_lines, servers):
+        auth.add_row(*cells)
+    return [main, auth] if auth.rows else [main]
 
 
 def record(all_lines: Sequence[Line], about: Mapping[str, str], root: Path = results.ROOT) -> None:
@@ -135,6 +187,8 @@ def record(all_lines: Sequence[Line], about: Mapping[str, str], root: Path = res
     for part in PARTS:
         if cells := [line.cells(_RECORDED) for line in whole if line.row in part.rows]:
             results.record(part.section, _headings(_RECORDED), cells, about, root)
+    if cells := _auth_costs(whole, _RECORDED):
+        results.record(AUTH_COST, ("", "etcd 3.7", INTERPRETED, COMPILED), cells, about, root)
 
 
 def as_json(samples: Samples, about: Mapping[str, str]) -> dict[str, Any]:
@@ -170,7 +224,9 @@ def about(module: str, *conditions: str, build: str = "") -> dict[str, str]:
         "date": datetime.now(UTC).strftime("%Y-%m-%d"),
         "commit": (first_line("git", "rev-parse", "--short=8", "HEAD") or "unknown")
         + (" with changes" if changed else ""),
-        "command": " ".join(["python -m", module, *sys.argv[1:]]),
+        "command": re.sub(
+            r"(--add[ =][^ =]+=)\S+", r"\1FOLDER", " ".join(["python -m", module, *sys.argv[1:]])
+        ),
         "machine": ", ".join(machine),
         "Python": f"{platform.python_implementation()} {sysconfig.get_python_version()}, {build}",
         "conditions": ", ".join(conditions),

@@ -16,6 +16,9 @@ HEADLINES: Final = "Speed"
 SIZING: Final = "Cores, followers and proxies"
 """The section of the sizing page."""
 SIZING_PAGE: Final = "docs/reference/limits.md"
+NODE_LEASES: Final = "CPU time: a Lease update of 100,000 Kubernetes nodes"
+_RENEWAL_SECONDS: Final = 10
+"""How often a kubelet updates the Lease object of its node, by default."""
 _RUN_COLUMNS: Final = ("date", "commit", "command", "machine", "Python", "conditions")
 
 
@@ -61,10 +64,25 @@ def bare(cell: str) -> str:
     return cell.partition(" (")[0]
 
 
+def _compared(results: str) -> dict[str, list[str]]:
+    """Return the rows that compare the servers: name, etcd, interpreted, ratio, compiled, ratio and run."""
+    sections = re.findall(r"^## (.*)", results, re.M)
+    return {
+        name: row
+        for section in sections
+        for name, row in read(results, section).items()
+        if len(row) == 7 and row[5].endswith("x")
+    }
+
+
+def _with_line(page: str, label: str, text: str) -> str:
+    """Return a page with a new end of the line that begins with ``label``."""
+    return re.sub(rf"^{re.escape(label)} .*", lambda _: f"{label} {text}.", page, flags=re.M)
+
+
 def _recorded(page: str, section: str, results: str) -> dict[str, list[str] | None]:
     """Return the recorded cells of each row that a page's table names, or None if it was not measured."""
-    sections = re.findall(r"^## (.*)", results, re.M)
-    known = {name: row for section in sections for name, row in read(results, section).items()}
+    known = _compared(results)
     return {name: known.get(name) for name in read(page, section)}
 
 
@@ -74,7 +92,24 @@ def _with_conditions(page: str, rows: Iterable[list[str] | None], results: str) 
         f"{run['date']}, on {run['machine'].partition(',')[0]} with {run['Python'].partition(',')[0]}"
         for run in runs
     }
-    return re.sub(r"^Measured: .*", f"Measured: {'; '.join(sorted(used)) or 'not yet'}.", page, flags=re.M)
+    return _with_line(page, "Measured:", "; ".join(sorted(used)) or "not yet")
+
+
+def _with_etcds_leads(readme: str, results: str) -> str:
+    """Return the README with all recorded rows in which etcd is ahead of a build."""
+    named: set[str] = set()
+    for label, column in (
+        ("- **of the compiled build** in:", 5),
+        ("- **of the interpreted build** also in:", 3),
+    ):
+        leads = []
+        for name, row in _compared(results).items():
+            ratio, is_rate = float(row[column].removesuffix("x")), bare(row[1]).endswith("/s")
+            if name not in named and (ratio < 1 if is_rate else ratio > 1):
+                named.add(name)
+                leads.append(f"{name} ({row[column]})")
+        readme = _with_line(readme, label, "; ".join(leads) or "no row")
+    return readme
 
 
 def with_headlines(readme: str, results: str) -> str:
@@ -86,21 +121,40 @@ def with_headlines(readme: str, results: str) -> str:
         else [name, *"---"]
         for name, row in rows.items()
     ]
-    readme = _with_conditions(readme, rows.values(), results)
+    readme = _with_etcds_leads(_with_conditions(readme, rows.values(), results), results)
     return _replace(readme, HEADLINES, ("", "etcd 3.7", "Kvorum, interpreted", "Kvorum, compiled"), cells)
+
+
+def _microseconds(cell: str) -> float:
+    return float(cell.split()[0].replace(",", ""))
+
+
+def _rounded(value: float) -> str:
+    """Return two significant digits."""
+    return f"{float(f'{value:.2g}'):,.0f}"
 
 
 def _capacity(row: Sequence[str]) -> list[str]:
     """Return the times of etcd and of the compiled build, the rate that fills a core, and etcd's cores."""
-    etcd, ours = (float(cell.split()[0].replace(",", "")) for cell in (row[1], row[4]))
-    rate = float(f"{1e6 / ours:.2g}")
-    return [bare(row[1]), bare(row[4]), f"{rate:,.0f}/s", f"{etcd / ours:.1f}"]
+    etcd, ours = _microseconds(row[1]), _microseconds(row[4])
+    return [bare(row[1]), bare(row[4]), f"{_rounded(1e6 / ours)}/s", f"{etcd / ours:.1f}"]
+
+
+def _nodes(row: Sequence[str] | None) -> str:
+    """Return how many nodes fill one core with the updates of their Lease objects."""
+    if row is None:
+        return "not yet measured"
+    compiled, interpreted, etcd = (
+        _rounded(_RENEWAL_SECONDS * 1e6 / _microseconds(row[at])) for at in (4, 2, 1)
+    )
+    return f"about {compiled} for the compiled build, {interpreted} interpreted, and {etcd} for etcd"
 
 
 def with_sizing(page: str, results: str) -> str:
-    """Return the sizing page with the numbers that follow from the processor times of the rows it names."""
+    """Return the sizing page with the numbers that follow from the CPU times of the rows it names."""
     rows = _recorded(page, SIZING, results)
     cells = [[name, *(_capacity(row) if row else "----")] for name, row in rows.items()]
+    page = _with_line(page, "**Nodes that fill one core:**", _nodes(_compared(results).get(NODE_LEASES)))
     headings = ("", "etcd 3.7", "Kvorum, compiled", "Kvorum's limit", "etcd's cores at that rate")
     return _replace(_with_conditions(page, rows.values(), results), SIZING, headings, cells)
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from bench import checked, cluster, go_load, large, leases, messages, v2, waits, watches
+from bench import checked, cluster, go_load, large, leases, messages, permissions, v2, waits, watches
 from bench.clients import CLIENTS
 from bench.model import BOUND, COST, RATE, Bench, Part, Row, Sample, one_of
 
@@ -23,8 +23,8 @@ def _rate(name: str, title: str, target: float | None, measure: Measure, needs=_
     return Row(name, title, RATE, "/s", target, measure, needs)
 
 
-def _processor(name: str, title: str, target: float, measure: Measure, needs=_BENCHMARK) -> Row:
-    return Row(name, f"processor time: {title}", COST, "µs", target, measure, needs)
+def _cpu(name: str, title: str, target: float | None, measure: Measure, needs=_BENCHMARK) -> Row:
+    return Row(name, f"CPU time: {title}", COST, "µs", target, measure, needs)
 
 
 _SMALL: Final = (
@@ -32,8 +32,8 @@ _SMALL: Final = (
     _rate("get-1024", "linearizable gets, 1,024 in flight", 4.0, checked.get_many, _H2LOAD),
     Row("put-1", "a put, 1 in flight", COST, "ms", None, checked.put_one, _H2LOAD),
     Row("get-1", "a linearizable get, 1 in flight", COST, "ms", None, checked.get_one, _H2LOAD),
-    _processor("stm", "a small reading transaction", 0.4, go_load.stm_cost),
-    _processor("txn-put", "a small writing transaction", 0.4, go_load.txn_put_cost),
+    _cpu("stm", "a small reading transaction", 0.4, go_load.stm_cost),
+    _cpu("txn-put", "a small writing transaction", 0.4, go_load.txn_put_cost),
     Row(
         "watch-delay",
         "longest delay of a watch event beside ten readers of 5 MB",
@@ -45,10 +45,17 @@ _SMALL: Final = (
     ),
 )
 _TLS: Final = (
-    _rate("tls-put", "puts over mutual TLS, 1,000 clients", 2.7, go_load.put_many),
-    _processor(
-        "kubernetes", "a request of Kubernetes", 0.4, one_of(go_load.kubernetes, "kubernetes"), _OWN_LOAD
+    _rate("tls-put", "puts over mutual TLS, 1,000 clients", 2.7, one_of(go_load.put_many, "tls-put")),
+    Row(
+        "tls-put-p99",
+        "p99 of puts over mutual TLS, 1,000 clients",
+        COST,
+        "ms",
+        1.0,
+        one_of(go_load.put_many, "tls-put-p99"),
+        _BENCHMARK,
     ),
+    _cpu("kubernetes", "a request of Kubernetes", 0.35, one_of(go_load.kubernetes, "kubernetes"), _OWN_LOAD),
     Row(
         "kubernetes-p99",
         "p99 of the requests of Kubernetes",
@@ -58,10 +65,20 @@ _TLS: Final = (
         one_of(go_load.kubernetes, "kubernetes-p99"),
         _OWN_LOAD,
     ),
+    _cpu(
+        "kubernetes-deadlines",
+        "a request of Kubernetes, with deadlines",
+        None,
+        go_load.kubernetes_with_deadlines,
+        _OWN_LOAD,
+    ),
+)
+_NODES: Final = (
+    _cpu("node-leases", "a Lease update of 100,000 Kubernetes nodes", 0.25, go_load.node_leases, _OWN_LOAD),
 )
 _CLUSTER: Final = (
-    _processor("cluster-put", "a put to three members, 1,000 clients", 0.33, go_load.put_cost),
-    _processor("cluster-get", "a get from three members, 16 clients", 0.5, go_load.get_cost),
+    _cpu("cluster-put", "a put to three members, 1,000 clients", 0.3, go_load.put_cost),
+    _cpu("cluster-get", "a get from three members, 16 clients", 0.5, go_load.get_cost),
     _rate("cluster-put-16", "puts to three members, 16 clients", None, cluster.put_through_first),
 )
 _SLOW_DISKS: Final = (
@@ -133,22 +150,48 @@ STANDING: Final = (
 _THREE: Final = (0, 0, 0)
 USUAL: Final = (
     Part("small", "One member", _SMALL, prepare=_write_key),
-    Part("tls", "One member", _TLS, has_tls=True),
+    Part("tls", "TLS and Kubernetes", _TLS, has_tls=True),
+    Part("nodes", "TLS and Kubernetes", _NODES, has_tls=True),
+    Part(
+        "auth",
+        "Authentication",
+        permissions.ROWS,
+        flags=permissions.FLAGS,
+        prepare=permissions.add_users,
+        has_tls=True,
+    ),
+    Part(
+        "jwt",
+        "Authentication",
+        permissions.JWT_ROWS,
+        flags=permissions.JWT_FLAGS,
+        prepare=permissions.add_users,
+        write_files=permissions.write_jwt_key,
+        has_tls=True,
+    ),
     Part("v2", "The v2 API", v2.MANY, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
     Part("cluster", "Three members", _CLUSTER, _THREE, prepare=_write_key),
     Part("slow-disks", "Three members", _SLOW_DISKS, (5, 5, 5), prepare=_write_key, rounds=1),
     Part("slow-member", "Three members", _SLOW_MEMBER, (0, 0, 50), rounds=1),
-    Part("shares", "Processor time of each process", cluster.SHARES, _THREE, prepare=_write_key, rounds=1),
-    Part("large", "A million values", large.LARGE, flags=large.FLAGS, prepare=large.load, rounds=1),
+    Part("shares", "CPU time of each process", cluster.SHARES, _THREE, prepare=_write_key, rounds=1),
+    Part(
+        "large",
+        "A million values",
+        large.LARGE,
+        flags=large.FLAGS,
+        prepare=large.load,
+        reads_log=True,
+        rounds=1,
+    ),
 )
 """The parts that run without ``--only``."""
 PARTS: Final = (
     *USUAL,
-    Part("other", "Other requests", _OTHER, prepare=_write_key),
+    Part("other", "Other requests", _OTHER, prepare=_write_key, has_one_port=True),
     Part("v2-single", "The v2 API", v2.SINGLE, flags=v2.FLAGS, prepare=v2.write_key, is_v2=True),
-    Part("failover", "Three members", _FAILOVER, _THREE),
+    Part("failover", "Three members", _FAILOVER, _THREE, reads_log=True),
     Part("standing", "Watches and leases", STANDING),
     Part("clients", "Clients", CLIENTS),
-    Part("waits", "Large requests", waits.WAITS, flags=waits.FLAGS, prepare=waits.load),
+    Part("waits", "Large requests", waits.WAITS, flags=waits.FLAGS, prepare=waits.load, has_one_port=True),
 )
 ROWS: Final = {row.name: row for part in PARTS for row in part.rows}

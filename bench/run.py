@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, TypeAlias
@@ -49,6 +50,15 @@ def started(part: Part, server: Server, sizes: Sizes, folder: Path) -> Iterator[
         files = f"cert-file={own.cert}", f"key-file={own.key}", f"trusted-ca-file={authority.path}"
         flags += [f"--{port}{flag}" for port in ("", "peer-") for flag in (*files, "client-cert-auth")]
     program = server.v2_program if part.is_v2 else server.program
+    if not (part.has_one_port or part.is_v2):
+        # On a shared port with TLS, etcd serves gRPC through Go's HTTP server, which is much slower.
+        flags.append(f"--listen-client-http-urls={'https' if part.has_tls else 'http'}://127.0.0.1:0")
+    if not part.reads_log:
+        # At the default level, a server that is behind also spends its time on a line for each slow request.
+        flags.append("--log-level=error")
+        program = replace(program, ready=())
+    if part.write_files is not None:
+        part.write_files(folder)
     programs = [with_slow_syncs(program, sync_ms) for sync_ms in part.sync_ms]
     os.sync()  # so that the writes of the previous server do not delay this one
     with forming(folder, programs, flags, credentials=credentials) as cluster:
@@ -71,17 +81,22 @@ def run(
     """Yield each sample when it is measured. The data of the members is below ``work`` while they run.
 
     ``rounds`` replaces those of the parts. After a failure, ``failed`` gets its text, and the run
-    continues with the next server.
+    continues with the next server. A row also fails if one of the members is no longer running.
     """
     work.mkdir(parents=True, exist_ok=True)
     for part in parts:
         for server in turns(servers, rounds or part.rounds):
+            step = "its start"
             try:
                 with (
                     TemporaryDirectory(dir=work) as folder,
                     started(part, server, sizes, Path(folder)) as bench,
                 ):
                     for row in part.rows:
-                        yield row, server, row.measure(bench)
+                        step = f"the row {row.name}"
+                        sample = row.measure(bench)
+                        if not all(member.running for member in bench.cluster.members):
+                            raise LoadError("a member has exited")
+                        yield row, server, sample
             except _FAILURES as error:
-                failed(f"the part {part.name} failed with {server.name}: {error}")
+                failed(f"the part {part.name} failed with {server.name}, in {step}: {error}")

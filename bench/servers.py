@@ -1,4 +1,4 @@
-"""The servers that are compared, their slow disks, and their processor time."""
+"""The servers that are compared, their slow disks, and their CPU time."""
 
 import sys
 import time
@@ -61,7 +61,7 @@ def with_slow_syncs(program: Program, sync_ms: int) -> Program:
 
 
 class ProcessorTime:
-    """The processor time that processes use from now on, with all their threads, and in the kernel."""
+    """The CPU time that processes use from now on, with all their threads, and in the kernel."""
 
     def __init__(self, *pids: int) -> None:
         self._clocks: Final = {pid: ~pid << 3 | 2 for pid in pids}  # as Linux's clock_getcpuclockid

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"log"
 	"time"
@@ -14,6 +15,8 @@ const (
 	smallConnections = 10
 	smallValueBytes  = 256
 )
+
+var duration = flag.Duration("duration", time.Hour, "ends a small load before it has made all operations")
 
 // caller repeats one small request on a key of its own.
 type caller struct {
@@ -35,8 +38,9 @@ func small(callers int, request func(*caller, context.Context)) load {
 			return nil
 		})
 		return func() []time.Duration {
+			end := time.Now().Add(*duration)
 			return inParallel(len(all), func(number int) (took []time.Duration) {
-				for range *count / len(all) {
+				for len(took) == 0 || len(took) < *count/len(all) && time.Now().Before(end) {
 					took = append(took, timed(deadline, func(ctx context.Context) { request(all[number], ctx) }))
 				}
 				return took

@@ -46,24 +46,41 @@ def _line(row: Row, *values: float) -> Line:
     return Line(row, dict(zip(SERVERS, map(Sample, values), strict=False)))
 
 
+def _shown(lines, servers) -> str:
+    console = Console(width=240, file=io.StringIO(), record=True)
+    console.print(*report.tables(lines, servers))
+    return console.export_text()
+
+
 @pytest.mark.parametrize(
     ("kind", "target", "etcd", "compiled", "cells"),
     [
         (RATE, 1.0, 100.0, 150.0, ["1.50x", "≥ 1x", "yes"]),
-        (RATE, 1.0, 100.0, 99.0, ["0.99x", "≥ 1x", "**no**"]),
+        (RATE, 1.0, 100.0, 99.0, ["0.99x", "≥ 1x", "no"]),
         (COST, 0.4, 800.0, 2.0, ["0.0025x", "≤ 0.4x", "yes"]),
-        (COST, 1.0, 10.0, 11.0, ["1.10x", "≤ 1x", "**no**"]),
+        (COST, 1.0, 10.0, 11.0, ["1.10x", "≤ 1x", "no"]),
         (BOUND, 150, 50.0, 100.0, ["2.00x", "≤ 150 ms", "yes"]),
-        (BOUND, 150, 400.0, 200.0, ["0.50x", "≤ 150 ms", "**no**"]),
+        (BOUND, 150, 400.0, 200.0, ["0.50x", "≤ 150 ms", "no"]),
     ],
 )
 def test_the_compiled_build_decides_the_verdict(kind, target, etcd, compiled, cells) -> None:
-    assert _line(_row(kind, target), etcd, 1000.0, compiled).cells(SERVERS)[-3:] == cells
+    line = _line(_row(kind, target), etcd, 1000.0, compiled)
+    assert [line.cells(SERVERS)[-1], *line.verdict()] == cells
+
+
+@pytest.mark.parametrize(
+    ("kind", "compiled", "text"),
+    [(COST, 104, "1.04x"), (COST, 106, "worse: 1.06x"), (RATE, 106, "1.06x"), (RATE, 94, "worse: 0.94x")],
+)
+def test_the_compiled_build_is_compared_with_an_added_one(kind, compiled, text):
+    line = Line(_row(kind, None), {"compiled": Sample(compiled), "old": Sample(100)})
+    assert f" {text} " in _shown([line], ["compiled", "old"])
 
 
 def test_one_server_alone_has_no_ratio() -> None:
     line = Line(_row(RATE, 1.0), {"compiled": Sample(5.0)})
-    assert line.cells(SERVERS) == ["title", "-", "-", "-", "5.00 ms", "-", "≥ 1x", ""]
+    assert line.cells(SERVERS) == ["title", "-", "-", "-", "5.00 ms", "-"]
+    assert line.verdict() == ["≥ 1x", ""]
 
 
 def test_cells_show_the_latencies_behind_a_figure() -> None:
@@ -87,9 +104,7 @@ def test_every_form_of_the_table_has_every_row(root) -> None:
     lines = report.lines(samples)
     report.record(lines, ABOUT, root)
     text = (root / RESULTS).read_text()
-    console = Console(width=240, file=io.StringIO(), record=True)
-    console.print(report.table(lines, SERVERS))
-    shown = console.export_text()
+    shown = _shown(lines, SERVERS)
     for row in ROWS.values():
         assert text.count(f"| {row.title} | 4.00") == 1
         assert row.title in shown
@@ -120,9 +135,38 @@ def test_a_run_replaces_only_its_whole_rows(root):
         "`python -m bench`",
         "96 cores, Z80",
     ]
+
+
+def test_the_readme_gets_its_rows_and_those_in_which_etcd_is_ahead(root):
+    report.record([_line(row, 100, 100, 100) for row in ROWS.values()], ABOUT, root)
+    assert "- **of the compiled build** in: no row.\n" in (root / "README.md").read_text()
+    rate, cost, p99 = ROWS["put-1024"], ROWS["cluster-put"], ROWS["tls-put-p99"]
+    report.record([_line(rate, 400, 200, 800), _line(cost, 400, 300, 200), _line(p99, 1, 3, 2)], ABOUT, root)
     readme = (root / "README.md").read_text()
-    assert f"| {put.title} | 400/s | 200/s (0.50x) | 800/s (2.00x) |" in readme
+    assert f"| {cost.title} | 400 µs | 300 µs (0.75x) | 200 µs (0.50x) |" in readme
+    assert f"- **of the compiled build** in: {p99.title} (2.00x).\n" in readme
+    assert f"- **of the interpreted build** also in: {rate.title} (0.50x).\n" in readme
     assert "2026-01-02, on 96 cores" in readme
+
+
+def test_the_cost_of_authentication_is_the_median_of_the_pairs(root):
+    rounds = [Sample(30.0, auth_ratio=ratio) for ratio in (1.1, 3.0, 1.25)]
+    lines = report.lines({"jwt-get": dict.fromkeys(SERVERS, rounds)})
+    report.record(lines, ABOUT, root)
+    recorded = results.read((root / RESULTS).read_text(), report.AUTH_COST)
+    assert recorded["a linearizable get over TLS, with a JWT"][1:4] == ["1.25x"] * 3
+    assert _shown(lines, SERVERS).count("1.25x") == 3
+
+
+def test_the_sizing_page_gets_the_nodes_of_one_core(root):
+    report.record([_line(ROWS["node-leases"], 250, 125, 48)], ABOUT, root)
+    page = (root / results.SIZING_PAGE).read_text()
+    assert "core:** about 210,000 for the compiled build, 80,000 interpreted, and 40,000 for etcd.\n" in page
+
+
+def test_a_recorded_command_has_no_folder_of_the_machine(monkeypatch):
+    monkeypatch.setattr("sys.argv", ["bench", "--add", "old=/home/ann/old", "--rounds", "3"])
+    assert report.about("bench")["command"] == "python -m bench --add old=FOLDER --rounds 3"
 
 
 def test_the_sizing_page_gets_the_limit_and_the_cores_of_etcd(root):
@@ -145,7 +189,7 @@ def test_the_recorded_rows_exist_and_name_their_runs():
     text, readme = ((results.ROOT / name).read_text() for name in (RESULTS, "README.md"))
     for part in PARTS:
         assert set(results.read(text, part.section)) <= {row.title for row in ROWS.values()}
-    sections = set(re.findall(r"^## (.*)", text, re.M)) - {"Runs"}
+    sections = set(re.findall(r"^## (.*)", text, re.M)) - {"Method", "Runs"}
     used = {row[-1] for section in sections for row in results.read(text, section).values()}
     assert used == set(results.read(text, "Runs"))
     assert results.read(readme, results.HEADLINES)

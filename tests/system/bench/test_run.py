@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from bench import go_load, servers
+from bench import go_load, permissions, servers
 from bench.__main__ import chosen
 from bench.h2load import LoadError
 from bench.model import QUICK, Part, Sample
@@ -58,6 +58,42 @@ def test_the_run_continues_after_a_server_has_failed(tmp_path: Path) -> None:
     assert [server for _, server, _ in found] == [KVORUM]
     (failure,) = failures
     assert failure.startswith("the part large failed with broken")
+
+
+def test_a_row_fails_if_a_member_has_exited(tmp_path: Path) -> None:
+    row = replace(ROWS["put-1"], measure=lambda bench: bench.member.kill() or Sample(1.0))
+    failures = []
+    assert not list(run([Part("one", "", [row])], [KVORUM], 1, QUICK, tmp_path, failures.append))
+    assert failures == ["the part one failed with interpreted, in the row put-1: a member has exited"]
+
+
+def test_etcd_serves_grpc_on_a_port_of_its_own(tmp_path: Path) -> None:
+    part = Part("", "", (), flags=["--election-timeout=500"], has_tls=True, reads_log=True)
+    with started(part, servers.etcd(), QUICK, tmp_path) as bench:
+        assert bench.member.endpoint in bench.member.wait_log('"traffic":"grpc"')
+
+
+@pytest.mark.slow
+def test_the_loads_over_tls_run_with_each_credential(tmp_path: Path) -> None:
+    peers.program(go_load.OWN_LOAD)
+    wanted = [
+        "kubernetes-deadlines",
+        "node-leases",
+        *(row.name for row in (*permissions.ROWS, *permissions.JWT_ROWS)),
+    ]
+    samples = measured(wanted, KVORUM, replace(QUICK, many=100, nodes=200), tmp_path)
+    assert [name for name, sample in samples.items() if sample.value > 0] == wanted
+    assert samples["token-put"].auth_ratio == samples["token-put"].value / samples["open-put"].value
+
+
+@pytest.mark.slow
+def test_a_refused_request_fails_its_load(tmp_path: Path) -> None:
+    peers.program(go_load.OWN_LOAD)
+    with (
+        started(Part("", "", (), flags=["--max-request-bytes=200"]), KVORUM, QUICK, tmp_path) as bench,
+        pytest.raises(LoadError, match="request is too large"),
+    ):
+        go_load.own_cost(bench, "put", 10)
 
 
 def test_the_output_of_etcds_benchmark_is_read() -> None:
