@@ -137,6 +137,9 @@ calls."""
 MAX_UNSENT_BYTES: Final = 256 * 1024 * 1024
 """Response bytes of a connection that the client's flow-control windows hold back. A further response fails
 with RESOURCE_EXHAUSTED. One response alone may be larger."""
+STALLED_RESPONSE_SECONDS: Final = 60.0
+"""How long compactions wait for a client that has stopped reading a large response, whose rest is still in
+the store. (etcd: the whole response is in memory.)"""
 RESET_CREDIT: Final = 4096
 """Streams that a client may reset (CVE-2023-44487), or cause the server to reset (CVE-2025-8671), before
 their responses, all at once."""

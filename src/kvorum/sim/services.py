@@ -10,6 +10,7 @@ from typing import Final, cast, final
 from kvorum.api.gate import Gate
 from kvorum.api.v3.install import install_services
 from kvorum.base import limits
+from kvorum.base.pieces import Piece, joined
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
 from kvorum.net.grpc.call_counters import BIDI_STREAM, RpcCounters
@@ -81,9 +82,9 @@ class Call(UnaryCall):
         if answer is not None:
             answer("", message)
 
-    def reply_in_pieces(self, pieces: list[bytes]) -> None:
+    def reply_in_pieces(self, pieces: list[Piece]) -> None:
         """Answer with a response that comes in parts."""
-        self.reply(b"".join(pieces))
+        self.reply(joined(pieces))
 
     def fail(self, code: int, message: str) -> None:
         """Answer with an error."""

@@ -371,18 +371,17 @@ def test_a_stream_is_refused_before_its_end(tmp_path: Path) -> None:
 
 
 def test_unread_answers_have_a_common_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The connections that hold most are closed."""
-    keys = {"key": b64(b"k"), "range_end": b64(b"l")}
-    with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
-        for number in range(10):
-            client.put(b"k%d" % number, bytes(1_000_000))
+    """The connections that hold most are closed. The answer for a single key is always in memory."""
+    keys, flags = {"key": b64(b"k")}, ["--max-request-bytes=11000000"]
+    with running_inside(tmp_path / "member", flags) as inside, Client(inside.endpoint) as client:
+        client.put(b"k", bytes(10_000_000))
         unsent, http = inside.member._ports.grpc.memory.responses, inside.member._ports.http
         monkeypatch.setattr(unsent, "limit", 35_000_000)
         with ExitStack() as stack:
             for _ in range(4):
                 stack.enter_context(asked(inside.endpoint, "/v3/kv/range", keys))
             wait_until(lambda: len(http.connections) == 2, "the end of two")
-            # Two answers, and in each transport at most the JSON of one value.
+            # Two answers, and in each transport a part of their JSON.
             assert 20_000_000 < inside.call(lambda: unsent.used) < 23_000_000
         wait_until(lambda: not inside.call(lambda: unsent.used), "the end of the others")
         with asked(inside.endpoint, "/v3/watch", {"create_request": {**keys, "start_revision": 1}}):

@@ -5,13 +5,15 @@ call. Only the engine below it is different: it hands the answer to the gateway.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any, Final, TypeAlias, cast, final
 from urllib.parse import unquote
 
 from kvorum.api.json.loopback import CLIENT_FACTS, TOO_LARGE, Metadata
+from kvorum.api.json.to_json import STEP_BYTES
 from kvorum.base.limits import MAX_HEADER_LIST_BYTES
+from kvorum.base.pieces import Piece, joined
 from kvorum.base.urls import format_remote_address
 from kvorum.errors import OK, RESOURCE_EXHAUSTED
 from kvorum.net.grpc.connection import NO_DEADLINE, CallConnection, CallPlan
@@ -22,9 +24,10 @@ from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.header_blocks import ENTRY_OVERHEAD, HeaderDecoder
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.net.http2.streams import ResponseTemplate, Stream
+from kvorum.runtime.piece_reader import PieceReader
 
-OnEnd: TypeAlias = Callable[[int, str, list[bytes]], None]
-"""Gets the status code, the error text and the answer in pieces."""
+OnEnd: TypeAlias = Callable[[int, str, bytes | PieceReader], None]
+"""Gets the status code, the error text and the answer: its bytes, or a reader if it is large."""
 _UNUSED_TEMPLATE: Final = ResponseTemplate(b"", b"", b"")
 
 
@@ -56,13 +59,17 @@ class _Answers(ConnectionControl):
     __slots__ = ()
 
     def respond(self, stream: Stream, message: bytes) -> None:
-        _connection_of(stream).ended(OK, "", [message])
+        if len(message) <= STEP_BYTES:
+            _connection_of(stream).ended(OK, "", message)
+        else:
+            self.respond_in_pieces(stream, [message], len(message))
 
-    def respond_in_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
-        _connection_of(stream).ended(OK, "", pieces)
+    def respond_in_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
+        answer = joined(pieces) if length <= STEP_BYTES else PieceReader(pieces, self.shared)
+        _connection_of(stream).ended(OK, "", answer)
 
     def send_trailers(self, stream: Stream, block: bytes) -> None:
-        _connection_of(stream).ended(*_status_of(block), [])
+        _connection_of(stream).ended(*_status_of(block), b"")
 
 
 def _connection_of(call: Stream) -> "DirectConnection":
@@ -71,14 +78,14 @@ def _connection_of(call: Stream) -> "DirectConnection":
 
 @final
 class DirectConnection(CallConnection):
-    """The calls of one HTTP/1.1 client, which has one at a time.
+    """The calls of one HTTP/1.1 or WebSocket client, which has one at a time.
 
     Args:
         server: the gRPC server.
         client_info: returns what the client's transport knows. Its certificate does not count, as in etcd.
     """
 
-    __slots__ = ("_call", "_client_info", "_loop", "_on_end", "_server", "_timer")
+    __slots__ = ("_answer", "_call", "_client_info", "_loop", "_on_end", "_server", "_timer")
 
     def __init__(self, server: GrpcServer, client_info: Callable[[str], Any]) -> None:
         super().__init__(
@@ -87,6 +94,8 @@ class DirectConnection(CallConnection):
         self.peer = format_remote_address(client_info("peername"))
         self.flush_pending = True  # there is nothing to flush
         self.engine = _Answers(_UNUSED_TEMPLATE, 0.0, 0.0)
+        self.engine.shared = server.memory.responses
+        self._answer: PieceReader | None = None
         self._server: Final = server
         self._client_info: Final = client_info
         self._loop: Final = asyncio.get_running_loop()
@@ -114,16 +123,20 @@ class DirectConnection(CallConnection):
             call.run(message)
 
     def cancel(self) -> None:
-        """End the call, because the client is gone."""
+        """End the call, or drop the rest of its answer, because the client is gone."""
+        if self._answer is not None:
+            self._answer.close()
         call = self._call
         self._forget()
         if call is not None:
             call.aborted(frames.CANCEL)
 
-    def ended(self, code: int, text: str, pieces: list[bytes]) -> None:
+    def ended(self, code: int, text: str, answer: bytes | PieceReader) -> None:
         """Pass on the answer, but not in the middle of the server's work."""
+        if not isinstance(answer, bytes):
+            self._answer = answer
         if self._on_end is not None:
-            self._loop.call_soon(self._on_end, code, text, pieces)
+            self._loop.call_soon(self._on_end, code, text, answer)
         self._forget()
 
     def _forget(self) -> None:

@@ -19,7 +19,7 @@ from kvorum.api.json.from_json import JsonError, first_value, parse
 from kvorum.api.json.json_errors import error_response
 from kvorum.api.json.json_stream import JsonStream
 from kvorum.api.json.loopback import LoopbackConnection, Metadata
-from kvorum.api.json.websocket import METHOD_NOT_ALLOWED, converse, credentials
+from kvorum.api.json.websocket import METHOD_NOT_ALLOWED, converse, converse_once, credentials
 from kvorum.api.json.write_steps import write_in_steps
 from kvorum.base.limits import GRPC_OVERHEAD_BYTES
 from kvorum.net.grpc.server import GrpcServer, StatusError
@@ -29,6 +29,7 @@ from kvorum.net.http1.websocket import WebSocket, handshake_refusal, wants_webso
 from kvorum.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from kvorum.proto.descriptors import message_class
 from kvorum.proto.pool import POOL
+from kvorum.runtime.piece_reader import PieceReader
 from kvorum.runtime.tasks import checkpoint, lanes
 
 GATEWAY_REQUESTS_REMEMBERED: Final = 128
@@ -241,13 +242,18 @@ class JsonGateway:
         return None
 
     def _answer(
-        self, method: MethodDescriptor, request: HttpRequest, code: int, text: str, answer: list[bytes]
+        self,
+        method: MethodDescriptor,
+        request: HttpRequest,
+        code: int,
+        text: str,
+        answer: bytes | PieceReader,
     ) -> None:
-        request.on_cancel = None
-        if code != errors.OK:
-            request.respond(error_response(code, text))
-        elif sum(map(len, answer)) <= to_json.STEP_BYTES:
-            request.respond(_small_answer(method, b"".join(answer)))
+        if isinstance(answer, bytes):
+            request.on_cancel = None
+            request.respond(
+                _small_answer(method, answer) if code == errors.OK else error_response(code, text)
+            )
         else:
             pieces = write_in_steps(method.output_type, answer, self._grpc.memory.responses, request)
             request.respond(HttpResponse(200, pieces, _HEADERS))
@@ -294,8 +300,11 @@ class JsonGateway:
             return error_response(error.code, error.message)
 
         async def conversation(socket: WebSocket) -> None:
-            connection = LoopbackConnection(self._grpc, socket.extra_info, GATEWAY_STREAM_BYTES)
-            await converse(socket, self._new_stream(method, connection, path, metadata))
+            if method.client_streaming or method.server_streaming:
+                connection = LoopbackConnection(self._grpc, socket.extra_info, GATEWAY_STREAM_BYTES)
+                await converse(socket, self._new_stream(method, connection, path, metadata))
+            else:
+                await converse_once(socket, self._grpc, method, metadata, self._max_request_bytes)
 
         WebSocket(http, conversation, self._max_request_bytes).accept(request, subprotocol)
         return None

@@ -1,13 +1,12 @@
 """Streams as JSON: one object per line, in both directions.
 
-An answer is ``{"result": ...}``, and an error at the end ``{"error": ...}``. Over WebSocket, methods with one
-answer are streams, too. Their answer has no ``result`` around it.
+An answer is ``{"result": ...}``, and an error at the end ``{"error": ...}``.
 """
 
 import asyncio
 import json
 from collections import deque
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Final, Protocol, final
 
@@ -23,6 +22,9 @@ from kvorum.runtime.tasks import checkpoint, lanes
 
 GATEWAY_SPLIT_BYTES: Final = 2048
 """Bytes of a stream that are searched for objects in one such step, in about a millisecond at most."""
+
+Send = Callable[[bytes], Awaitable[None]]
+"""Takes a serialized request."""
 
 
 class Body(Protocol):
@@ -55,7 +57,6 @@ class JsonStream:
         max_request_bytes: int,
     ) -> None:
         self._method: Final = method
-        self._is_wrapped: Final = method.client_streaming or method.server_streaming
         self._connection: Final = connection
         self._max_request_bytes: Final = max_request_bytes
         self._messages: Final[deque[Received]] = deque()
@@ -112,12 +113,11 @@ class JsonStream:
                 while self._messages:
                     await checkpoint(lanes().events)
                     message = self._messages.popleft()
-                    if self._is_wrapped:
-                        pieces.append(b'{"result":')
+                    pieces.append(b'{"result":')
                     for _ in to_json.write(self._method.output_type, message, pieces):
                         yield to_json.take(pieces)
                         await checkpoint(lanes().long)
-                    pieces.append(b"}\n" if self._is_wrapped else b"\n")
+                    pieces.append(b"}\n")
                     yield to_json.take(pieces)
                     self._count_unsent(-len(message))
                     self._connection.consumed(self._call, len(message))
@@ -146,47 +146,61 @@ class JsonStream:
         self._changed.set()
 
     async def _send_request(self, body: Body) -> None:
-        try:
-            await self._send_objects(body)
-        except JsonError as error:
-            self._connection.cancel(self._call)
-            self._end(errors.INVALID_ARGUMENT, f"proto: {error}")
-        except ConnectionError:
-            self._connection.cancel(self._call)
-            self._end(errors.CANCELLED, "context canceled")
-        except Exception as error:  # otherwise the client would wait for an answer
-            self._connection.cancel(self._call)
-            self._end(errors.INTERNAL, f"the request could not be read: {type(error).__name__}")
-        else:
+        failed = await read_requests(body, self._method, self._max_request_bytes, self._send)
+        if failed is None:
             self._connection.send(self._call, None)
+        else:
+            self._connection.cancel(self._call)
+            self._end(*failed)
 
-    async def _send_objects(self, body: Body) -> None:
-        """Send all objects, or only the first one if the method takes no more."""
-        splitter = ObjectSplitter()
-        while piece := await body.read():
-            for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
-                kept = len(splitter)
-                await self._turn_for(kept)
-                texts = deque(splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES]))
-                body.hold(len(splitter) - kept)
-                while texts:  # no text may stay in memory after it was sent
-                    await self._send(texts.popleft())
-                    if not self._method.client_streaming:
-                        return
-            if len(splitter) > self._max_request_bytes:
-                raise JsonError("the object is too large")
-        rest = splitter.rest()
-        if rest.strip() or not self._method.client_streaming:
-            await self._send(rest)
+    def _send(self, message: bytes) -> Awaitable[None]:
+        """Send one message. The result waits until the server has room for the next one."""
+        self._connection.send(self._call, message)
+        return self._connection.sent(self._call)
 
-    async def _send(self, text: bytes) -> None:
-        """Send one object, and wait until the server has room for the next one."""
-        await self._turn_for(len(text))
-        message = parse(message_class(self._method.input_type), first_value(text))
-        self._connection.send(self._call, message.SerializeToString())
-        del text, message
-        await self._connection.sent(self._call)
 
-    async def _turn_for(self, size: int) -> None:
-        """Return when the next step of an object of this size may run."""
-        await checkpoint(lanes().long if size > GATEWAY_SPLIT_BYTES else lanes().input)
+async def read_requests(
+    body: Body, method: MethodDescriptor, max_bytes: int, send: Send
+) -> tuple[int, str] | None:
+    """Pass all objects of a request to ``send``, or only the first one if the method takes no more.
+
+    Returns the code and the text of an error if the request cannot be read.
+    """
+    try:
+        await _send_objects(body, method, max_bytes, send)
+    except JsonError as error:
+        return errors.INVALID_ARGUMENT, f"proto: {error}"
+    except ConnectionError:
+        return errors.CANCELLED, "context canceled"
+    except Exception as error:  # otherwise the client would wait for an answer
+        return errors.INTERNAL, f"the request could not be read: {type(error).__name__}"
+    return None
+
+
+async def _send_objects(body: Body, method: MethodDescriptor, max_bytes: int, send: Send) -> None:
+    splitter = ObjectSplitter()
+    while piece := await body.read():
+        for at in range(0, len(piece), GATEWAY_SPLIT_BYTES):
+            kept = len(splitter)
+            await _turn_for(kept)
+            texts = deque(splitter.feed(piece[at : at + GATEWAY_SPLIT_BYTES]))
+            body.hold(len(splitter) - kept)
+            while texts:  # no text may stay in memory after it was sent
+                await send(await _message_of(method, texts.popleft()))
+                if not method.client_streaming:
+                    return
+        if len(splitter) > max_bytes:
+            raise JsonError("the object is too large")
+    rest = splitter.rest()
+    if rest.strip() or not method.client_streaming:
+        await send(await _message_of(method, rest))
+
+
+async def _message_of(method: MethodDescriptor, text: bytes) -> bytes:
+    await _turn_for(len(text))
+    return parse(message_class(method.input_type), first_value(text)).SerializeToString()
+
+
+async def _turn_for(size: int) -> None:
+    """Return when the next step of an object of this size may run."""
+    await checkpoint(lanes().long if size > GATEWAY_SPLIT_BYTES else lanes().input)

@@ -2,21 +2,21 @@
 
 Fields have their names from the file (``range_end``) and are left out if they have their default value.
 Numbers of 64 bits are strings, and bytes are base64. A response may have a million keys, so a large message
-is written in steps.
+is written in steps, and need not be in memory as a whole.
 """
 
 import json
 from binascii import b2a_base64
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
 from kvorum.base.steps import Steps, finish
 from kvorum.proto.descriptors import is_repeated, message_class
-from kvorum.proto.wire import delimited, field_views, varint
+from kvorum.proto.wire import delimited, varint
 
 _ToText: TypeAlias = Callable[[Any], str]
 
@@ -24,10 +24,12 @@ STEP_BYTES: Final = 32 * 1024
 """Bytes of a message that are written at once, in about a millisecond."""
 _MESSAGE_BYTES: Final = 300
 """Time to write a message, besides that for its bytes, as a number of bytes."""
-_READ_BYTES: Final = 1024 * 1024
-"""Bytes of a message's fields that are read at once, in about a millisecond."""
-_FIELD_BYTES: Final = 2048
-"""Time to read a field, besides that for its bytes, as a number of bytes."""
+_PART_BYTES: Final = 8 * 1024
+"""The same for getting the next part of a message, which may be read from the store."""
+_BASE64_STEP_BYTES: Final = 3 * 32 * 1024
+"""Bytes of a long value that are written at once. Only a multiple of three needs no padding."""
+_VARINT: Final = 0
+_DELIMITED: Final = 2
 _AS_TEXT: Final = (
     FieldDescriptor.TYPE_INT64,
     FieldDescriptor.TYPE_UINT64,
@@ -40,7 +42,12 @@ def write(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]) -> St
     if len(data) <= STEP_BYTES:
         pieces.append(write_small(kind, bytes(data)))
     else:
-        yield from _write_large(kind, data, pieces)
+        yield from _write_large(kind, _Input(data), len(data), pieces)
+
+
+def write_parts(kind: Descriptor, read: Callable[[], bytes], size: int, pieces: list[bytes]) -> Steps[None]:
+    """Do the same as ``write`` for a message of ``size`` bytes, whose parts ``read`` returns in order."""
+    return _write_large(kind, _Input(b"", read), size, pieces)
 
 
 def take(pieces: list[bytes]) -> bytes:
@@ -58,7 +65,7 @@ def write_small(kind: Descriptor, data: bytes) -> bytes:
         if not any(is_repeated(field) and field.type == field.TYPE_STRING for field in kind.fields):
             raise
         pieces: list[bytes] = []  # a list of users or roles, with a name that is not UTF-8
-        finish(_write_large(kind, data, pieces))
+        finish(_write_large(kind, _Input(data), len(data), pieces))
         return b"".join(pieces)
 
 
@@ -106,69 +113,117 @@ def _base64(value: bytes) -> str:
     return '"' + b2a_base64(value, newline=False).decode() + '"'
 
 
-def _write_large(kind: Descriptor, data: bytes | memoryview, pieces: list[bytes]) -> Steps[None]:
-    """Add the JSON of a large message to ``pieces``. Its large and repeated fields are written last."""
+@final
+class _Input:
+    """A serialized message that arrives in parts: ``first``, and then what ``more`` returns."""
+
+    __slots__ = ("_at", "_more", "_part", "position", "work")
+
+    def __init__(self, first: bytes | memoryview, more: Callable[[], bytes] = bytes) -> None:
+        self._part = first
+        self._at = 0
+        self._more: Final = more
+        self.position = 0
+        self.work = 0
+        """What has been written in this step, as a number of bytes."""
+
+    def _next_part(self) -> None:
+        self._part, self._at = self._more(), 0
+        self.work += _PART_BYTES
+        if not self._part:
+            raise ValueError("a message ends within a field")
+
+    def number(self) -> int:
+        """Read a varint."""
+        value = shift = 0
+        while True:
+            if self._at == len(self._part):
+                self._next_part()
+            byte = self._part[self._at]
+            self._at += 1
+            self.position += 1
+            value |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return value
+            shift += 7
+
+    def take(self, size: int) -> bytes:
+        """Read ``size`` bytes."""
+        self.position += size
+        self.work += size
+        parts = [self._part[self._at : self._at + size]]
+        self._at += len(parts[0])
+        while size := size - len(parts[-1]):
+            self._next_part()
+            parts.append(self._part[:size])
+            self._at = len(parts[-1])
+        return b"".join(parts)
+
+
+def _write_large(kind: Descriptor, source: _Input, size: int, pieces: list[bytes]) -> Steps[None]:
+    """Add the JSON of the next ``size`` bytes to ``pieces``, in one pass.
+
+    The values of a repeated field must follow each other, as protobuf's encoders and Kvorum write them.
+    """
+    end = source.position + size
     small: list[bytes] = []
-    large: dict[int, FieldDescriptor] = {}
-    size = 0
-    for number, content in field_views(memoryview(data)):
-        size += _FIELD_BYTES
-        if size > _READ_BYTES:
-            size = 0
-            yield
-        if isinstance(content, int):
-            small.append(varint(number << 3) + varint(content))
-            continue
-        size += len(content)
-        if number in large:
-            continue
-        field = kind.fields_by_number.get(number)
-        if field is not None and _is_written_in_steps(field, content):
-            large[number] = field
+    begun: list[FieldDescriptor] = []
+    before, after = b"{", b""
+    while source.position < end:
+        tag, number = source.number(), source.number()
+        field = kind.fields_by_number.get(tag >> 3)
+        if tag & 7 == _VARINT:
+            small.append(varint(tag) + varint(number))
+        elif tag & 7 != _DELIMITED:
+            raise ValueError(f"wire type {tag & 7}")
+        elif field is None or not _is_written_in_steps(field, number):
+            small.append(delimited(varint(tag), source.take(number)))
         else:
-            small.append(delimited(varint(number << 3 | 2), bytes(content)))
-    text = _write_parsed(kind, b"".join(small))
-    pieces.append(text[:-1])
-    comma = b"," if len(text) > 2 else b""
-    for field in large.values():
-        pieces.append(comma + f'"{field.name}":'.encode() + b"[" * is_repeated(field))
-        comma = b","
-        yield from _write_values(field, _contents(field, memoryview(data)), pieces)
-        if is_repeated(field):
-            pieces.append(b"]")
-    pieces.append(b"}")
-
-
-def _contents(field: FieldDescriptor, data: memoryview) -> Iterator[memoryview]:
-    """Read a field's values again. Freeing a list of a million would take 60 ms if the client hangs up."""
-    wanted, shortest = field.number, 0 if is_repeated(field) else STEP_BYTES + 1
-    for number, content in field_views(data):
-        if number == wanted and not isinstance(content, int) and len(content) >= shortest:
-            yield content
-
-
-def _is_written_in_steps(field: FieldDescriptor, content: memoryview) -> bool:
-    if is_repeated(field):
-        return field.message_type is not None or field.type in _STRINGS
-    return field.message_type is not None and len(content) > STEP_BYTES
-
-
-def _write_values(field: FieldDescriptor, contents: Iterable[memoryview], pieces: list[bytes]) -> Steps[None]:
-    """Add the JSON of a field's messages, texts or bytes to ``pieces``, separated by commas."""
-    kind = field.message_type
-    size = 0
-    for count, content in enumerate(contents):
-        if count:
-            pieces.append(b",")
-        if kind is None:
-            is_bytes = field.type == FieldDescriptor.TYPE_BYTES
-            text = _base64(bytes(content)) if is_bytes else _quoted(str(content, "utf-8", "replace"))
-            pieces.append(text.encode())
-        elif len(content) > STEP_BYTES:
-            yield from _write_large(kind, content, pieces)
-        else:
-            pieces.append(write_small(kind, bytes(content)))
-        size += len(content) + _MESSAGE_BYTES
-        if size > STEP_BYTES:
-            size = 0
+            if begun and field is begun[-1]:
+                pieces.append(b",")
+            else:
+                assert field not in begun, "JSON cannot have a field twice"
+                begun.append(field)
+                others = _take_fields(kind, small)
+                name = f'"{field.name}":{"[" * is_repeated(field)}'.encode()
+                pieces.append(after + before + (others + b"," if others else b"") + name)
+                before, after = b",", b"]" * is_repeated(field)
+            if number > STEP_BYTES and field.type != FieldDescriptor.TYPE_STRING:
+                yield from _write_long_value(field, source, number, pieces)
+            else:
+                pieces.append(_short_value(field, source.take(number)))
+        source.work += _MESSAGE_BYTES
+        if source.work > STEP_BYTES:
+            source.work = 0
             yield
+    others = _take_fields(kind, small)
+    pieces.append(after + (before + others if others or not begun else b"") + b"}")
+
+
+def _take_fields(kind: Descriptor, fields: list[bytes]) -> bytes:
+    """Return the JSON of serialized fields without the braces, and remove them."""
+    return _write_parsed(kind, take(fields))[1:-1]
+
+
+def _is_written_in_steps(field: FieldDescriptor, size: int) -> bool:
+    has_length = field.message_type is not None or field.type in _STRINGS
+    return has_length and (is_repeated(field) or size > STEP_BYTES)
+
+
+def _short_value(field: FieldDescriptor, content: bytes) -> bytes:
+    if field.message_type is not None:
+        return write_small(field.message_type, content)
+    is_bytes = field.type == FieldDescriptor.TYPE_BYTES
+    return (_base64(content) if is_bytes else _quoted(str(content, "utf-8", "replace"))).encode()
+
+
+def _write_long_value(field: FieldDescriptor, source: _Input, size: int, pieces: list[bytes]) -> Steps[None]:
+    if field.message_type is not None:
+        yield from _write_large(field.message_type, source, size, pieces)
+        return
+    pieces.append(b'"')
+    for left in range(size, 0, -_BASE64_STEP_BYTES):
+        pieces.append(b2a_base64(source.take(min(left, _BASE64_STEP_BYTES)), newline=False))
+        source.work = 0
+        yield
+    pieces.append(b'"')

@@ -5,14 +5,24 @@ each line of the answer is a message. A page cannot set headers, so it offers th
 its token, or has a cookie.
 """
 
+import asyncio
 from contextlib import aclosing
 from typing import Final
 
+from google.protobuf.descriptor import MethodDescriptor
+
+from kvorum.api.json import to_json
+from kvorum.api.json.direct import DirectConnection, prepare
 from kvorum.api.json.json_errors import error_text
-from kvorum.api.json.json_stream import JsonStream
+from kvorum.api.json.json_stream import JsonStream, read_requests
 from kvorum.api.json.loopback import Metadata
+from kvorum.api.json.write_steps import write_in_steps
+from kvorum.errors import OK
+from kvorum.net.grpc.server import GrpcServer, StatusError
 from kvorum.net.http1.types import HttpRequest, error_response
 from kvorum.net.http1.websocket import WebSocket
+from kvorum.runtime.callbacks import settle
+from kvorum.runtime.piece_reader import PieceReader
 
 METHOD_NOT_ALLOWED: Final = error_response(405, "Method Not Allowed", (("Allow", "POST"),))
 _BEARER: Final = "Bearer"
@@ -45,3 +55,33 @@ async def converse(socket: WebSocket, stream: JsonStream) -> None:
                 await socket.write(piece.removesuffix(b"\n"), last=piece.endswith(b"\n"))
     finally:
         stream.close()
+
+
+async def converse_once(
+    socket: WebSocket, grpc: GrpcServer, method: MethodDescriptor, metadata: Metadata, max_request_bytes: int
+) -> None:
+    """Call a method with one answer. That answer has no ``result`` around it, and may have any size."""
+    connection = DirectConnection(grpc, socket.extra_info)
+    ended: asyncio.Future[tuple[int, str, bytes | PieceReader]] = asyncio.get_running_loop().create_future()
+
+    async def begin(message: bytes) -> None:
+        connection.begin(request, message, lambda *end: settle(ended, end))
+
+    try:
+        request = prepare(grpc, f"/{method.containing_service.full_name}/{method.name}", metadata)
+        failed = await read_requests(socket, method, max_request_bytes, begin)
+        code, text, answer = (*failed, b"") if failed else await ended
+        if code != OK:
+            await socket.write(error_text(code, text))
+        elif isinstance(answer, bytes):
+            await socket.write(to_json.write_small(method.output_type, answer))
+        else:
+            pieces = write_in_steps(method.output_type, answer, grpc.memory.responses, socket)
+            async with aclosing(pieces):
+                async for piece in pieces:
+                    await socket.write(piece, last=False)
+            await socket.write(b"")
+    except StatusError as refusal:
+        await socket.write(error_text(refusal.code, refusal.message))
+    finally:
+        connection.cancel()

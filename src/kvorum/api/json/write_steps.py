@@ -1,37 +1,39 @@
 """Writes the JSON of a large answer in several turns of the event loop."""
 
-import mmap
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 
 from google.protobuf.descriptor import Descriptor
 
 from kvorum.api.json import to_json
 from kvorum.runtime.memory import BufferedConnection, ConnectionPool
+from kvorum.runtime.piece_reader import PieceReader
 from kvorum.runtime.tasks import checkpoint, lanes
 
 
 async def write_in_steps(
-    kind: Descriptor, answer: list[bytes], unsent: ConnectionPool, client: BufferedConnection
-) -> AsyncIterator[bytes]:
+    kind: Descriptor, answer: PieceReader, unsent: ConnectionPool, client: BufferedConnection
+) -> AsyncGenerator[bytes, None]:
     """Yield the JSON of a large message in pieces, and let other work run between them.
 
-    Meanwhile the message counts among the bytes that the client has not read. ``answer`` is the message in
-    pieces, which are removed.
+    The message is read only as fast as the pieces are taken. What is in memory of it counts among the bytes
+    that the client has not read.
+
+    Raises:
+        EtcdError: as ``PieceReader.read``.
     """
+
+    def read() -> bytes:
+        part = answer.read()
+        unsent.note(client, answer.memory_bytes + len(part))
+        return part
+
     pieces: list[bytes] = []
-    size = sum(map(len, answer))
-    unsent.note(client, size)
     try:
-        # A bytearray would fill all its memory at once, or copy itself while it grows.
-        message = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
-        answer.reverse()
-        while answer:
-            await checkpoint(lanes().long)
-            message.write(answer.pop())
-        for _ in to_json.write(kind, memoryview(message), pieces):
+        for _ in to_json.write_parts(kind, read, answer.length, pieces):
             if pieces:
                 yield to_json.take(pieces)
-            await checkpoint(lanes().long)
+            await checkpoint(lanes().long, client)
         yield to_json.take(pieces)
     finally:
+        answer.close()
         unsent.forget(client)

@@ -18,6 +18,7 @@ from kvorum.api.v3.slow_calls import SlowCalls
 from kvorum.api.v3.tracing import Traces
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
+from kvorum.base.pieces import Piece, in_memory
 from kvorum.errors import CODE_NAMES, OK
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.net.grpc.server import StreamCall, UnaryCall
@@ -131,7 +132,7 @@ class CallReports:
             margin = self._shortest - self._period_seconds
             self._counters.reported_before = self._timers.time() - margin
 
-    def _report(self, call: UnaryCall | StreamCall, code: int, pieces: Sequence[bytes]) -> None:
+    def _report(self, call: UnaryCall | StreamCall, code: int, pieces: Sequence[Piece]) -> None:
         now = self._timers.time()
         seconds = now - call.started
         if self.durations is not None:
@@ -156,7 +157,7 @@ class CallReports:
         return self._described <= limits.LOG_SAMPLE_FIRST
 
     def _describe(
-        self, call: UnaryCall, seconds: float, code: int, pieces: Sequence[bytes], *, is_read: bool
+        self, call: UnaryCall, seconds: float, code: int, pieces: Sequence[Piece], *, is_read: bool
     ) -> None:
         if is_read and call.message:
             self._log_slow_read(call, seconds, code, pieces)
@@ -177,7 +178,7 @@ class CallReports:
                 },
             )
 
-    def _log_slow_read(self, call: UnaryCall, seconds: float, code: int, pieces: Sequence[bytes]) -> None:
+    def _log_slow_read(self, call: UnaryCall, seconds: float, code: int, pieces: Sequence[Piece]) -> None:
         """Log a slow range or read-only transaction. Slow writes are logged when they are applied."""
         size = sum(map(len, pieces))
         if call.method == _KV + "Range":
@@ -202,7 +203,7 @@ class CallReports:
         )
 
 
-def _stats_of(call: UnaryCall, code: int, pieces: Sequence[bytes]) -> _Stats:
+def _stats_of(call: UnaryCall, code: int, pieces: Sequence[Piece]) -> _Stats:
     kind = _DESCRIBED.get(call.method)
     if kind is None or not call.message:
         return _Stats()
@@ -211,22 +212,22 @@ def _stats_of(call: UnaryCall, code: int, pieces: Sequence[bytes]) -> _Stats:
     if isinstance(request, TxnRequest):
         if code != OK:
             return _Stats(0, 0, 0, 0)
-        succeeded = size <= _PARSED_BYTES and TxnResponse.FromString(b"".join(pieces)).succeeded
+        succeeded = size <= _PARSED_BYTES and TxnResponse.FromString(b"".join(in_memory(pieces))).succeeded
         operations = request.success if succeeded else request.failure
         return _Stats(len(operations), sum(one.ByteSize() for one in operations), 0, size, text_of(request))
     count = 0
     if isinstance(request, DeleteRangeRequest) and code == OK and size <= _PARSED_BYTES:
-        count = DeleteRangeResponse.FromString(b"".join(pieces)).deleted
+        count = DeleteRangeResponse.FromString(b"".join(in_memory(pieces))).deleted
     elif isinstance(request, RangeRequest):
         count = _count_of(pieces)
     return _Stats(int(isinstance(request, PutRequest)), len(call.message), count, size, text_of(request))
 
 
-def _count_of(pieces: Sequence[bytes]) -> int:
+def _count_of(pieces: Sequence[Piece]) -> int:
     """Return the count of a RangeResponse. In a long one, the last piece has it."""
     if not pieces:
         return 0
-    last = pieces[-1]
+    last = in_memory(pieces)[-1]
     return RangeResponse.FromString(last).count if len(last) <= _PARSED_BYTES else -1
 
 

@@ -1,7 +1,7 @@
 """The base class of the v3 services, and functions to parse requests and encode answers."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, TypeVar, final
 
@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError, Message
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.base import limits
+from kvorum.base.pieces import Piece
 from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import EtcdError, KnownError
 from kvorum.net.grpc.call_counters import BIDI_STREAM
@@ -50,7 +51,7 @@ class V3Service:
         """Answer with a header at ``revision`` and the response's other fields."""
         call.reply(self.header.encode(revision, self.node.position.term) + body)
 
-    def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: list[bytes]) -> None:
+    def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: Sequence[Piece]) -> None:
         """Answer like ``reply``, with a large response in several pieces."""
         call.reply_in_pieces([self.header.encode(revision, self.node.position.term), *pieces])
 

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, final
 
+from kvorum.base.pieces import Piece
 from kvorum.errors import CODE_NAMES
 from kvorum.net.metering import Meter
 
@@ -63,7 +64,7 @@ class ClientCounters:
         self.stream = 0
 
 
-def _ignore(_call: object, _code: int, _response: Sequence[bytes]) -> None:
+def _ignore(_call: object, _code: int, _response: Sequence[Piece]) -> None:
     """Do nothing: the default of ``RpcCounters.report``."""
 
 
@@ -104,7 +105,7 @@ class RpcCounters:
         self.clients: Final[dict[str, ClientCounters]] = {}
         self.clock: Callable[[], float] = time.monotonic
         self.reported_before = float("-inf")
-        self.report: Callable[[Any, int, Sequence[bytes]], None] = _ignore
+        self.report: Callable[[Any, int, Sequence[Piece]], None] = _ignore
         self.failed: Final = [0] * len(CODE_NAMES)
 
     @property

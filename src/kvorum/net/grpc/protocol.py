@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
-from kvorum.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED
+from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, PERMISSION_DENIED, EtcdError, drop_frames
 from kvorum.net.grpc.connection import (
     NO_DEADLINE,
     OK_TRAILER_BLOCK,
@@ -380,6 +380,8 @@ class GrpcProtocol(CallConnection):
             self._close_when_done(transport)
         if (self.waiting or self.writers) and engine.takes_stream_messages:
             self._resume_waiting()
+        if engine.loading and engine.next_to_load() is not None:
+            self._lanes.long.later(self, self._load)
         if self._unhandled and not engine.must_flush:
             self._submit()
         if engine.paused or self._unhandled or not self._reading:
@@ -394,6 +396,25 @@ class GrpcProtocol(CallConnection):
                 self, engine.unsent - engine.shared_saving, engine.shared_bytes
             )
         self._note_calls()
+
+    def _load(self) -> bool:
+        """Read the next part of a large response from the store. Returns whether more can be sent now."""
+        stream = self._engine.next_to_load()
+        if stream is None:
+            return False
+        try:
+            self._engine.load(stream)
+        except EtcdError as error:
+            # grpc-go reports only "unexpected EOF" for such a call, so the log has to name the cause.
+            fields = {"method": stream.request.path, "remote": self.peer, "error": error.message}
+            self._server.logger.warning("cannot send the rest of a large response", extra=fields)
+            self._engine.break_off(stream, status_block(error.code, error.message, False))
+            drop_frames(error)
+        except Exception as error:
+            self.handler_failed(cast("UnaryCall | StreamCall", stream), error)
+            self._engine.break_off(stream, status_block(INTERNAL, "internal error", False))
+        self.flush_soon()
+        return True
 
     def _resume_waiting(self) -> None:
         """Resume the streams' writers first, then the requests that waited."""

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, final
 
 from kvorum.base import limits
+from kvorum.base.pieces import Piece
 from kvorum.errors import CANCELLED as CODE_CANCELLED
 from kvorum.errors import (
     DEADLINE_EXCEEDED,
@@ -202,7 +203,7 @@ class StreamCall(Stream):
         self.connection.engine.send_shared(self, head, pieces, size)
         return True
 
-    def queue_pieces(self, pieces: list[bytes]) -> None:
+    def queue_pieces(self, pieces: list[Piece]) -> None:
         """Send one large message after ``caught_up``, even if other calls have filled the buffers since.
 
         The limit on unsent answers then counts it. It would not count a message whose writer waits.

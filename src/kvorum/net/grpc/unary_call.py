@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from kvorum.base import limits
+from kvorum.base.pieces import Piece, in_memory, joined
 from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import CANCELLED as CODE_CANCELLED
 from kvorum.errors import (
@@ -137,13 +138,16 @@ class UnaryCall(Stream):
         if not connection.flush_pending:
             connection.flush_soon()
 
-    def reply_in_pieces(self, pieces: list[bytes]) -> None:
-        """Answer as ``reply`` does, with the pieces of a message that may be too large to join."""
+    def reply_in_pieces(self, pieces: list[Piece]) -> None:
+        """Answer as ``reply`` does, with the pieces of a message that may be too large to join.
+
+        Deferred pieces are read from the store later, so those who observe the call get only their length.
+        """
         if self.observer is not None:
-            self._tell(self.observer, OK, "", pieces)
+            self._tell(self.observer, OK, "", in_memory(pieces))
         length = sum(map(len, pieces))
         if length <= DEFAULT_MAX_FRAME_SIZE:
-            self.reply(b"".join(pieces))
+            self.reply(joined(pieces))
         elif length > limits.MAX_SEND_BYTES:
             text = f"grpc: trying to send message larger than max ({length} vs. {limits.MAX_SEND_BYTES})"
             self.fail(RESOURCE_EXHAUSTED, text)

@@ -13,17 +13,23 @@ budget. They take turns with the large answers, and the queues do not grow.
 
 A long event goes to many connections at once. Its pieces count once for all of them (``send_shared``), until
 so little of it is left that the stream takes the next message.
+
+A message with deferred pieces (``base/pieces.py``) enters its stream's queue part by part: whenever the queue
+is nearly empty, the connection calls ``load``. So its memory does not depend on its size.
 """
 
 import struct
 from collections import OrderedDict, deque
+from collections.abc import Sequence
 from typing import Final, cast
 
 from kvorum.base import limits
+from kvorum.base.pieces import Piece, in_memory
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW, MAX_WINDOW
 from kvorum.net.http2.streams import CLOSED, HALF_CLOSED, OPEN, ResponseTemplate, SendQueue, Stream
 from kvorum.runtime.memory import SharedPool
+from kvorum.runtime.piece_reader import PieceReader
 
 MAX_QUEUED_CONTROL_BYTES: Final = 64 * 1024
 """Acks and resets queued for a client that does not read (CVE-2019-9512, -9514, -9515). Beyond it the server
@@ -41,6 +47,9 @@ _PREFIXES: Final = tuple(b"\0" + frames.U32.pack(size) for size in range(512))
 _SEND_BUDGET: Final = limits.SEND_BUFFER_BYTES
 _PIECE_BYTES: Final = 256
 """What each piece of a shared message costs a stream. A reference is smaller, but it takes time to free."""
+_MAX_LOADING: Final = 4
+"""Messages with deferred pieces that a connection sends at once. Further large answers wait for them."""
+_PARTS_PER_LOAD: Final = 4
 _END_HEADERS: Final = frames.END_HEADERS
 _END_STREAM: Final = frames.END_STREAM
 
@@ -65,7 +74,8 @@ class Outbound:
     """What a connection has to send.
 
     Invariants, checked by ``check_sending``: ``streams`` contains no closed stream. ``unsent`` is the sum of
-    all ``outgoing.size``. Every stream that could send is in ``sendable``.
+    all ``outgoing.size``, and of the memory of the readers in ``loading``. These have the rest of their
+    streams' last messages. Every stream that could send is in ``sendable``.
 
     ``shared`` counts the shared pieces of all connections. ``shared_bytes`` is the size of those that this
     one refers to. ``shared_saving`` is the part of ``unsent`` that needs no memory besides them.
@@ -79,10 +89,10 @@ class Outbound:
     """
 
     __slots__ = (
-        "answers", "header_bytes", "headers", "initial_send_window", "out", "paused", "peer_frame_size",
-        "peer_header_list", "queued_control", "reset_ids", "send_budget", "send_window", "sendable",
-        "shared", "shared_bytes", "shared_saving", "stream_credit", "streams", "table_announced", "template",
-        "unsent",
+        "answers", "header_bytes", "headers", "initial_send_window", "loading", "out", "paused",
+        "peer_frame_size", "peer_header_list", "queued_control", "reset_ids", "send_budget", "send_window",
+        "sendable", "shared", "shared_bytes", "shared_saving", "stream_credit", "streams", "table_announced",
+        "template", "unsent",
     )  # fmt: skip
 
     def __init__(self, template: ResponseTemplate) -> None:
@@ -97,6 +107,7 @@ class Outbound:
         self.peer_frame_size: int = DEFAULT_MAX_FRAME_SIZE
         self.peer_header_list: int = MAX_WINDOW
         self.sendable: OrderedDict[Stream, None] = OrderedDict()
+        self.loading: dict[Stream, PieceReader] = {}
         self.unsent = 0
         self.shared = SharedPool()
         self.shared_bytes = 0
@@ -146,7 +157,7 @@ class Outbound:
         self.send_message(stream, message)
         self.send_trailers(stream, self.template.trailers)
 
-    def respond_in_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
+    def respond_in_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
         """Answer as ``respond`` does, with a message of ``length`` bytes that is never joined in memory."""
         if stream.state == CLOSED:
             return
@@ -183,14 +194,61 @@ class Outbound:
             self.shared_bytes -= size
             self.shared_saving -= outgoing.size - own
 
-    def send_pieces(self, stream: Stream, pieces: list[bytes], length: int) -> None:
-        """Send one large message as ``send_message`` does, without joining or copying its pieces."""
+    def send_pieces(self, stream: Stream, pieces: Sequence[Piece], length: int) -> None:
+        """Send one large message as ``send_message`` does, without joining or copying its pieces.
+
+        If some of them are deferred, it must be the stream's last message.
+        """
         if stream.state == CLOSED:
             return
         outgoing = _queue_of(stream)
         outgoing.chunks.append(b"\0" + frames.U32.pack(length))
-        outgoing.chunks.extend(pieces)
-        self._queue(stream, outgoing, length + _MESSAGE_PREFIX)
+        ready = in_memory(pieces)
+        if len(ready) == len(pieces):
+            outgoing.chunks.extend(ready)
+            self._queue(stream, outgoing, length + _MESSAGE_PREFIX)
+        else:
+            rest = self.loading[stream] = PieceReader(pieces, self.shared)
+            self.unsent += rest.memory_bytes
+            self._queue(stream, outgoing, _MESSAGE_PREFIX)
+
+    def next_to_load(self) -> Stream | None:
+        """Return the stream whose turn it is for ``load``, or None if all of them have enough data queued."""
+        for stream in self.loading:
+            if self.unsent_of(stream) < limits.STREAM_SEND_BUFFER_BYTES:
+                return stream
+        return None
+
+    def load(self, stream: Stream) -> None:
+        """Queue the next parts of a message with deferred pieces.
+
+        Raises:
+            EtcdError: the message cannot be completed. The caller must call ``break_off``.
+        """
+        outgoing, rest = stream.outgoing, self.loading.pop(stream)
+        assert outgoing is not None, "the message has begun"
+        self.loading[stream] = rest  # behind the others
+        for _ in range(_PARTS_PER_LOAD):
+            before = rest.memory_bytes
+            part = rest.read()
+            self.unsent += rest.memory_bytes - before
+            is_last = rest.done
+            if is_last:
+                self._stop_loading(stream)
+            outgoing.chunks.append(part)
+            self._queue(stream, outgoing, len(part))
+            if is_last or outgoing.size >= limits.STREAM_SEND_BUFFER_BYTES:
+                break
+
+    def break_off(self, stream: Stream, trailers: bytes) -> None:
+        """End a stream within a message. It is shorter than its prefix says, so no client uses it."""
+        self._finish(stream, trailers)
+
+    def _stop_loading(self, stream: Stream) -> None:
+        rest = self.loading.pop(stream, None)
+        if rest is not None:
+            self.unsent -= rest.memory_bytes
+            rest.close()
 
     def _queue(self, stream: Stream, outgoing: SendQueue, size: int) -> None:
         """Count what was added to a stream's queue, and send what is allowed."""
@@ -261,7 +319,7 @@ class Outbound:
         if stream.state == CLOSED:
             return
         outgoing = stream.outgoing
-        if outgoing is not None and outgoing.size:
+        if outgoing is not None and (outgoing.size or stream in self.loading):
             assert outgoing.trailers is None, "trailers twice"
             outgoing.trailers = block
             return
@@ -293,7 +351,9 @@ class Outbound:
     @property
     def congested(self) -> bool:
         """Whether further requests should wait, because their answers could not be sent."""
-        return self.send_budget <= 0 or self.unsent > limits.CONGESTED_BYTES
+        return (
+            self.send_budget <= 0 or self.unsent > limits.CONGESTED_BYTES or len(self.loading) >= _MAX_LOADING
+        )
 
     @property
     def takes_stream_messages(self) -> bool:
@@ -364,7 +424,7 @@ class Outbound:
             self._data_frame(stream, outgoing)
             if outgoing.size:
                 self._enqueue(stream, outgoing)
-            elif outgoing.trailers is not None:
+            elif outgoing.trailers is not None and stream not in self.loading:
                 self._finish(stream, outgoing.trailers)
 
     def _data_frame(self, stream: Stream, outgoing: SendQueue) -> None:
@@ -418,6 +478,7 @@ class Outbound:
         if stream.outgoing is not None:
             self.sendable.pop(stream, None)
             self._unshare(stream.outgoing)
+            self._stop_loading(stream)
             self.unsent -= stream.outgoing.size
             stream.outgoing = None
 
@@ -440,7 +501,8 @@ class Outbound:
         assert self.headers.keys() <= self.streams.keys()
         assert self.header_bytes == sum(self.headers.values())
         assert self.send_window >= 0
-        unsent = saving = 0
+        assert all(stream.id in self.streams for stream in self.loading)
+        unsent, saving = sum(rest.memory_bytes for rest in self.loading.values()), 0
         for stream_id, stream in self.streams.items():
             assert stream.id == stream_id
             assert stream.state != CLOSED

@@ -191,7 +191,7 @@ class GrpcProxy:
             except ValueError as error:
                 self._log.warn("cannot use the list of members", error=error)
 
-    def _log_call(self, call: UnaryCall | StreamCall, code: int, _: Sequence[bytes]) -> None:
+    def _log_call(self, call: UnaryCall | StreamCall, code: int, _: Sequence[object]) -> None:
         self._log.info(
             "finished call", {"grpc.method": call.method, "grpc.code": CODE_NAMES[code], "peer": call.peer}
         )
