@@ -154,7 +154,7 @@ async def start_cluster(stack, folder, size):
     await asyncio.gather(*(member.start() for member in members.values()))
     while not all(member.node.cluster.version for member in members.values()):  # noqa: ASYNC110 - no event
         await asyncio.sleep(0.05)
-    return next(port for port, member in members.items() if member.node.leader == member.node.member_id)
+    return next(port for port, member in members.items() if member.node.position.is_leader)
 
 
 async def count_calls(batch):

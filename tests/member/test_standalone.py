@@ -31,7 +31,7 @@ def test_a_lone_member_killed_after_a_response(tmp_path: Path) -> None:
     killed = tmp_path / "killed"
     with running_inside(tmp_path / "first") as first, Client(first.endpoint) as client:
         client.put(b"last", b"acknowledged")
-        index = first.node.applied_index
+        index = first.node.position.applied_index
         first.call(lambda: shutil.copytree(tmp_path / "first", killed))
     state = read_log(str(killed / "member" / "wal")).state
     assert state.commit >= index, "etcd's tools discard what the log does not call committed"

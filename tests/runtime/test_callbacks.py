@@ -54,9 +54,9 @@ def test_a_failing_read_gets_an_error_and_its_batch_continues(inside: Inside) ->
             fails()
 
     def ask() -> None:
-        inside.node.reads.wait(fails)
-        inside.node.reads.wait(fails_once)
-        inside.node.reads.wait(lambda error: ran.set())
+        inside.node.reader.linearizable.wait(fails)
+        inside.node.reader.linearizable.wait(fails_once)
+        inside.node.reader.linearizable.wait(lambda error: ran.set())
 
     inside.call(ask)
     assert ran.wait(WAIT_SECONDS)

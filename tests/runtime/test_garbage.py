@@ -89,7 +89,7 @@ def test_no_collection_visits_all_keys_of_a_deletion(tmp_path: Path, is_undone: 
         inside.node.watch_hub.notify(txn.main, txn.changes)
         inside.node.store.commit()
         answered: asyncio.Future[object] = inside.loop.create_future()
-        inside.node.propose(
+        inside.node.proposer.propose(
             requests.TXN, pb.TxnRequest(success=operations).SerializeToString(), answered.set_result
         )
         most = 0

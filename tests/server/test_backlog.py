@@ -41,10 +41,10 @@ def commit_without_applying(inside: Inside, count: int, value: bytes) -> None:
 
     def propose() -> None:
         for _ in range(count):
-            node.propose(requests.PUT, body, lambda _: None)
+            node.proposer.propose(requests.PUT, body, lambda _: None)
 
     inside.call(propose)
-    wait_until(lambda: node.committed_index >= node.applied_index + count)
+    wait_until(lambda: node.position.committed_index >= node.position.applied_index + count)
 
 
 def time_out_without_applying(inside: Inside, begin: Callable[[], Future[Any]]) -> None:
@@ -55,7 +55,7 @@ def time_out_without_applying(inside: Inside, begin: Callable[[], Future[Any]]) 
     before = node.position.log_end
     call = begin()
     wait_until(lambda: node.position.log_end > before, "the entry")
-    inside.call(lambda: node.proposals.fail_all(ERR_TIMEOUT()))
+    inside.call(lambda: node.proposer.proposals.fail_all(ERR_TIMEOUT()))
     wait([call])
 
 
@@ -135,11 +135,11 @@ def test_a_slow_member_takes_no_more_entries_than_may_wait(
         for _ in range(15):
             puts += [asyncio.create_task(propose(fast, requests.PUT, request)) for _ in range(2)]
             await asyncio.sleep(0.02)
-        assert 6 < slow.parts.raft.last_index - slow.node.applied_index < 12
+        assert 6 < slow.parts.raft.last_index - slow.node.position.applied_index < 12
         slow.process.busy_seconds = 0.0
         assert not any(result.error for result in await asyncio.gather(*puts))
-        await slow.process.result_of(slow.node.linearizable_read)
-        assert slow.node.revision == 31
+        await slow.process.result_of(slow.node.reader.linearizable_read)
+        assert slow.node.store.revision == 31
 
     simulate(scenario, tmp_path)
 
@@ -159,7 +159,7 @@ def test_a_follower_that_gets_no_entries_keeps_counting_its_proposals(
         leader = await leader_of(cluster)
         follower = next(member for member in cluster.members if member is not leader)
         first, second = (V2Request("PUT", key, "v" * 100_000) for key in ("/1/first", "/1/second"))
-        await follower.require().process.result_of(follower.require().node.linearizable_read)
+        await follower.require().process.result_of(follower.require().node.reader.linearizable_read)
         cluster.network.cuts.add((leader.id, follower.id))
         assert isinstance(await send(follower, first), EtcdError)
         assert leader.require().node.v2.peek("/1/first")

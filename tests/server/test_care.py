@@ -56,7 +56,9 @@ async def fill(member: SimulatedMember, values: int) -> None:
 
 async def empty(member: SimulatedMember) -> None:
     await propose(member, requests.DELETE_RANGE, DeleteRangeRequest(key=b"k", range_end=b"l"))
-    await propose(member, requests.COMPACTION, CompactionRequest(revision=member.require().node.revision))
+    await propose(
+        member, requests.COMPACTION, CompactionRequest(revision=member.require().node.store.revision)
+    )
 
 
 async def add_learner(cluster: SimulatedCluster, **flags: object) -> SimulatedMember:
@@ -92,7 +94,7 @@ def test_members_defragment_in_turn_and_once_and_wait_for_room(
         await until(lambda: all(chore.done_total for chore in chores), 5 * STEADY)
         assert max(running) == 1
         assert not any(node.problems.current() for node in nodes)
-        assert all(node.db_file_bytes < 200_000 for node in nodes)
+        assert all(node.quota.file_bytes < 200_000 for node in nodes)
         await fill(leader, 25)
         await empty(leader)
         await asyncio.sleep(STEADY)
@@ -113,8 +115,8 @@ def test_a_member_ends_only_its_own_nospace_alarm_and_only_with_room(tmp_path: P
 
         await fill(first, 27)
         await asyncio.sleep(1)
-        assert node.has_room_for(QUOTA // 20)
-        assert not node.has_room_for(QUOTA // 5)
+        assert node.quota.has_room_for(QUOTA // 20)
+        assert not node.quota.has_room_for(QUOTA // 5)
         await asyncio.sleep(STEADY)
         assert (raised(), node.store.compact_revision > 0) == ({(first.id, NOSPACE)}, False)
         await empty(first)

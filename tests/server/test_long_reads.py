@@ -332,7 +332,7 @@ def test_a_page_needs_one_step(inside: Inside) -> None:
 
     def steps(**fields: Any) -> int:
         request = pb.RangeRequest(key=b"k", range_end=b"l", limit=500, **fields)
-        return sum(1 for _ in ranges.execute_in_steps(inside.node.view(), request))
+        return sum(1 for _ in ranges.execute_in_steps(inside.node.reader.view(), request))
 
     newest = {"sort_target": TARGET.KEY, "sort_order": ORDER.DESCEND}
     for fields in ({}, {"revision": revision}, {"keys_only": True}, newest):
@@ -398,7 +398,7 @@ def test_a_delayed_time_to_live_confirms_the_leader_again(inside: Inside) -> Non
         try:
             told = slow.finish(looking)
         finally:
-            inside.call(lambda: lessor.promote(1.0, inside.node.lease_clock.time()))
+            inside.call(lambda: lessor.promote(1.0, inside.node.leases.clock.time()))
         client.revoke(7)
         client.delete(b"big/", b"big0")
     assert int(told["grpc-status"]) == errors.ERR_LEADER_CHANGED.code
@@ -411,7 +411,7 @@ def test_a_followers_request_for_a_lease_with_many_keys_does_not_block(
     node = inside.node
     request = LeaseInternalRequest(LeaseTimeToLiveRequest=pb.LeaseTimeToLiveRequest(ID=8, keys=True))
     keys = [b"%d" % (at * 7919 % 200_000) + bytes(size) for at in range(number)]
-    (url,) = node.cluster.members[node.member_id].peer_urls
+    (url,) = node.cluster.members[node.position.member_id].peer_urls
 
     def attach() -> None:
         for key in keys:

@@ -59,7 +59,7 @@ def proposing(inside: Inside, number: int, request: Callable[[], Message], count
 
     def propose(_result: object = None) -> None:
         if not done.is_set():
-            inside.node.propose(number, request().SerializeToString(), propose)
+            inside.node.proposer.propose(number, request().SerializeToString(), propose)
 
     for _ in range(count):
         inside.call(propose)
@@ -272,7 +272,7 @@ def test_a_transaction_that_fails_at_its_end_changes_nothing(inside: Inside) -> 
         body = failing.SerializeToString()  # only a member of etcd proposes this
         applied: Future[Result] = Future()
         with watched_turns(inside) as turns:
-            inside.call(lambda: inside.node.propose(requests.TXN, body, applied.set_result))
+            inside.call(lambda: inside.node.proposer.propose(requests.TXN, body, applied.set_result))
             assert applied.result(WAIT_SECONDS).error == ERR_KEY_NOT_FOUND()
         assert turns.longest < turns.allowed
         found = client.range(b"k", b"l", count_only=True)
@@ -334,11 +334,11 @@ def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None
         node, before = inside.node, inside.node.store.ranges
 
         async def time_out_after_the_first_ranges() -> None:
-            node.propose(requests.TXN, body, lambda result: None)
+            node.proposer.propose(requests.TXN, body, lambda result: None)
             # The store counts a transaction's ranges only at its end.
             while (txn := node.store._writing) is None or txn.ranges <= 2:  # noqa: ASYNC110 - in every turn
                 await asyncio.sleep(0)
-            node.proposals.fail_all(ERR_TIMEOUT())
+            node.proposer.proposals.fail_all(ERR_TIMEOUT())
 
         inside.run(time_out_after_the_first_ranges())
         assert client.range(b"x").kvs[0].value == b"last"
@@ -402,7 +402,9 @@ def test_a_compaction_ends_beside_many_later_ones(tmp_path: Path) -> None:
     with (
         running_inside(tmp_path / "member") as inside,
         proposing(inside, requests.PUT, lambda: pb.PutRequest(key=b"k")),
-        proposing(inside, requests.COMPACTION, lambda: pb.CompactionRequest(revision=inside.node.revision)),
+        proposing(
+            inside, requests.COMPACTION, lambda: pb.CompactionRequest(revision=inside.node.store.revision)
+        ),
     ):
         wait_until(lambda: inside.node.store.compact_revision > 1000)
         finished = threading.Event()
@@ -462,7 +464,7 @@ def test_a_member_is_healthy_while_it_applies_many_entries(
     async def count_waiting_puts() -> int:
         puts = [asyncio.ensure_future(apply_request(node, requests.PUT, body, b"")) for _ in range(500)]
         await puts[0]
-        await node.linearizable_read(is_health_check=True)
+        await node.reader.linearizable_read(is_health_check=True)
         waiting = sum(not put.done() for put in puts)
         await asyncio.gather(*puts)
         return waiting
@@ -476,7 +478,7 @@ def test_an_interrupted_entry_is_applied_again(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         fill(client)
         revision = client.status().header.revision
-        next_pause(inside, inside.node.stop)
+        next_pause(inside, inside.member.driver.stop)
         with pytest.raises(grpc.RpcError):
             client.delete(b"k", b"l")
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:

@@ -42,7 +42,7 @@ async def install_snapshot(leader: SimulatedMember, follower: SimulatedMember) -
         lambda: peers.receive_snapshot(encode_message(message), database)
     )
     await asyncio.sleep(1.0)
-    assert following.node.applied_index == sent.snapshot.metadata.index
+    assert following.node.position.applied_index == sent.snapshot.metadata.index
 
 
 def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
@@ -56,8 +56,8 @@ def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
             await propose(leader, requests.TXN, TxnRequest(success=puts))
         await asyncio.sleep(1.0)
         leading, following = leader.require(), follower.require()
-        before = following.node.applied_index
-        assert before == leading.node.applied_index
+        before = following.node.position.applied_index
+        assert before == leading.node.position.applied_index
         cluster.network.cuts |= {(leader.id, follower.id), (follower.id, leader.id)}
         _, learner = cluster.new_member(is_learner=True)
         await propose(leader, requests.PUT, PutRequest(key=b"last"))
@@ -77,7 +77,7 @@ def test_membership_changes_after_a_long_entry(tmp_path: Path) -> None:
         )
         written = asyncio.Event()
         following.node.key_observers.observe_key(b"last", lambda _key, _kv: written.set())
-        following.node.receive(append)
+        following.driver.receive(append)
         await written.wait()
         assert following.node.store.paused
         await install_snapshot(leader, follower)

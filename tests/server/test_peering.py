@@ -19,7 +19,7 @@ STRANGER = 7
 
 
 def snapshot(inside: Inside, index: int, term: int) -> Message:
-    member = inside.node.member_id
+    member = inside.node.position.member_id
     metadata = SnapshotMetadata(ConfState(tuple(sorted((member, STRANGER)))), index, term)
     return Message(MSG_SNAP, to=member, from_=STRANGER, term=term, snapshot=Snapshot(metadata=metadata))
 
@@ -52,7 +52,7 @@ def test_a_snapshot_without_its_database_changes_nothing(tmp_path: Path) -> None
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:
         client.put(b"key", b"value")
         identity = MemberIdentity(STRANGER, inside.node.cluster.id)
-        (url,) = inside.node.cluster.members[inside.node.member_id].peer_urls
+        (url,) = inside.node.cluster.members[inside.node.position.member_id].peer_urls
         body = encode_message(snapshot(inside, 1000, term=99))
 
         async def post() -> int:
@@ -71,7 +71,7 @@ def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> No
     """Decoding so many entries takes 0.3 s."""
     with running_inside(tmp_path / "member") as inside:
         identity = MemberIdentity(STRANGER, inside.node.cluster.id)
-        (url,) = inside.node.cluster.members[inside.node.member_id].peer_urls
+        (url,) = inside.node.cluster.members[inside.node.position.member_id].peer_urls
         entry = b"\x3a\x04\x08\x00\x10\x01"
         body = encode_message(Message(MSG_APP, to=STRANGER, from_=STRANGER)) + 174_000 * entry
 
@@ -88,7 +88,7 @@ def test_messages_for_another_member_do_not_block_the_loop(tmp_path: Path) -> No
 
 def test_unknown_senders_are_not_recorded(tmp_path: Path) -> None:
     with running_inside(tmp_path / "member") as inside:
-        member, transport = inside.node.member_id, inside.member._transport
+        member, transport = inside.node.position.member_id, inside.member._transport
 
         def receive() -> list[int]:
             for sender in (member, *range(1000, 2000)):

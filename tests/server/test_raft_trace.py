@@ -43,7 +43,7 @@ class Reader:
 
 def tracer_of(member: SimulatedMember) -> RaftTracer:
     running = member.require()
-    return RaftTracer(running.parts.raft, running.ready, running.process, silent_log())
+    return RaftTracer(running.parts.raft, running.node.ready, running.process, silent_log())
 
 
 def test_an_entry_is_appended_then_stored_then_applied(tmp_path: Path) -> None:
@@ -71,12 +71,15 @@ def test_a_busy_member_samples_appends_but_not_an_election(tmp_path: Path) -> No
         for _ in range(200):
             await propose(leader, requests.PUT, PUT)
         leader.require().parts.raft.transfer_leadership(successor.id)
-        leader.require().ready.schedule_round()
+        leader.require().node.ready.schedule_round()
         await asyncio.sleep(1)
         assert reader.sent().count("MsgAppResp") < 100 < sum(one.skipped for one in reader.responses)
         assert reader.sent().count("MsgVote") == 2
         assert list(dict.fromkeys(one.role for one in reader.states())) == ["follower", "candidate", "leader"]
-        assert (reader.states()[-1].applied, reader.end) == (successor.require().node.applied_index, "")
+        assert (reader.states()[-1].applied, reader.end) == (
+            successor.require().node.position.applied_index,
+            "",
+        )
 
     simulate(scenario, tmp_path)
 
@@ -108,10 +111,10 @@ def test_a_fault_ends_only_the_streams_and_detaches_the_tracer(tmp_path: Path) -
         tracer.observe([Message(MSG_VOTE, term=1 << 64)])
         await asyncio.sleep(1)
         assert reader.end == "the trace has failed"
-        assert member.require().ready._observer is None
+        assert member.require().node.ready._observer is None
         again = Reader(tracer)
         await propose(member, requests.PUT, PUT)
         await asyncio.sleep(1)
-        assert again.states()[-1].applied == member.require().node.applied_index
+        assert again.states()[-1].applied == member.require().node.position.applied_index
 
     simulate(scenario, tmp_path, members=1)

@@ -259,10 +259,10 @@ def test_the_bound_counts_long_requests_of_all_services(tmp_path: Path) -> None:
     flags = ["--strict-reconfig-check=false"]
     with running_inside(tmp_path, flags) as inside, Client(inside.endpoint) as client:
         client.member_add("http://127.0.0.1:1")  # without this member there is no majority
-        wait_until(lambda: not inside.node.leader, "no leader")
+        wait_until(lambda: not inside.node.position.leader, "no leader")
         for method, request in requests:
             call = client.channel.unary_stream(f"/{method}")(request.SerializeToString())
-            wait_until(lambda: inside.node.reads.pool.used > len(long), method)
+            wait_until(lambda: inside.node.reader.linearizable.pool.used > len(long), method)
             inside.skip(10)
-            wait_until(lambda: not inside.node.reads.pool.used, "the read has failed")
+            wait_until(lambda: not inside.node.reader.linearizable.pool.used, "the read has failed")
             call.cancel()

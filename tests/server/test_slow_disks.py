@@ -25,7 +25,7 @@ async def seconds_of(cluster, work, times=1):
 
 def read(member):
     running = member.require()
-    return running.process.result_of(running.node.linearizable_read)
+    return running.process.result_of(running.node.reader.linearizable_read)
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
@@ -93,7 +93,7 @@ def test_a_member_ends_while_it_is_ahead_of_its_log(tmp_path, end):
         await seconds_of(cluster, lambda: put(leader), 50)
         await asyncio.sleep(0.2)
         running = leader.require()
-        applied, revision = running.node.applied_index, running.node.revision
+        applied, revision = running.node.position.applied_index, running.node.store.revision
         assert running.node.store.backend.syncs.index > running.parts.raft.durable_index
         if end == "stop":
             leader.stop()
@@ -101,9 +101,9 @@ def test_a_member_ends_while_it_is_ahead_of_its_log(tmp_path, end):
         else:
             leader.crash(power=end == "power")
         leader.start()
-        assert (leader.require().node.applied_index >= applied) == (end == "stop")
+        assert (leader.require().node.position.applied_index >= applied) == (end == "stop")
         await asyncio.sleep(5)
-        assert leader.require().node.revision == revision
+        assert leader.require().node.store.revision == revision
 
     simulate(scenario, tmp_path)
 
@@ -120,7 +120,7 @@ def test_entries_wait_if_the_database_falls_far_behind(tmp_path):
             node.store.commit()
         assert node.store.backend.syncs.unsynced == MAX_UNSYNCED_COMMITS
         await read(slow)
-        assert node.revision == leader.require().node.revision
+        assert node.store.revision == leader.require().node.store.revision
 
     simulate(scenario, tmp_path)
 
@@ -134,6 +134,8 @@ def test_a_member_whose_writes_time_out_is_not_healthy(tmp_path):
         assert result.error == errors.ERR_TIMEOUT()
         await read(member)
         with pytest.raises(errors.ERR_TIMEOUT):
-            await running.process.result_of(lambda: running.node.linearizable_read(is_health_check=True))
+            await running.process.result_of(
+                lambda: running.node.reader.linearizable_read(is_health_check=True)
+            )
 
     simulate(scenario, tmp_path, members=1)

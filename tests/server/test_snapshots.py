@@ -133,7 +133,7 @@ def test_large_entries_cause_a_snapshot_and_leave_memory(
     limit_pool(monkeypatch, "raft_log", 2 * 1_000_000)
     with running_inside(tmp_path) as inside, Client(inside.endpoint) as client:
         client.member_add("http://127.0.0.1:1", learner=True)  # a lone member keeps no entries anyway
-        raft = inside.node._raft
+        raft = inside.node.proposer.raft
 
         def log_bytes() -> int:
             return sum(len(entry.data) for entry in raft.committed_after(0))
@@ -192,6 +192,6 @@ def test_a_slow_follower_gets_large_entries_and_no_snapshot(
         for _ in range(10):
             await propose(leader, requests.DELETE_RANGE, DeleteRangeRequest(key=bytes(100_000)))
         await asyncio.sleep(0.1)
-        assert leader.require().parts.raft.first_index <= slow.require().node.applied_index + 1
+        assert leader.require().parts.raft.first_index <= slow.require().node.position.applied_index + 1
 
     simulate(scenario, tmp_path)

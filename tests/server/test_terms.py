@@ -18,19 +18,19 @@ def test_a_refused_membership_change_does_not_begin_a_term(tmp_path: Path) -> No
         leader = await leader_of(cluster)
         node = leader.require().node
         began: list[int] = []
-        node.term_began = lambda: began.append(node.term)
+        node.position.when_term_begins.append(lambda: began.append(node.position.term))
         assert (await propose(leader, requests.LEASE_GRANT, LeaseGrantRequest(ID=7, TTL=8))).error is None
         granted = cluster.loop.now
         follower = next(member for member in cluster.members if member is not leader)
         same = conf_changes.updating(node.cluster.members[follower.id])
         for number in range(20):
-            before = node.applied_index
+            before = node.position.applied_index
             for change in range(2):  # the leader accepts the first one, and refuses the second
                 raft = follower.require().parts.raft
                 raft.propose_conf_change(same.encoded(2 * number + change + 1))
-            follower.require().ready.schedule_round()
+            follower.require().node.ready.schedule_round()
             await asyncio.sleep(0.5)
-            assert node.applied_index >= before + 2
+            assert node.position.applied_index >= before + 2
         assert 7 not in node.lessor
         assert 8.0 <= cluster.lease_ends[7] - granted < 9.0
         assert not began
@@ -44,7 +44,7 @@ def test_each_term_begins_once_on_its_leader(tmp_path: Path) -> None:
 
         def watch(member: SimulatedMember) -> None:
             node = member.require().node
-            node.term_began = lambda: began.append((member.name, node.term))
+            node.position.when_term_begins.append(lambda: began.append((member.name, node.position.term)))
 
         for member in cluster.members:
             watch(member)
@@ -53,10 +53,10 @@ def test_each_term_begins_once_on_its_leader(tmp_path: Path) -> None:
             leader = await leader_of(cluster)
             target = next(member for member in cluster.members if member is not leader)
             leader.require().parts.raft.transfer_leadership(target.id)
-            leader.require().ready.schedule_round()
+            leader.require().node.ready.schedule_round()
             await asyncio.sleep(1.0)
             assert await leader_of(cluster) is target
-            expected.append((target.name, target.require().node.term))
+            expected.append((target.name, target.require().node.position.term))
         assert began == expected
 
     simulate(scenario, tmp_path)

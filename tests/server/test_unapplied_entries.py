@@ -68,7 +68,7 @@ def test_refused_grants_do_not_delay_an_expiry(tmp_path: Path) -> None:
         await propose(leader, requests.LEASE_GRANT, grant)
         cluster.network.delay_seconds = 0.03  # the log always has some of the following grants
         for _ in range(380):
-            node.propose(requests.LEASE_GRANT, grant.SerializeToString(), lambda _: None)
+            node.proposer.propose(requests.LEASE_GRANT, grant.SerializeToString(), lambda _: None)
             await asyncio.sleep(0.01)
         assert node.lessor.revoked == 1
 
@@ -81,7 +81,7 @@ async def _remaining_after_a_change_of_leader(cluster: SimulatedCluster, lease_i
     cluster.crashed(await leader_of(cluster), power=False)
     node = (await leader_of(cluster)).require().node
     ((expiry, _),) = node.lessor.expiries([lease_id])
-    return expiry - node.lease_clock.time()
+    return expiry - node.leases.clock.time()
 
 
 def test_the_checkpoint_of_a_lease_does_not_shorten_a_new_one_with_its_id(tmp_path: Path) -> None:

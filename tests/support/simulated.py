@@ -59,5 +59,5 @@ async def leader_of(cluster: SimulatedCluster) -> SimulatedMember:
 async def propose(member: SimulatedMember, number: int, request: Message) -> Result:
     """Propose a request at a member, and return the result of applying it."""
     applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-    member.require().node.propose(number, request.SerializeToString(), applied.set_result)
+    member.require().node.proposer.propose(number, request.SerializeToString(), applied.set_result)
     return await applied

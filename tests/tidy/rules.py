@@ -113,7 +113,5 @@ LONG_FILES: Final[dict[str, Long]] = {
 }
 """By path from the root."""
 
-LONG_FUNCTIONS: Final[dict[str, Long]] = {
-    "src/kvorum/server/node.py::Node.__init__": Long(82, "the constructor names each part of the node once"),
-}
+LONG_FUNCTIONS: Final[dict[str, Long]] = {}
 """By ``path::qualified name``."""

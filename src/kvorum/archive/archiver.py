@@ -108,8 +108,8 @@ class Archiver:
         self._is_running = False
         self._failures_total = self._bytes_total = 0
         self._backlog.last = raft.first_index - 1
-        self._keep(node.applied_index)
-        node.when_applied(self._keep)
+        self._keep(node.position.applied_index)
+        node.position.when_applied.append(self._keep)
 
     def _keep(self, applied_index: int) -> None:
         """Add the entries that the member has just applied. Those from before its start are not new."""
@@ -125,7 +125,7 @@ class Archiver:
             is_late = now.monotonic - current.monotonic > _LATE_SECONDS
             earliest_ms = min(current.earliest_ms, now.earliest_ms) if is_late else now.earliest_ms
         entries = without_refused_learners(entries, self._node.cluster)
-        batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.revision)
+        batch = AppliedBatch(entries, earliest_ms, latest_ms, self._node.store.revision)
         self._backlog.add(batch, self._node.timers.time(), name_ms)
 
     def _read_clock(self) -> ClockReading:
@@ -196,11 +196,13 @@ class Archiver:
 
     def _situation(self) -> Situation:
         node, backlog, pool = self._node, self._backlog, self._node.memory.archive
-        before = sum(node.leader != other < node.member_id for other in node.cluster.members)
+        before = sum(
+            node.position.leader != other < node.position.member_id for other in node.cluster.members
+        )
         return Situation(
             now=node.timers.time(),
             wall_ms=self._read_clock().steady_ms,
-            rank=0 if node.is_leader else 1 + before,
+            rank=0 if node.position.is_leader else 1 + before,
             members=len(node.cluster.members),
             first_kept=backlog.first,
             waiting_since=backlog.waiting_since,
@@ -281,8 +283,8 @@ class Archiver:
 
     async def _is_own(self, tip: ChangesFile | None) -> bool:
         """Return whether the member has kept the entry at which some changes end."""
-        if tip is not None and tip.end.mark.entry > self._node.applied_index:
-            await self._node.catch_up()
+        if tip is not None and tip.end.mark.entry > self._node.position.applied_index:
+            await self._node.reader.catch_up()
         return tip is not None and self._backlog.has(tip.end.mark)
 
     def _read_note(self) -> NotedTip | None:

@@ -82,7 +82,7 @@ async def compute(node: Node, backlog: Backlog) -> LiveHash | None:
     Raises:
         EtcdError: the member stops.
     """
-    found = await node.background_jobs.hashes.run(partial(_Job, node.member_id, backlog))
+    found = await node.background_jobs.hashes.run(partial(_Job, node.position.member_id, backlog))
     if isinstance(found, Exception):
         raise found
     return found

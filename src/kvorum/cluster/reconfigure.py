@@ -111,7 +111,7 @@ class PeerConnections(Connections, Protocol):
 
 
 class ReconfigureHost(Protocol):
-    """The parts of the member that membership changes use (``node.Node``)."""
+    """The parts of the member that membership changes use (``member/assembly.py``)."""
 
     def schedule_round(self) -> None:
         """Run a round of the Ready loop, because Raft has new work."""

@@ -28,8 +28,8 @@ from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import pause
 from kvorum.server.care.routine import CareOptions, RoutineCare
+from kvorum.server.driver import Driver
 from kvorum.server.maintenance.corruption import CorruptionChecks
-from kvorum.server.node import Node
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.server.v2.recovery import TreeHandlers, TreeRecovery
 from kvorum.server.versions.cluster_version import VersionMonitor
@@ -43,9 +43,9 @@ _POLL_SECONDS: Final = 0.01
 
 @final
 class PeerCallbacks:
-    """The transport's callbacks. ``node`` and ``notices`` must be set before the first connection."""
+    """The transport's callbacks. ``driver`` and ``notices`` must be set before the first connection."""
 
-    node: Node
+    driver: Driver
     notices: CommitNotices
 
     def __init__(
@@ -68,30 +68,30 @@ class PeerCallbacks:
             return
         if failpoint.enabled and failpoint.hit("raftDropHeartbeat"):
             return
-        node = self.node
+        driver, node = self.driver, self.driver.node
         if message.from_ in node.cluster.members:  # the notices keep state for each sender
             self.notices.received(message)
-        node.run_or_stop_member(lambda: node.receive(message))
+        node.ready.run_or_stop_member(lambda: driver.receive(message))
 
     def is_removed(self, member_id: int) -> bool:
         """Return whether a member was removed. Its ID can't return to the cluster."""
-        return self.node.cluster.is_removed(member_id)
+        return self.driver.node.cluster.is_removed(member_id)
 
     def unreachable(self, member_id: int) -> None:
         """Note that messages to a member were lost."""
-        self.node.unreachable(member_id)
+        self.driver.unreachable(member_id)
 
     def not_sent(self, message: Message) -> None:
         """Propose requests again that could not be forwarded to the leader."""
-        self.node.not_sent(message)
+        self.driver.not_sent(message)
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
         """Note whether a snapshot has reached a member."""
-        self.node.snapshot_sent(member_id, ok)
+        self.driver.snapshot_sent(member_id, ok)
 
     def removed_from_cluster(self) -> None:
         """Handle another member's report that this one was removed from the cluster."""
-        self.node.stop_after_removal()
+        self.driver.stop_after_removal()
 
     async def open_snapshot(self, member_id: int, direct: bool) -> SnapshotToSend:
         """Open this member's current state to send it to another one. Raises OSError.
@@ -110,9 +110,9 @@ class PeerCallbacks:
         """
         has_no_v2 = not direct and self.applies_v2(message.from_) is False
         keep_v2 = has_no_v2 or lacks_after(message.snapshot.data) is not None
-        while keep_v2 and self.node.applied_index < self.node.committed_index:
+        while keep_v2 and self.driver.position.applied_index < self.driver.position.committed_index:
             # The snapshot replaces the log, but lacks its v2 requests.
-            await pause(self.node.timers, _POLL_SECONDS)
+            await pause(self.driver.node.timers, _POLL_SECONDS)
         is_new = await self.sink.receive(message, pieces, keep_v2=keep_v2, direct=direct)
         self.receive(message)
         index = message.snapshot.metadata.index
@@ -125,7 +125,7 @@ class MemberTransport:
     """The connections to the other members, and what they send and receive.
 
     The node needs it to send messages, so it exists before the node. ``ClusterServices`` then sets
-    ``callbacks.node``.
+    ``callbacks.driver``.
     """
 
     def __init__(
@@ -181,27 +181,17 @@ class ClusterServices:
     """The services of a node that use its connections to other members."""
 
     def __init__(
-        self,
-        config: Config,
-        transport: MemberTransport,
-        raft: RawNode,
-        node: Node,
-        log: Logger,
-        *,
-        schedule_round: Callable[[], None],
+        self, config: Config, transport: MemberTransport, raft: RawNode, driver: Driver, log: Logger
     ) -> None:
-        """``schedule_round`` runs the Ready loop."""
-        connections, cluster, timers = transport.connections, node.cluster, node.timers
+        node, connections = driver.node, transport.connections
+        cluster, timers, propose = node.cluster, node.timers, node.proposer.propose
         client, timeout = connections.client, float(config.request_timeout.seconds)
         self._config: Final = config
         self._log: Final = log
         self._node: Final = node
         self._connections: Final = connections
-        transport.callbacks.node = node
-        to_leader = LeaderClient(cluster, node.position, client, timers, timeout_seconds=timeout)
-        node.reconfigure.to_leader = to_leader
-        self._leases: Final = LeaderLeases(to_leader)
-        node.leases.leader_leases = self._leases
+        self._to_leader: Final = LeaderClient(cluster, node.position, client, timers, timeout_seconds=timeout)
+        self._leases: Final = LeaderLeases(self._to_leader)
         self.leader_transfer: Final = LeaderTransfer(
             raft,
             cluster,
@@ -209,33 +199,39 @@ class ClusterServices:
             node.position,
             timers,
             log,
-            schedule_round=schedule_round,
+            schedule_round=node.ready.schedule_round,
             timeout_seconds=timeout,
         )
-        self._monitor: Final = VersionMonitor(cluster, node.position, node.propose, client, timers, log)
+        self._monitor: Final = VersionMonitor(cluster, node.position, propose, client, timers, log)
         self._monitoring: Final[list[asyncio.Task[None]]] = []
-        self.corruption: Final = CorruptionChecks(
-            node.position, cluster, node.store, node.background_jobs, node.propose, node.linearizable_read,
-            timers, client, log, timeout_seconds=timeout,
-        )  # fmt: skip
+        self.corruption: Final = CorruptionChecks(node, client, log, timeout_seconds=timeout)
         self.care: Final = RoutineCare(node, raft, client, _care_options(config), log)
-        node.term_began = self._monitor.term_began
-        node.v2.peer_without_v2 = self._peer_without_v2
-        node.auth.has_old_peers = connections.has_old_tokens
+        self._fast_forward: Final = FastForward(driver, config, log, active_peers=connections.active_peers)
         self._tree_handlers: Final = TreeHandlers(
             node.v2, cluster.id, transport.callbacks.source.v2_tree, log
         )
         self._tree_recovery: Final = TreeRecovery(
-            node.propose,
+            propose,
             timers,
             node.v2,
             cluster,
-            connections.client,
+            client,
             log,
             applies_v2=connections.applies_v2,
             wall_clock=time.time_ns,
         )
+        self._connect(driver, transport)
+
+    def _connect(self, driver: Driver, transport: MemberTransport) -> None:
+        """Close the cycle between the node and its connections. Until now, the node acts as if alone."""
+        node = driver.node
+        transport.callbacks.driver = driver
+        node.reconfigure.to_leader = self._to_leader
+        node.leases.leader_leases = self._leases
+        node.auth.has_old_peers = transport.connections.has_old_tokens
+        node.v2.peer_without_v2 = self._peer_without_v2
         node.v2.lost_writes = self._tree_recovery.start
+        node.position.when_term_begins.append(self._monitor.term_began)
 
     def begin(self, http: HttpServer) -> None:
         """Serve the other members' requests, and connect to the known members."""
@@ -250,13 +246,8 @@ class ClusterServices:
             monitors.append(self.corruption.run_after_compactions(config.compact_hash_check_time, problems))
         self._monitoring.extend(map(Tasks(self._log).spawn, monitors))
         self.care.begin(http)
-        active_peers = self._connections.active_peers
         self._tree_recovery.start()
-        node = self._node
-        FastForward(
-            node.position, node.cluster, node.timers, node.fast_forward, node.run_or_stop_member, config,
-            self._log, active_peers=active_peers,
-        ).begin()  # fmt: skip
+        self._fast_forward.begin()
 
     def _peer_without_v2(self) -> int | None:
         """Return the ID of a member that cannot apply v2 requests, or may be unable to; None without one.

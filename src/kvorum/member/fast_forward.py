@@ -8,10 +8,8 @@ Two ticks remain, so that an existing leader can send a heartbeat. Source: etcd
 from collections.abc import Callable
 from typing import Final, final
 
-from kvorum.cluster.membership import Cluster
 from kvorum.config.settings import Config
-from kvorum.runtime.timers import Timers
-from kvorum.server.position import MemberPosition
+from kvorum.server.driver import Driver
 from kvorum.telemetry.logging import Logger
 
 TICK_ADVANCE_WAIT_SECONDS: Final = 5.0
@@ -28,22 +26,10 @@ class FastForward:
     """Waits for connections to other members, then advances Raft's clock once."""
 
     def __init__(
-        self,
-        position: MemberPosition,
-        cluster: Cluster,
-        timers: Timers,
-        fast_forward: Callable[[int], None],
-        run_or_stop_member: Callable[[Callable[[], None]], None],
-        config: Config,
-        log: Logger,
-        *,
-        active_peers: Callable[[], int],
+        self, driver: Driver, config: Config, log: Logger, *, active_peers: Callable[[], int]
     ) -> None:
-        self._position: Final = position
-        self._cluster: Final = cluster
-        self._timers: Final = timers
-        self._fast_forward: Final = fast_forward
-        self._run_or_stop_member: Final = run_or_stop_member
+        self._driver: Final = driver
+        self._node: Final = driver.node
         self._config: Final = config
         self._log: Final = log
         self._active_peers: Final = active_peers
@@ -52,23 +38,24 @@ class FastForward:
     def begin(self) -> None:
         """Check the connections repeatedly until there are some, or until the wait has ended."""
         ticks = self._config.election_ticks
-        if len(self._cluster.members) == 1:
+        if len(self._node.cluster.members) == 1:
             return  # a single member already leads
         if not self._config.initial_election_tick_advance:
             self._log.info("skipping initial election tick advance", {"election-ticks": ticks})
             return
         self._log.info("starting initial election tick advance", {"election-ticks": ticks})
-        self._deadline = self._timers.time() + TICK_ADVANCE_WAIT_SECONDS
+        self._deadline = self._node.timers.time() + TICK_ADVANCE_WAIT_SECONDS
         self._check_connections()
 
     def _check_connections(self) -> None:
         config = self._config
         active = self._active_peers()
-        if active <= 1 and self._timers.time() < self._deadline:
-            self._timers.call_later(
-                TICK_ADVANCE_POLL_SECONDS, lambda: self._run_or_stop_member(self._check_connections)
+        if active <= 1 and self._node.timers.time() < self._deadline:
+            self._node.timers.call_later(
+                TICK_ADVANCE_POLL_SECONDS,
+                lambda: self._node.ready.run_or_stop_member(self._check_connections),
             )
-        elif active > 1 and not self._position.leader:
+        elif active > 1 and not self._node.position.leader:
             ticks = config.election_ticks - _REMAINING_TICKS
             self._log.info(
                 "initialized peer connections; fast-forwarding election ticks",
@@ -78,4 +65,4 @@ class FastForward:
                     "active-remote-members": active,
                 },
             )
-            self._fast_forward(ticks)
+            self._driver.fast_forward(ticks)

@@ -5,20 +5,20 @@ Source: etcd ``client/pkg/fileutil`` (TouchDirAll).
 
 import os
 import stat
-from collections.abc import Callable
-from typing import Final, final
+from typing import TYPE_CHECKING, Final, final
 
 from kvorum.base.golang import quote
 from kvorum.config.settings import Config
 from kvorum.raft.types import Snapshot
 from kvorum.server.snapshots.local import LoadedState
 from kvorum.server.snapshots.transfer import SnapshotSink
-from kvorum.storage.snapshot.snap_file import SaveDurations, Snapshotter
 from kvorum.storage.wal import segments
 from kvorum.storage.wal.disk import OsDisk
 from kvorum.storage.wal.record import WalSnapshot
-from kvorum.storage.wal.wal import Wal
 from kvorum.telemetry.logging import Logger
+
+if TYPE_CHECKING:
+    from kvorum.member.bootstrap import MemberParts
 
 PRIVATE_MODE: Final = 0o700
 
@@ -50,19 +50,12 @@ def make_private(path: str, log: Logger, *, synced: bool = True) -> None:
 class MemberFiles:
     """The log and snapshot files, as ``Snapshots`` uses them."""
 
-    def __init__(
-        self,
-        config: Config,
-        wal: Wal,
-        snapshotter: Snapshotter,
-        sink: SnapshotSink,
-        observe_save: Callable[[SaveDurations], None],
-    ) -> None:
+    def __init__(self, config: Config, parts: "MemberParts", sink: SnapshotSink) -> None:
         self._config: Final = config
-        self._wal: Final = wal
-        self._snapshotter: Final = snapshotter
+        self._wal: Final = parts.wal
+        self._snapshotter: Final = parts.snapshotter
         self._sink: Final = sink
-        self._observe_save: Final = observe_save
+        self._observe_save: Final = parts.disk_metrics.observe_save
 
     def save(self, snapshot: Snapshot) -> None:
         """Write and sync a ``.snap`` file."""

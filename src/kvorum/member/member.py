@@ -44,6 +44,7 @@ from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import MILLION, Config
 from kvorum.errors import EtcdError
 from kvorum.member.archiving import Archiving
+from kvorum.member.assembly import Host, assemble
 from kvorum.member.audit_log import open_audit_log
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
@@ -68,17 +69,16 @@ from kvorum.net.http1.types import HttpRequest, HttpResponse, error_response
 from kvorum.net.tls.identity import common_name
 from kvorum.runtime.memory import MemoryBudget
 from kvorum.runtime.system.memory_limit import memory_limit
+from kvorum.server.driver import Driver
 from kvorum.server.maintenance.auto_compaction import AutoCompaction, ByRevision, Periodic
-from kvorum.server.node import Node, NodeOptions
+from kvorum.server.node import Node
 from kvorum.server.observe.raft_trace import RaftTracer
 from kvorum.server.observe.recent import RecentPast
 from kvorum.server.observe.revision_clock import RevisionClock
 from kvorum.server.observe.slow_syncs import SlowSyncs
+from kvorum.server.options import NodeOptions
 from kvorum.server.passwords import PasswordHasher, checked_cost
 from kvorum.server.publish import Publisher
-from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshots.local import SnapshotOptions, Snapshots
-from kvorum.server.snapshots.transfer import SnapshotSink
 from kvorum.server.versions import cluster_version as versions
 from kvorum.storage.layout import REVISION_TIMES_FILE
 from kvorum.storage.wal import segments
@@ -135,10 +135,10 @@ class Member:
         self._security: Security
         self._transport: MemberTransport
         self._cluster_services: ClusterServices
-        self._ready: ReadyLoop
         self._revision_clock: RevisionClock
         self._syncs: SlowSyncs
         self.node: Node
+        self.driver: Driver
 
     # --- start -------------------------------------------------------------------------------------------
 
@@ -185,13 +185,15 @@ class Member:
         if archiving is not None:
             source, clock = self._transport.callbacks.source, self._revision_clock
             self._archiver = archiving.archiver(self.node, self._parts.raft, source, clock, self.log)
-        self.node.start()
+        self.driver.start()
         self._start_auto_compaction()
         self._serve()
         self._cluster_services.begin(self._ports.peer_http)
         self._ports.serve_peers()
         self._ports.serve_metrics()
-        await Publisher(self.config, self.node.propose, self.node.cluster, self.failed, self.log).publish()
+        await Publisher(
+            self.config, self.node.proposer.propose, self.node.cluster, self.failed, self.log
+        ).publish()
         join_check.finish()
         if self._archiver is not None:
             self._archiver.start()
@@ -287,48 +289,26 @@ class Member:
             log,
             local_host=self._local_host,
         )
-        ready = self._ready = ReadyLoop(
-            parts.raft,
-            parts.wal,
-            self._writer,
-            parts.store.backend.syncs,
-            transport=transport.notices,
+        callbacks = transport.callbacks
+        host = Host(
             timers=loop,
             call_soon=loop.call_soon,
-            in_background=self._in_background,
-            fatal=self.fail,
+            wal=parts.wal,
+            writer=self._writer,
+            files=MemberFiles(config, parts, callbacks.sink),
+            save_in_background=self._in_background,
+            sync_in_background=self._in_background,
+            sender=transport.notices,
+            connections=transport.connections,
+            is_sending_snapshot=callbacks.source.in_flight,
+            ids=RequestIdGenerator(secrets.randbits(63)),
+            failed=self.fail,
+            removed=self._removed,
             observe_fsync=self._syncs.observe,
         )
-        snapshots = Snapshots(
-            parts.raft,
-            parts.store,
-            _files_of(config, parts, transport.callbacks.sink),
-            last_index=parts.snapshot_index,
-            in_background=self._in_background,
-            write_marker=ready.write_marker,
-            options=SnapshotOptions(
-                config.snapshot_count, config.snapshot_catchup_entries, self._memory.raft_log.limit
-            ),
-            log=log,
-            in_flight=transport.callbacks.source.in_flight,
-        )
-        self.node = Node(
-            member_id=parts.member_id,
-            raft=parts.raft,
-            loop=ready,
-            store=parts.store,
-            cluster=parts.cluster,
-            snapshots=snapshots,
-            ids=RequestIdGenerator(secrets.randbits(63)),
-            timers=loop,
-            log=log,
-            transport=transport.connections,
-            removed=self._removed,
-            options=_node_options(config, tokens, self._memory),
-        )
-        self._cluster_services = ClusterServices(
-            config, transport, parts.raft, self.node, log, schedule_round=ready.schedule_round
-        )
+        self.driver = assemble(config, parts, _node_options(config, tokens, self._memory), host, log)
+        self.node = self.driver.node
+        self._cluster_services = ClusterServices(config, transport, parts.raft, self.driver, log)
         self._log_identity(parts)
 
     def _log_identity(self, parts: MemberParts) -> None:
@@ -402,7 +382,7 @@ class Member:
         sample = partial(take_sample, node, self._parts.disk_metrics, grpc.call_counters)
         self._recent = RecentPast(node.timers, sample)
         assert self._streams is not None, "installed before"
-        tracer = RaftTracer(self._parts.raft, self._ready, node.timers, self.log)
+        tracer = RaftTracer(self._parts.raft, node.ready, node.timers, self.log)
         service = InspectService(self._recent, self._revision_clock, tracer, self._streams)
         service.register(CheckedMethods(grpc, node.position, node.cluster, gate))
 
@@ -439,14 +419,14 @@ class Member:
         if retention:
             is_periodic = self.config.auto_compaction_mode != "revision"
             rule = (
-                Periodic(Duration(retention), node.revision, loop.time())
+                Periodic(Duration(retention), node.store.revision, loop.time())
                 if is_periodic
                 else ByRevision(retention)
             )
             self._auto_compaction = AutoCompaction(
                 node.position,
-                lambda: node.revision,
-                node.propose_as_leader,
+                lambda: node.store.revision,
+                node.proposer.propose_as_leader,
                 rule,
                 loop,
                 self.log,
@@ -520,7 +500,7 @@ class Member:
     def _bind_metrics(self, health: HealthHandlers, reports: CallReports) -> Metrics:
         assert self._parts is not None, "opened before"
         metrics = bind_metrics(
-            self.node,
+            self.driver,
             self._parts,
             self._ports.grpc.call_counters,
             health,
@@ -666,19 +646,11 @@ class Member:
         if not self.failed.done():
             await self._cluster_services.leader_transfer.before_stop()
             await self._revision_clock.stop()
-        self.node.stop()
-        # Stop the Ready loop first: it may be installing a snapshot whose database the transport holds.
-        idle = asyncio.Event()
-        self._ready.stop(idle.set)
-        await idle.wait()
+        # Before the transport: the Ready loop may be installing a snapshot whose database it holds.
+        await self.driver.close()
         self._cluster_services.stop()
         await self._transport.stop()
         await self.node.background_jobs.defragmenter.stop()
-
-
-def _files_of(config: Config, parts: MemberParts, sink: SnapshotSink) -> MemberFiles:
-    """Return the files that snapshots need."""
-    return MemberFiles(config, parts.wal, parts.snapshotter, sink, parts.disk_metrics.observe_save)
 
 
 def _node_options(config: Config, tokens: Tokens, memory: MemoryBudget) -> NodeOptions:

@@ -13,6 +13,7 @@ from kvorum.config.feature_gates import GATES, FeatureGates
 from kvorum.member.bootstrap import DiskMetrics, MemberParts
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.proto.inspect_pb2 import DurationCounts, Sample
+from kvorum.server.driver import Driver
 from kvorum.server.node import Node
 from kvorum.storage.v2.stats import EXPIRE_COUNT
 from kvorum.telemetry.logging import hex_id
@@ -44,11 +45,11 @@ class NodeHealth:
 
     def has_leader(self) -> bool:
         """Return whether this member knows a leader."""
-        return self._node.leader != 0
+        return self._node.position.leader != 0
 
     def is_learner(self) -> bool:
         """Return whether this member is a learner."""
-        return self._node.is_learner
+        return self._node.cluster.is_learner
 
     def alarms(self) -> Sequence[str]:
         """Return the names of raised alarms, one for each type."""
@@ -65,14 +66,14 @@ class NodeHealth:
         etcd, each linearizable read waits for the running sync.
         """
         began = time.monotonic()
-        await self._node.linearizable_read(is_health_check=True)
-        while time.monotonic() - began < self._node.waited_for_disk():  # noqa: ASYNC110 - costs writes nothing
+        await self._node.reader.linearizable_read(is_health_check=True)
+        while time.monotonic() - began < self._node.stalls.waited_for_disk():  # noqa: ASYNC110 - costs writes nothing
             await asyncio.sleep(_SYNC_POLL_SECONDS)
         self.serializable_read()
 
 
 def bind_metrics(
-    node: Node,
+    driver: Driver,
     parts: MemberParts,
     observer: RpcCounters,
     health: HealthHandlers,
@@ -81,6 +82,7 @@ def bind_metrics(
     features: FeatureGates,
 ) -> Metrics:
     """Bind every metric of a member to its source."""
+    node = driver.node
     metrics = Metrics()
     bind = metrics.bind
     store = parts.store
@@ -111,10 +113,10 @@ def bind_metrics(
     bind("etcd_debugging_mvcc_total_put_size_in_bytes", lambda: store.put_bytes)
     bind("etcd_debugging_auth_revision", lambda: node.auth.store.revision)
     _bind_clients(metrics, observer)
-    _bind_watches(metrics, node)
+    _bind_watches(metrics, driver)
     _bind_leases(metrics, node)
     _bind_v2(metrics, node)
-    _bind_raft(metrics, node)
+    _bind_raft(metrics, driver)
     bind("etcd_server_quota_backend_bytes", lambda: quota_bytes)
     bind("etcd_server_health_success", lambda: health.successes)
     bind("etcd_server_health_failures", lambda: health.failures)
@@ -122,7 +124,7 @@ def bind_metrics(
     bind("etcd_server_healthchecks_total", lambda: _with_labels(health.results))
     enabled = {(name, gate.stage): int(features.is_enabled(name)) for name, gate in GATES.items()}
     bind("etcd_server_feature_enabled", lambda: _with_labels(enabled))
-    bind("etcd_server_id", lambda: {(hex_id(node.member_id),): 1})
+    bind("etcd_server_id", lambda: {(hex_id(node.position.member_id),): 1})
     bind("etcd_server_version", lambda: {(ETCD_VERSION,): 1})
     bind("etcd_cluster_version", lambda: {(_short(node.cluster.version),): 1} if node.cluster.version else {})
     bind("etcd_server_go_version", lambda: {(f"python{platform.python_version()}",): 1})
@@ -148,8 +150,8 @@ def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
 
     def used() -> dict[tuple[str, ...], int]:
         """Measure the log only now, so that requests do not pay for it."""
-        log = parts.raft.committed_after(0)
-        node.memory.raft_log.used = sum(len(entry.data) for entry in log if entry.index <= node.applied_index)
+        log, applied = parts.raft.committed_after(0), node.position.applied_index
+        node.memory.raft_log.used = sum(len(entry.data) for entry in log if entry.index <= applied)
         return by_pool("used")
 
     metrics.bind("kvorum_memory_budget_bytes", lambda: node.memory.total)
@@ -158,22 +160,23 @@ def _bind_memory(metrics: Metrics, node: Node, parts: MemberParts) -> None:
     metrics.bind("kvorum_memory_pool_used_bytes", used)
 
 
-def _bind_raft(metrics: Metrics, node: Node) -> None:
+def _bind_raft(metrics: Metrics, driver: Driver) -> None:
+    node = driver.node
     bind = metrics.bind
-    bind("etcd_server_has_leader", lambda: int(node.leader != 0))
-    bind("etcd_server_heartbeat_send_failures_total", lambda: node.late_heartbeats_total)
-    bind("etcd_server_snapshot_apply_in_progress_total", lambda: int(node.is_applying_snapshot))
+    bind("etcd_server_has_leader", lambda: int(node.position.leader != 0))
+    bind("etcd_server_heartbeat_send_failures_total", lambda: node.stalls.late_heartbeats_total)
+    bind("etcd_server_snapshot_apply_in_progress_total", lambda: int(driver.snapshots.is_installing))
     bind("etcd_network_known_peers", lambda: _known_peers(node))
-    bind("etcd_server_is_leader", lambda: int(node.is_leader))
-    bind("etcd_server_is_learner", lambda: int(node.is_learner))
+    bind("etcd_server_is_leader", lambda: int(node.position.is_leader))
+    bind("etcd_server_is_learner", lambda: int(node.cluster.is_learner))
     bind("etcd_server_learner_promote_successes", lambda: node.reconfigure.promotions_total)
     bind("etcd_server_leader_changes_seen_total", lambda: node.position.leader_changes)
-    bind("etcd_server_proposals_applied_total", lambda: node.applied_index)
-    bind("etcd_server_proposals_committed_total", lambda: node.committed_index)
-    bind("etcd_server_proposals_pending", lambda: node.proposals.pending)
-    bind("etcd_server_proposals_failed_total", lambda: node.proposals.failed_total)
-    bind("etcd_server_read_indexes_failed_total", lambda: node.reads.failed_total)
-    bind("etcd_server_slow_read_indexes_total", lambda: node.reads.slow_total)
+    bind("etcd_server_proposals_applied_total", lambda: node.position.applied_index)
+    bind("etcd_server_proposals_committed_total", lambda: node.position.committed_index)
+    bind("etcd_server_proposals_pending", lambda: node.proposer.proposals.pending)
+    bind("etcd_server_proposals_failed_total", lambda: node.proposer.proposals.failed_total)
+    bind("etcd_server_read_indexes_failed_total", lambda: node.reader.linearizable.failed_total)
+    bind("etcd_server_slow_read_indexes_total", lambda: node.reader.linearizable.slow_total)
 
 
 def _bind_disk(metrics: Metrics, disk: DiskMetrics) -> None:
@@ -233,20 +236,22 @@ def _bind_clients(metrics: Metrics, observer: RpcCounters) -> None:
 
 
 def _known_peers(node: Node) -> Mapping[Labels, MetricValue]:
-    local, cluster = hex_id(node.member_id), node.cluster
+    local, cluster = hex_id(node.position.member_id), node.cluster
     known = dict.fromkeys(cluster.removed, 0) | dict.fromkeys(cluster.members, 1)
     return {(local, hex_id(member_id)): value for member_id, value in known.items()}
 
 
-def _bind_watches(metrics: Metrics, node: Node) -> None:
+def _bind_watches(metrics: Metrics, driver: Driver) -> None:
+    node = driver.node
     hub = node.watch_hub
-    times = node.times.watches
+    times, progress = node.times.watches, driver.watch_driver.progress_seconds
     name = "etcd_debugging_server_watch_send_loop_watch_stream_duration"
     metrics.bind(f"{name}_seconds", times.total)
     metrics.bind(f"{name}_per_event_seconds", times.per_response)
     metrics.bind("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", times.control)
     metrics.bind(
-        "etcd_debugging_server_watch_send_loop_progress_duration_seconds", node.watch_progress_seconds
+        "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
+        progress,
     )
     metrics.bind("etcd_debugging_mvcc_watch_stream_total", lambda: len(hub.streams))
     metrics.bind("etcd_debugging_mvcc_watcher_total", lambda: hub.watchers)

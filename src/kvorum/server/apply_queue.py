@@ -14,28 +14,16 @@ from math import inf
 from typing import Final, final
 
 from kvorum.base import limits
-from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.runtime import failpoint
 from kvorum.runtime.garbage import Freezer
-from kvorum.runtime.memory import Pool
 from kvorum.runtime.scheduler import scheduler_of
-from kvorum.runtime.timers import Timers
 from kvorum.server import requests
-from kvorum.server.leases.backlog import LeaseBacklog
-from kvorum.server.leases.keeper import LeaseClock
-from kvorum.server.maintenance.background_jobs import BackgroundJobs
-from kvorum.server.observe.durations import ApplyTimes
-from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Proposals
-from kvorum.server.reads.linearizable import LinearizableReads
-from kvorum.server.ready import ReadyLoop
+from kvorum.server.node import Node
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.state.apply.applier import Applier, LongRequest, Result
-from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.scan import STEP_KEYS
-from kvorum.storage.mvcc.store import Store
 
 JOB_GAP_SECONDS: Final = 0.025
 """The shortest gap that long log entries in a row leave for backups, hashes and compactions that wait. It is
@@ -53,47 +41,31 @@ _WAKE_CHECK_SECONDS: Final = 0.1
 class ApplyQueue:
     """The committed entries that one member has yet to apply.
 
-    Invariants: while a long entry is in progress (``_long``), the store is paused. Remaining work is
+    Entries are applied once and in order. After each batch, the applied index equals the store's consistent
+    index, and is not above the commit index. Assertions check this once for a batch.
+
+    Further invariants: while a long entry is in progress (``_long``), the store is paused. Remaining work is
     scheduled, unless a snapshot is about to replace the store. This work is the next steps of the long entry,
     or the entries that wait for the next loop turn or for the end of a gap (``_is_deferred``).
     """
 
-    def __init__(
-        self,
-        position: MemberPosition,
-        store: Store,
-        proposals: Proposals,
-        reads: LinearizableReads,
-        reconfigure: Reconfigure,
-        watch_hub: WatchHub,
-        background_jobs: BackgroundJobs,
-        lease_clock: LeaseClock,
-        timers: Timers,
-        begin_term: Callable[[], None],
-        raft: RawNode,
-        applier: Applier,
-        snapshots: Snapshots,
-        loop: ReadyLoop,
-        times: ApplyTimes,
-        pool: Pool,
-    ) -> None:
-        self._position: Final = position
-        self._store: Final = store
-        self._proposals: Final = proposals
-        self._reads: Final = reads
-        self._reconfigure: Final = reconfigure
-        self._watch_hub: Final = watch_hub
-        self._background_jobs: Final = background_jobs
-        self._lease_clock: Final = lease_clock
-        self._timers: Final = timers
-        self._begin_term: Final = begin_term
+    def __init__(self, node: Node, *, raft: RawNode, applier: Applier, snapshots: Snapshots) -> None:
+        self._position: Final = node.position
+        self._store: Final = node.store
+        self._proposals: Final = node.proposer.proposals
+        self._reads: Final = node.reader.linearizable
+        self._reconfigure: Final = node.reconfigure
+        self._watch_hub: Final = node.watch_hub
+        self._background_jobs: Final = node.background_jobs
+        self._leases: Final = node.leases
+        self._timers: Final = node.timers
+        self._loop: Final = (loop := node.ready)
+        self._times: Final = node.times.apply
         self._raft: Final = raft
         self._applier: Final = applier
         self._snapshots: Final = snapshots
-        self._loop: Final = loop
-        self._times: Final = times
         self._waiting: Final[deque[Entry]] = deque()
-        self._pool: Final = pool
+        self._pool: Final = node.memory.unapplied
         self._long: tuple[Entry, LongRequest, int] | None = None
         """The long entry, its request, and the term of the entry before."""
         self._freezer: Freezer | None = None
@@ -108,26 +80,21 @@ class ApplyQueue:
         self._lanes: Final = scheduler_of(self._timers)
         self._resume_step: Final = partial(loop.run_or_stop_member, self._resume)
         self._long_step: Final = partial(loop.run_or_stop_member, self._run_step)
-        self.lease_backlog: Final = LeaseBacklog(raft)
         self._request_id = b""
         """The ID of the last request that has begun."""
         applier.is_awaited = self._is_awaited
-        self.on_applied: Callable[[int], None] | None = None
-        """Called with the applied index after each batch, while the log in memory has the batch."""
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""
+        queued = self._position.applied_index + (self._long is not None) + len(self._waiting)
+        assert entries[0].index == queued + 1, "a batch continues the one before"
+        assert entries[-1].index == queued + len(entries), "a batch has no gaps or repeats"
         self._waiting.extend(entries)
         size = sum([len(entry.data) for entry in entries])
         self._snapshots.new_bytes += size
         self._pool.used += size
         if self._long is None and not self._is_deferred:
             self._apply_waiting()
-
-    @property
-    def is_full(self) -> bool:
-        """Whether so much waits that new requests and entries must be refused."""
-        return self._pool.used > self._pool.limit
 
     def stop(self) -> None:
         """Stop applying. A paused store stays paused and is closed without a commit."""
@@ -140,7 +107,7 @@ class ApplyQueue:
         """Drop all entries not yet applied: a snapshot that contains them replaces the store."""
         if self._long is not None:
             self._store.abandon_write()
-            self._lease_clock.resume()
+            self._leases.clock.resume()
         self.stop()
 
     def _apply_waiting(self) -> None:
@@ -169,7 +136,6 @@ class ApplyQueue:
                 break
             entry = waiting.popleft()
             self._pool.used -= len(entry.data)
-            assert entry.index == position.applied_index + 1, "entries are applied without gaps or repeats"
             last_term = store.term
             store.consistent_index, store.term = entry.index, entry.term
             if entry.type == ENTRY_NORMAL and entry.data:
@@ -181,7 +147,7 @@ class ApplyQueue:
                 if isinstance(result, LongRequest):
                     times.end()
                     self._watch_hub.end_gathering()
-                    self._lease_clock.pause()
+                    self._leases.clock.pause()
                     self._long_since = now
                     self._schedule_step(entry, result, last_term)
                     return
@@ -200,6 +166,15 @@ class ApplyQueue:
             now = time()
         self._watch_hub.end_gathering()
         self._after_apply(position.applied_index)
+
+    def _begin_term(self) -> None:
+        """Start the leases' expiry if the entry just applied is the first of this member's term as leader."""
+        position = self._position
+        if position.is_leader and position.begun_term < self._store.term == position.term:
+            position.begun_term = position.term
+            self._leases.begin_term()
+            for listener in position.when_term_begins:
+                listener()
 
     def _is_awaited(self) -> bool:
         """Return whether a call of this member waits for the response to the current request."""
@@ -246,10 +221,14 @@ class ApplyQueue:
 
     def _after_apply(self, index: int) -> None:
         """Report progress to Raft, and run the jobs that depend on the applied index."""
+        assert index == self._store.consistent_index, "the store has exactly the applied entries"
+        assert index <= self._raft.commit, "only committed entries are applied"
+        assert not self._store.paused, "only a long entry pauses the store"
+        assert self._waiting or not self._pool.used, "the pool counts the entries that wait"
         self._times.end()
         self._proposals.times.observe_answered()
-        if self.on_applied is not None:
-            self.on_applied(index)
+        for listener in self._position.when_applied:
+            listener(index)
         self._raft.applied_to(index)
         self._store.commit_if_due(self._timers.time())
         self._background_jobs.compact()
@@ -291,7 +270,7 @@ class ApplyQueue:
         result = request.step()
         if result is not None:
             self._long = self._freezer = None
-            self._lease_clock.resume()
+            self._leases.clock.resume()
             self._plan_gap()
             self._position.applied_index = entry.index
             self._times.begin(requests.decode(entry.data)[1], time() - self._long_since)

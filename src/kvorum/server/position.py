@@ -1,6 +1,7 @@
 """The position of a member in the cluster and in the log, which most parts of the server read."""
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, final
 
 from kvorum.raft.rawnode import RawNode
@@ -11,7 +12,7 @@ _FORMER_LEADERS: Final = 32
 
 @final
 class MemberPosition:
-    """The leader, the term and the log indexes. Only the node and its apply queue change them."""
+    """The leader, the term and the log indexes. Only the driver and the apply queue change them."""
 
     def __init__(self, member_id: int, raft: RawNode, applied_index: int, now: float) -> None:
         self.member_id: Final = member_id
@@ -24,6 +25,12 @@ class MemberPosition:
         self.leader_changes = 0
         """How often the member has got a leader, also the same one again. Losing one does not count."""
         self.applied_index = applied_index
+        self.begun_term = 0
+        """The last term whose first entry this member has applied as its leader."""
+        self.when_term_begins: Final[list[Callable[[], None]]] = []
+        """Called when ``begun_term`` has changed."""
+        self.when_applied: Final[list[Callable[[int], None]]] = []
+        """Called with the applied index after each batch, while the log in memory has the batch."""
         self.former_leaders: Final[deque[tuple[int, float]]] = deque(maxlen=_FORMER_LEADERS)
         """The last leaders that another one has replaced, each with the time of that."""
         self._last_leader = raft.lead

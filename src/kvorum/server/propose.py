@@ -32,7 +32,7 @@ MAX_PROPOSALS_PER_ROUND: Final = 10_000
 
 Done = Callable[[Result], None]
 ProposeAsLeader = Callable[[Sequence[tuple[int, bytes, Done]]], None]
-"""The type of ``Node.propose_as_leader``."""
+"""The type of ``Proposer.propose_as_leader``."""
 
 _BATCH_BYTES: Final = 4 * limits.RAFT_MAX_SIZE_PER_MESSAGE
 """Proposals passed to Raft at once. Larger messages would delay the heartbeats behind them."""
@@ -46,7 +46,7 @@ that arrived with it."""
 
 
 class Propose(Protocol):
-    """The type of ``Node.propose``."""
+    """The type of ``Proposer.propose``."""
 
     def __call__(
         self, number: int, body: bytes, done: Done, parsed: object = None, identity: bytes = b""

@@ -79,7 +79,7 @@ class MessageSender(Protocol):
 
 
 class StateMachine(Protocol):
-    """The state machine that committed entries are applied to (``server/node.py``)."""
+    """The state machine that committed entries are applied to (``server/driver.py``)."""
 
     position: MemberPosition
 

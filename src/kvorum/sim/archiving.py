@@ -94,7 +94,7 @@ class SimulatedArchive:
             while not member.stopping:  # as ``RevisionClock`` does
                 asked = clock.read()
                 with suppress(EtcdError):
-                    await running.node.linearizable_read()
+                    await running.node.reader.linearizable_read()
                     confirmed[0] = asked
                 await asyncio.sleep(1)
 

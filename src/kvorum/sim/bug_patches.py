@@ -306,13 +306,13 @@ def hash_newer_revisions(original: Function) -> Function:
 def never_demote(original: Function) -> Function:
     """Keep expiring leases after the member lost the leadership."""
 
-    def leader_changed(node: Any, leader: int) -> None:
-        demote = node.lessor.__class__.demote
-        node.lessor.__class__.demote = lambda lessor: None
+    def leader_changed(driver: Any, leader: int) -> None:
+        demote = driver.node.lessor.__class__.demote
+        driver.node.lessor.__class__.demote = lambda lessor: None
         try:
-            original(node, leader)
+            original(driver, leader)
         finally:
-            node.lessor.__class__.demote = demote
+            driver.node.lessor.__class__.demote = demote
 
     return leader_changed
 
@@ -325,9 +325,9 @@ def extend_leases_too_long(original: Function) -> Function:
 def forward_to_new_leader(_original: Function) -> Function:
     """Queue the proposal, so that it is forwarded to the current leader."""
 
-    def propose_as_leader(node: Any, batch: Any) -> None:
+    def propose_as_leader(proposer: Any, batch: Any) -> None:
         for number, body, done in batch:
-            node.propose(number, body, done)
+            proposer.propose(number, body, done)
 
     return propose_as_leader
 
@@ -483,10 +483,10 @@ def skip_undo(_original: Function) -> Function:
 def begin_term_at_any_empty_entry(_original: Function) -> Function:
     """Extend all leases at every empty entry, such as that of a rejected membership change."""
 
-    def begin_term(node: Any) -> None:
-        if node.is_leader:
-            node._begun_term = node.term
-            node.lessor.promote(node._options.election_seconds, node.timers.time())
+    def begin_term(queue: Any) -> None:
+        if queue._position.is_leader:
+            queue._position.begun_term = queue._position.term
+            queue._leases.begin_term()
 
     return begin_term
 
@@ -635,7 +635,7 @@ def raise_for_dropped_line(original: Function) -> Function:
 def skip_catching_up(_original: Function) -> Function:
     """Do not wait for the entries that the leader has committed."""
 
-    async def catch_up(_node: Any) -> None:
+    async def catch_up(_reader: Any) -> None:
         pass
 
     return catch_up

@@ -30,7 +30,7 @@ async def check(cluster: SimulatedCluster, dice: random.Random) -> None:
 
     Does nothing if the others would be no majority. Raises ViolationError.
     """
-    voters = [member for member in cluster.up if not member.require().node.is_learner]
+    voters = [member for member in cluster.up if not member.require().node.cluster.is_learner]
     if len(voters) < 3:
         return
     member, other = dice.sample(voters, 2)
@@ -43,7 +43,7 @@ async def check(cluster: SimulatedCluster, dice: random.Random) -> None:
     member.start()
     running, started, snapshots_before = member.require(), cluster.loop.now, cluster.snapshots
     while True:
-        committed = other.require().node.committed_index
+        committed = other.require().node.position.committed_index
         await _write(cluster, client, other, dice)
         seconds, snapshots = cluster.loop.now - started, cluster.snapshots - snapshots_before
         if seconds > _CATCH_UP_SECONDS or snapshots > _MOST_SNAPSHOTS:
@@ -52,7 +52,7 @@ async def check(cluster: SimulatedCluster, dice: random.Random) -> None:
                 f"{member.name} is behind entry {committed} after {seconds:.0f} s and {snapshots} snapshots:"
                 f" {member.describe()}",
             )
-        if running.published.is_set() and running.node.applied_index >= committed:
+        if running.published.is_set() and running.node.position.applied_index >= committed:
             cluster.trace.note(f"{member.name} has caught up under load, with {snapshots} snapshots")
             return
 

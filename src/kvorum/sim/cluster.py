@@ -187,7 +187,7 @@ class SimulatedCluster:
         running = member.running
         if running.node.cluster.is_removed(message.from_):
             # Real members answer "410 Gone" to a member that was removed.
-            self._notify_sender(message, lambda sender: sender.require().node.stop_after_removal())
+            self._notify_sender(message, lambda sender: sender.require().driver.stop_after_removal())
             return
         running.process.run(lambda: running.peers.peering.receive(message))
 
@@ -220,7 +220,7 @@ class SimulatedCluster:
         for member in self.up:
             if any(self._rejects(other, member) for other in self.up):
                 running = member.require()
-                running.process.run(running.node.stop_after_removal)
+                running.process.run(running.driver.stop_after_removal)
         if not self.is_over:
             self.loop.call_later(CONNECT_SECONDS, self._connect)
 
@@ -232,15 +232,15 @@ class SimulatedCluster:
     def _lost(self, message: Message) -> None:
         """Report a lost message to its sender in some cases, as a broken connection would."""
         if self.dice.random() < 0.3:
-            self._notify_sender(message, lambda member: member.require().node.unreachable(message.to))
-            self._notify_sender(message, lambda member: member.require().node.not_sent(message))
+            self._notify_sender(message, lambda member: member.require().driver.unreachable(message.to))
+            self._notify_sender(message, lambda member: member.require().driver.not_sent(message))
 
     def _notify_sender(self, message: Message, notify: Callable[[SimulatedMember], None]) -> None:
         sender = self.by_id[message.from_]
         running = sender.running
         if running is not None:
             node = running.node
-            running.process.call_soon(lambda: node.run_or_stop_member(lambda: notify(sender)))
+            running.process.call_soon(lambda: node.ready.run_or_stop_member(lambda: notify(sender)))
 
     def stepped(self, member: SimulatedMember) -> None:
         """Check a member after one of its steps."""

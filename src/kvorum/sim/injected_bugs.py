@@ -28,13 +28,17 @@ from kvorum.raft.core import Raft
 from kvorum.raft.log import RaftLog
 from kvorum.raft.rawnode import RawNode
 from kvorum.server import propose, publish
+from kvorum.server.apply_queue import ApplyQueue
+from kvorum.server.driver import Driver
+from kvorum.server.leases.backlog import LeaseBacklog
 from kvorum.server.leases.keeper import Leases
 from kvorum.server.maintenance.background_jobs import BackgroundJobs, Hashes
-from kvorum.server.node import Node
 from kvorum.server.observe.wall_clock import WallClock
 from kvorum.server.propose import Proposals
+from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
 from kvorum.server.reads.linearizable import LinearizableReads
+from kvorum.server.reads.reader import Reader
 from kvorum.server.ready import ReadyLoop
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
@@ -402,8 +406,8 @@ BUGS: Final[dict[str, Bug]] = {
     "followers-expire-leases": Bug(
         "a former leader still expires leases by its own clock",
         (
-            (Node, "leader_changed", bug_patches.never_demote),
-            (Node, "propose_as_leader", bug_patches.forward_to_new_leader),
+            (Driver, "leader_changed", bug_patches.never_demote),
+            (Proposer, "propose_as_leader", bug_patches.forward_to_new_leader),
         ),
         ("lease",), 10, _LEASES,
     ),
@@ -414,7 +418,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "old-leader-revokes": Bug(
         "a deposed leader's revocations are forwarded to the new one (etcd issue 15247)",
-        ((Node, "propose_as_leader", bug_patches.forward_to_new_leader),),
+        ((Proposer, "propose_as_leader", bug_patches.forward_to_new_leader),),
         ("lease",), 15, _LEASES,
     ),
     "old-leader-renews": Bug(
@@ -429,7 +433,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "snapshot-not-reported": Bug(
         "a failed snapshot is not reported to Raft",
-        ((Node, "snapshot_sent", bug_patches.do_nothing),),
+        ((Driver, "snapshot_sent", bug_patches.do_nothing),),
         ("liveness",), 10,
         {
             **_IGNORED, "members": 3, "seconds": 25.0, "streams": True, "faults": ("kill",), "clients": 2,
@@ -536,7 +540,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "begin-term-again": Bug(
         "a refused membership change renews all leases",
-        ((Node, "begin_term", bug_patches.begin_term_at_any_empty_entry),),
+        ((ApplyQueue, "_begin_term", bug_patches.begin_term_at_any_empty_entry),),
         ("lease",), 10,
         {**_CALM, "faults": ("update",), "leases": 4, "seconds": 15.0, "clients": 1, "readers": 0},
     ),
@@ -618,7 +622,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "members-by-old-users": Bug(
         "a follower that is behind allows a change of members by the users that it has applied",
-        ((Node, "catch_up", bug_patches.skip_catching_up),),
+        ((Reader, "catch_up", bug_patches.skip_catching_up),),
         ("access",), 10, _REVOCATIONS,
     ),
     "queued-member-changes": Bug(
@@ -643,7 +647,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "renew-before-applied": Bug(
         "a leader that is behind answers renewals without the grants and revocations in its log",
-        ((Node, "may_change_lease", bug_patches.always_false),),
+        ((LeaseBacklog, "may_change", bug_patches.always_false),),
         ("lease",), 10,
         {**_LEASES, "faults": ("busy",), "fault_seconds": 1.0, "small_steps": True, "clients": 6},
     ),

@@ -1,6 +1,6 @@
 """A simulated member: the parts of ``member/member.py`` without sockets, started by the real bootstrap.
 
-The parts are the product's. The code that connects them is simulated (``parts.py``, ``machine.py``,
+The parts and their assembly are the product's. What they run on is simulated (``parts.py``, ``machine.py``,
 ``network.py``). Every start goes through ``member/bootstrap.py``, with the files that the last run left on
 the disk.
 """
@@ -15,14 +15,15 @@ from typing import TYPE_CHECKING, Final, cast, final
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.config.settings import Config
 from kvorum.errors import ERR_STOPPED
+from kvorum.member.assembly import Host, assemble
 from kvorum.member.bootstrap import Bootstrap, BootstrapError, JoinedCluster, Machine, MemberParts
 from kvorum.raft.config import RaftConfig
 from kvorum.raft.log import LogLostError
 from kvorum.runtime.memory import MemoryBudget
-from kvorum.server.node import Node, NodeOptions
+from kvorum.server.driver import Driver
+from kvorum.server.node import Node
+from kvorum.server.options import NodeOptions
 from kvorum.server.publish import Publisher
-from kvorum.server.ready import ReadyLoop
-from kvorum.server.snapshots.local import SnapshotOptions, Snapshots
 from kvorum.server.versions.cluster_version import LOCAL_VERSION
 from kvorum.sim import programs
 from kvorum.sim.machine import SEGMENT_BYTES, RecordingWal, SimulatedMachine, SimulatedWriter
@@ -69,7 +70,7 @@ class Running:
     parts: MemberParts
     wal: RecordingWal
     writer: SimulatedWriter
-    ready: ReadyLoop
+    driver: Driver
     node: Node
     peers: MemberPeers
     databases: list[Store]
@@ -190,7 +191,7 @@ class SimulatedMember:
         process.create_task(self._publish(self.running))  # first: a real member proposes before it applies
         if cluster.archive is not None:
             cluster.archive.attach(self, self.running)
-        self.running.node.start()
+        self.running.driver.start()
         self.running.peers.begin()
         if isinstance(self.running.peers, StreamPeers):
             promotions = cluster.oracle.promotions
@@ -208,7 +209,7 @@ class SimulatedMember:
     async def _publish(self, running: Running) -> None:
         """Publish the member's name. A real member exits if this fails."""
         publisher = Publisher(
-            self.config, running.node.propose, running.parts.cluster, running.failed, silent_log()
+            self.config, running.node.proposer.propose, running.parts.cluster, running.failed, silent_log()
         )
         try:
             await publisher.publish()
@@ -251,7 +252,7 @@ class SimulatedMember:
         raise ViolationError("recovery", f"{self.name} cannot start: {error}") from error
 
     def _assemble(self, process: Process, parts: MemberParts, open_store: Callable[[str], Store]) -> Running:
-        """Build the parts as ``_open`` in ``member/member.py`` does."""
+        """Build the product's node on a simulated host."""
         cluster, config = self._cluster, self.config
         wal = RecordingWal(parts.wal)
         databases = [parts.store]
@@ -261,59 +262,36 @@ class SimulatedMember:
             wal, self.machine, process, lambda written: cluster.raft_checker.durable(self, written)
         )
         background = BackgroundThread(self.machine, process, self.fail)
-        ready = ReadyLoop(
-            parts.raft,
-            wal,
-            writer,
-            parts.store.backend.syncs,
-            transport=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
+        ids = ObservedIds(RequestIdGenerator(cluster.dice.getrandbits(63)), cluster.oracle.assign_id)
+        host = Host(
             timers=process,
             call_soon=process.call_soon,
-            in_background=self._sync_database,
-            fatal=self.fail,
-            observe_fsync=_ignore_seconds,
-        )
-        options = self._node_options()
-        snapshots = Snapshots(
-            parts.raft,
-            parts.store,
-            SimulatedFiles(config, self.machine, parts.wal, parts.snapshotter, peers.peering.sink),
-            last_index=parts.snapshot_index,
-            in_background=self._in_background,
-            write_marker=ready.write_marker,
-            options=SnapshotOptions(
-                config.snapshot_count, config.snapshot_catchup_entries, options.memory.raft_log.limit
-            ),
-            log=silent_log(),
-            in_flight=peers.peering.source.in_flight if cluster.profile.keeps_log else _never,
-        )
-        ids = ObservedIds(RequestIdGenerator(cluster.dice.getrandbits(63)), cluster.oracle.assign_id)
-        node = Node(
-            member_id=parts.member_id,
-            raft=parts.raft,
-            loop=ready,
-            store=parts.store,
-            cluster=parts.cluster,
-            snapshots=snapshots,
+            wal=wal,
+            writer=writer,
+            files=SimulatedFiles(config, self.machine, parts.wal, parts.snapshotter, peers.peering.sink),
+            save_in_background=self._in_background,
+            sync_in_background=self._sync_database,
+            sender=ObservedSender(peers.notices, lambda message: cluster.sent(self, message)),
+            connections=peers.connections,
+            is_sending_snapshot=peers.peering.source.in_flight if cluster.profile.keeps_log else _never,
             ids=cast("RequestIdGenerator", ids),
-            timers=process,
-            log=silent_log(),
-            options=options,
-            transport=peers.connections,
+            failed=self.fail,
             removed=self._removed,
             wall_clock=lambda: int(self.machine.wall_seconds() * 1e9),
+            observed=self._observed,
         )
+        driver = assemble(config, parts, self._node_options(), host, silent_log())
         # No leader asks for versions here. After a snapshot, the member knows none, as in a new cluster.
         parts.cluster.version = "3.5.0" if cluster.profile.old_release else str(LOCAL_VERSION.of_cluster)
-        ready.attach(node.proposals, node.reads, self._observed(node))
-        peers.attach(node, ready.schedule_round)
+        peers.attach(driver)
+        node = driver.node
         services = Services(node, ids, silent_log(), config.max_request_bytes)
-        return Running(process, parts, wal, writer, ready, node, peers, databases, background, services)
+        return Running(process, parts, wal, writer, driver, node, peers, databases, background, services)
 
-    def _observed(self, node: Node) -> ObservedNode:
+    def _observed(self, driver: Driver) -> ObservedNode:
         cluster = self._cluster
         return ObservedNode(
-            node,
+            driver,
             lambda entry: cluster.applied(self, entry),
             lambda snapshot: cluster.installed(self, snapshot),
             lambda index: cluster.raft_checker.configured(self, index),
@@ -434,7 +412,7 @@ class SimulatedMember:
         status, unfinished = self.running.parts.raft.status(), self.running.unfinished_work()
         return (
             f"{status.role_name} of {status.lead:x} in term {status.term}, log to {status.last_index}, commit"
-            f" {status.commit}, applied {self.running.node.applied_index}"
+            f" {status.commit}, applied {self.running.node.position.applied_index}"
             + (f", has not finished {unfinished}" if unfinished else "")
         )
 
@@ -458,10 +436,7 @@ class SimulatedMember:
         await asyncio.sleep(CLOSE_SECONDS)
         if not running.failed.done():
             await running.peers.leader_transfer.before_stop()
-        running.node.stop()
-        idle = asyncio.Event()
-        running.ready.stop(idle.set)
-        await idle.wait()
+        await running.driver.close()
         await running.peers.stop()
         self._close(running)
 
@@ -533,7 +508,3 @@ class SimulatedMember:
 
 def _never() -> bool:
     return False
-
-
-def _ignore_seconds(_seconds: float) -> None:
-    """Do nothing: there are no metrics."""

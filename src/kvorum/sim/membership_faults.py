@@ -123,9 +123,9 @@ class MembershipFaults:
                 at.parts.raft.propose_conf_change(ConfChangeV2(transition, tuple(steps), context))
             except ProposalDropped:
                 return
-            at.ready.schedule_round()
+            at.node.ready.schedule_round()
 
-        at.process.run(lambda: at.node.run_or_stop_member(propose))
+        at.process.run(lambda: at.node.ready.run_or_stop_member(propose))
 
     def _random_run(self) -> Running | None:
         up = [member for member in self._cluster.up if not member.require().process.paused]
@@ -142,7 +142,9 @@ class MembershipFaults:
 
     def _member_to_remove(self) -> MemberInfo | None:
         cluster = self._cluster
-        newest = max((member.require().node for member in cluster.up), key=lambda node: node.applied_index)
+        newest = max(
+            (member.require().node for member in cluster.up), key=lambda node: node.position.applied_index
+        )
         if cluster.loop.now < self._rests_until or len(newest.cluster.voters()) < FEWEST_VOTERS:
             return None
         self._rests_until = cluster.loop.now + REST_SECONDS
@@ -157,7 +159,7 @@ class MembershipFaults:
             except EtcdError:
                 return
 
-        at.process.run(lambda: at.node.run_or_stop_member(propose))
+        at.process.run(lambda: at.node.ready.run_or_stop_member(propose))
 
     def _promote(self, at: Running, member_id: int) -> None:
         self._cluster.trace.note(f"promote {member_id:x}")

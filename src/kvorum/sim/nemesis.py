@@ -210,9 +210,9 @@ class Nemesis:
 
         def hand_over() -> None:
             running.parts.raft.transfer_leadership(target.id)
-            running.ready.schedule_round()
+            running.node.ready.schedule_round()
 
-        running.process.run(lambda: running.node.run_or_stop_member(hand_over))
+        running.process.run(lambda: running.node.ready.run_or_stop_member(hand_over))
 
     # --- links --------------------------------------------------------------------------------------------
 

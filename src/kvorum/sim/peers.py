@@ -32,7 +32,7 @@ from kvorum.net.tls.dial import ClientTls
 from kvorum.raft.codec import decode_message, encode_message
 from kvorum.raft.types import MSG_SNAP, Message
 from kvorum.server.care.routine import RoutineCare
-from kvorum.server.node import Node
+from kvorum.server.driver import Driver
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim.handshakes import SimulatedTls
 from kvorum.sim.process import Process
@@ -57,7 +57,7 @@ class MemberPeers(Protocol):
     def connections(self) -> PeerConnections:
         """The connections that membership changes add and remove."""
 
-    def attach(self, node: Node, schedule_round: Callable[[], None]) -> None:
+    def attach(self, driver: Driver) -> None:
         """Connect the node to its transport, before its first message."""
 
     def begin(self) -> None:
@@ -119,16 +119,14 @@ class StreamPeers:
         """The member's routine care."""
         return self._services.care
 
-    def attach(self, node: Node, schedule_round: Callable[[], None]) -> None:
+    def attach(self, driver: Driver) -> None:
         """Connect the node to the transport."""
-        self._services = ClusterServices(
-            self._config, self._transport, self._raft, node, self._log, schedule_round=schedule_round
-        )
+        self._services = ClusterServices(self._config, self._transport, self._raft, driver, self._log)
         self.leader_transfer = self._services.leader_transfer
 
     def begin(self) -> None:
         """Serve the other members, and connect to them."""
-        node = self.peering.node
+        node = self.peering.driver.node
         PeerApi(node, node.reconfigure, self._log).install(self.http)
         install_version(self.http, node.cluster)
         self._services.begin(self.http)
@@ -179,18 +177,18 @@ class MessagePeers:
         """This object: there are no connections to make."""
         return self
 
-    def attach(self, node: Node, schedule_round: Callable[[], None]) -> None:
+    def attach(self, driver: Driver) -> None:
         """Connect the node to the network."""
         config = self._config
-        self.peering.node = node
+        self.peering.driver = driver
         self.leader_transfer = LeaderTransfer(
             self._parts.raft,
             self._parts.cluster,
             self,
-            node.position,
+            driver.position,
             self._process,
             self._log,
-            schedule_round=schedule_round,
+            schedule_round=driver.node.ready.schedule_round,
             timeout_seconds=float(config.request_timeout.seconds),
         )
 
@@ -213,7 +211,7 @@ class MessagePeers:
 
     async def _send_snapshot(self, message: Message) -> None:
         """Send a current snapshot, and report the result to Raft (``cluster/peer/snapshots.py``)."""
-        node, network = self.peering.node, self._network
+        driver, network = self.peering.driver, self._network
         try:
             snapshot = await self.peering.open_snapshot(message.to, is_direct(message))
             pieces = [piece async for piece in snapshot.pieces()]
@@ -223,8 +221,8 @@ class MessagePeers:
         except (OSError, ValueError, BackendError):  # a BackendError ends the member with its next entry
             has_arrived = False
         if not has_arrived:
-            node.run_or_stop_member(lambda: node.unreachable(message.to))
-        node.run_or_stop_member(lambda: node.snapshot_sent(message.to, has_arrived))
+            driver.node.ready.run_or_stop_member(lambda: driver.unreachable(message.to))
+        driver.node.ready.run_or_stop_member(lambda: driver.snapshot_sent(message.to, has_arrived))
 
     async def receive_snapshot(self, whole: bytes, pieces: Sequence[bytes]) -> bool:
         """Receive a snapshot. Returns whether the member accepted it."""

@@ -158,9 +158,11 @@ class RaftChecker:
         self.steps += 1
         seen = self._seen[member.id]
         raft = raft_of(running)
-        if running.node.leader != raft.lead and _is_idle(running):
+        reported = running.node.position.leader
+        if reported != raft.lead and _is_idle(running):
             raise ViolationError(
-                "reported-leader", f"{member.name} reports {running.node.leader:x}, and follows {raft.lead:x}"
+                "reported-leader",
+                f"{member.name} reports {reported:x}, and follows {raft.lead:x}",
             )
         log = raft.log
         key = (
@@ -422,7 +424,7 @@ class RaftChecker:
         term = self.committed[index]
         without = {m for m, held in self.held.items() if not held.has(index, term)}
         for other in self._members.values():
-            if other.running is None or other.running.node.applied_index < index:
+            if other.running is None or other.running.node.position.applied_index < index:
                 continue
             if _is_quorum(raft_of(other.running).config, without):
                 raise ViolationError(

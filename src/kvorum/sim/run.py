@@ -339,7 +339,7 @@ class Run:
         last = leader.require().parts.raft.commit
         for member in self._current_members():
             running = member.running
-            if running is None or member.stopping or running.node.applied_index != last:
+            if running is None or member.stopping or running.node.position.applied_index != last:
                 return False
             if running.unfinished_work():
                 return False
@@ -361,7 +361,7 @@ class Run:
                 member.machine.sync_seconds = min(member.machine.sync_seconds, LAST_SYNC_SECONDS)
         await self._repair()
         for member in self._current_members():
-            if member.removed or member.require().node.is_learner:
+            if member.removed or member.require().node.cluster.is_learner:
                 continue
             if cluster.oracle.model.users.enabled:  # by a request that was applied after its timeout
                 await client.log_in(member)
@@ -397,7 +397,7 @@ class Run:
     async def _check_archive(self, archive: SimulatedArchive) -> None:
         dice = random.Random(self._dice.random())
         client = SimulatedClient(self.cluster, "archived", dice, patience_seconds=LAST_PATIENCE_SECONDS)
-        member = next(one for one in self._current_members() if not one.require().node.is_learner)
+        member = next(one for one in self._current_members() if not one.require().node.cluster.is_learner)
         if self.cluster.oracle.model.users.enabled:
             await client.log_in(member)
         await archive.check(lambda: client.do("put", PutRequest(key=b"k00", value=b"archived"), member))

@@ -59,7 +59,7 @@ def _try(send: Callable[[Running], None], at: Running) -> None:
 
 
 def _propose(at: Running, number: int, body: bytes) -> None:
-    at.node.propose(number, body, lambda _result: None, identity=at.node.auth.root())
+    at.node.proposer.propose(number, body, lambda _result: None, identity=at.node.auth.root())
 
 
 def _nest_deeply(at: Running) -> None:
@@ -99,8 +99,8 @@ def _fail(_outcome: object) -> None:
 
 def _fail_in_callbacks(at: Running) -> None:
     """Write, read, and update a member that does not exist. Each callback raises."""
-    at.node.propose(requests.PUT, _PUT.SerializeToString(), _fail, identity=at.node.auth.root())
-    at.node.reads.wait(_fail)
+    at.node.proposer.propose(requests.PUT, _PUT.SerializeToString(), _fail, identity=at.node.auth.root())
+    at.node.reader.linearizable.wait(_fail)
     at.node.reconfigure.propose(updating(MemberInfo(1, ("http://unknown.sim:2380",))), _fail)
 
 

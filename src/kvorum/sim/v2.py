@@ -83,12 +83,12 @@ class V2Client:
                 answered(Outcome(True) if isinstance(outcome, V2Event | V2Error) else UNKNOWN)
 
             v2 = running.node.v2
-            if running.node.is_learner:
+            if running.node.cluster.is_learner:
                 answered(REFUSED)
             elif request.method == "QGET":
-                running.node.run_or_stop_member(lambda: v2.quorum_get(request.path, False, False, done))
+                running.node.ready.run_or_stop_member(lambda: v2.quorum_get(request.path, False, False, done))
             else:
-                running.node.run_or_stop_member(lambda: v2.propose(request, done))
+                running.node.ready.run_or_stop_member(lambda: v2.propose(request, done))
 
         outcome = await self._connection.ask(member, work, PATIENCE_SECONDS)
         found = outcomes[0] if outcome.decided and outcomes else None

@@ -50,12 +50,12 @@ class V2Streams:
         """Fill a directory and delete it, and open the first stream."""
         answered(Outcome(True))
         node = running.node
-        if node.is_learner:
+        if node.cluster.is_learner:
             return
         deletion = V2Request("DELETE", "/1/d")
         deletion.recursive = True
         for request in (*(V2Request("PUT", f"/1/d/{number}", name) for number in range(3)), deletion):
-            node.run_or_stop_member(partial(node.v2.propose, request, lambda _: None))
+            node.ready.run_or_stop_member(partial(node.v2.propose, request, lambda _: None))
         self._open(running, name, _STREAMS_IN_A_ROUND)
 
     def _open(self, running: "Running", name: str, count: int) -> None:

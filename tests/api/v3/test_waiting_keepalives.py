@@ -20,8 +20,8 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
 
     async def tasks_after_timeout() -> int:
         for _ in range(2):  # the batch of reads that Raft has, and the next one
-            inside.node.reads.next_request(inside.loop.time())
-            inside.node.reads.expire(float("inf"))
+            inside.node.reader.linearizable.next_request(inside.loop.time())
+            inside.node.reader.linearizable.expire(float("inf"))
         await asyncio.sleep(0)
         return len(asyncio.all_tasks())
 
@@ -34,7 +34,8 @@ def test_a_leader_without_a_majority_does_not_start_a_task_for_each_keepalive(tm
                 bare.sendall(frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, headers))
                 bare.sendall(frames.frame(frames.DATA, 0, stream_id, requests))
             wait_until(
-                lambda: inside.call(lambda: inside.node.reads.pool.used) >= 20 * 2048, "all streams wait"
+                lambda: inside.call(lambda: inside.node.memory.reads.used) >= 20 * 2048,
+                "all streams wait",
             )
             assert inside.run(tasks_after_timeout()) < 1500
             # Single renewals can wait long, so they must not make the batches of other streams smaller.

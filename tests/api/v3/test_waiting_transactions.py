@@ -23,7 +23,7 @@ def inside(tmp_path: Path) -> Iterator[Inside]:
     with running_inside(tmp_path, ["--strict-reconfig-check=false"]) as inside:
         with Client(inside.endpoint) as client:
             client.member_add("http://127.0.0.1:1")
-        wait_until(lambda: not inside.call(lambda: inside.node.leader))
+        wait_until(lambda: not inside.call(lambda: inside.node.position.leader))
         yield inside
 
 
@@ -47,7 +47,7 @@ def test_writes_are_not_kept_in_parsed_form(inside: Inside) -> None:
     with Client(inside.endpoint) as client:
         tracemalloc.start()
         try:
-            proposals = inside.node.proposals
+            proposals = inside.node.proposer.proposals
             started = inside.call(lambda: proposals.pending + proposals.failed_total)
             calls = start(client, TxnRequest(compare=COMPARES, success=operations, failure=operations), 100)
             wait_until(

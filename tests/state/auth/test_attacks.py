@@ -89,7 +89,7 @@ def test_a_call_that_waited_longer_than_its_token_leaves_the_queue_of_a_lock(tmp
         lock = user.channel.unary_unary("/v3lockpb.Lock/Lock", LockRequest.SerializeToString)
 
         def queue() -> int:
-            return inside.call(lambda: inside.node.view().range(b"l/", b"l0").count)
+            return inside.call(lambda: inside.node.reader.view().range(b"l/", b"l0").count)
 
         calls = []
         for lease in (1, 2):
@@ -117,7 +117,9 @@ def test_a_call_that_ends_while_users_change_leaves_the_queue_of_a_lock(
         if changes:
             number, request = changes.pop()
             node = client.node
-            node.propose(number, request.SerializeToString(), lambda _result: None, None, node.auth.root())
+            node.proposer.propose(
+                number, request.SerializeToString(), lambda _result: None, None, node.auth.root()
+            )
         delete(client, key, conditions, done)
 
     monkeypatch.setattr(LocalClient, "delete_as_root", delete_after_a_change)
@@ -132,7 +134,7 @@ def test_a_call_that_ends_while_users_change_leaves_the_queue_of_a_lock(
         waiting = party.lock(b"l", 2)
         party.await_queue(b"l", 1, 2)
         waiting.cancel()
-        wait_until(lambda: inside.call(lambda: inside.node.view().range(b"l/", b"l0").count) == 1)
+        wait_until(lambda: inside.call(lambda: inside.node.reader.view().range(b"l/", b"l0").count) == 1)
         assert not changes
         users.close()
 
@@ -281,11 +283,11 @@ def test_the_headers_of_a_waiting_status_call_count(v3: Inside, monkeypatch: pyt
 def test_a_client_without_a_user_writes_no_log_entry(v3: Inside) -> None:
     """Members of etcd 3.4 panic at the entry of an AuthStatus request."""
     with Client(v3.endpoint) as client:
-        index = v3.node.applied_index
+        index = v3.node.position.applied_index
         status = client.call("etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
         assert status.enabled
         assert status.authRevision == v3.node.auth.store.revision
-        assert v3.node.applied_index == index
+        assert v3.node.position.applied_index == index
 
 
 def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -296,7 +298,7 @@ def test_calls_with_invented_tokens_keep_no_others_out(v3: Inside, monkeypatch: 
     invented = [put.future(b"\x0a\x01k", metadata=(("token", f"{'x' * 16}.{1 << 40}"),)) for _ in range(3)]
     wait_until(lambda: v3.call(lambda: len(v3.node.auth._waiting)) == 3)
     applied = threading.Event()
-    v3.call(lambda: v3.node.auth.when_applied(v3.node.applied_index, applied.set))
+    v3.call(lambda: v3.node.auth.when_applied(v3.node.position.applied_index, applied.set))
     assert applied.wait(WAIT_SECONDS)
     assert sum(call.done() for call in invented) <= 1
     client.close()

@@ -65,7 +65,7 @@ def test_every_route_without_credentials(inside, users):
     paths = list(inside.member._ports.http.router.paths)
     paths += [path + "root" for path in paths if path.endswith("/")]
     paths += [f"/console/api/{name}" for name in (*table.READS, *table.WRITES, *table.FILES)]
-    applied, succeeded = inside.node.applied_index, []
+    applied, succeeded = inside.node.position.applied_index, []
     for path in paths:
         fields = {"user": "root", "password": "x", "peerURLs": ["http://127.0.0.1:1"]}
         for method in ("GET", "PUT", "POST", "DELETE"):
@@ -77,7 +77,7 @@ def test_every_route_without_credentials(inside, users):
                 succeeded.append(f"{method} {path}")
     assert "GET /version" in succeeded
     assert [request for request in succeeded if not PUBLIC.fullmatch(request)] == []
-    assert inside.node.applied_index == applied
+    assert inside.node.position.applied_index == applied
 
 
 @pytest.mark.parametrize("path", ["keys/root", "keys/root?quorum=true", "keys/?recursive=true", "auth/users"])

@@ -48,11 +48,11 @@ def put(path: str, value: str = "", ttl_seconds: float = 0) -> V2Request:
 
 def test_writes_go_through_the_log_and_return_their_event(inside: Inside) -> None:
     v2: V2Server = inside.node.v2
-    before = inside.node.committed_index
+    before = inside.node.position.committed_index
     event = inside.run(v2.do(put("/1/k", "a\udcff")))
     assert (event.action, event.node.key, event.node.value) == ("set", "/1/k", "a\udcff")
     assert event.etcd_index == v2.index
-    assert inside.node.committed_index == before + 1
+    assert inside.node.position.committed_index == before + 1
     with pytest.raises(V2Error) as refused:
         inside.run(v2.do(V2Request("DELETE", "/1/none")))
     assert refused.value.code == KEY_NOT_FOUND
@@ -118,7 +118,7 @@ def test_writes_in_flight_leave_room_for_those_of_other_members(
 def test_reads_with_a_quorum_need_no_entry(inside: Inside) -> None:
     v2 = inside.node.v2
     inside.run(v2.do(put("/1/k", "a")))
-    before = inside.node.committed_index
+    before = inside.node.position.committed_index
     answers: list[Outcome] = []
     answered = threading.Event()
 
@@ -134,15 +134,15 @@ def test_reads_with_a_quorum_need_no_entry(inside: Inside) -> None:
     assert isinstance(read, V2Event)
     assert read.node.value == "a"
     assert isinstance(refused, V2Error)
-    assert inside.node.committed_index == before
+    assert inside.node.position.committed_index == before
 
 
 def test_keys_expire_by_a_log_entry_that_is_proposed_only_when_one_is_due(inside: Inside) -> None:
     v2 = inside.node.v2
     inside.run(v2.do(put("/1/later", ttl_seconds=3600)))
-    before = inside.node.committed_index
+    before = inside.node.position.committed_index
     inside.skip(5)
-    assert inside.node.committed_index == before
+    assert inside.node.position.committed_index == before
     expired = threading.Event()
     watcher = inside.call(lambda: v2.watch("/1/soon"))
     watcher.wake = expired.set
@@ -153,7 +153,7 @@ def test_keys_expire_by_a_log_entry_that_is_proposed_only_when_one_is_due(inside
     event = watcher.take()
     assert event is not None
     assert event.action == "expire"
-    assert inside.node.committed_index >= before + 2
+    assert inside.node.position.committed_index >= before + 2
     assert inside.call(lambda: v2.get("/1/later")).node.ttl > 3500
 
 
@@ -185,7 +185,7 @@ def test_other_writes_do_not_wait_until_very_many_keys_have_expired(
     expired = threading.Event()
     expiries.wake = lambda: expired.set() if len(expiries.events) == 2 * 95 else None
     began = inside.call(prepare)
-    before = inside.node.committed_index
+    before = inside.node.position.committed_index
     assert answered.wait(WAIT_SECONDS)
     assert expired.wait(WAIT_SECONDS)
     keys = [event.node.key for event in expiries.events if event.action == "expire"]
@@ -194,7 +194,7 @@ def test_other_writes_do_not_wait_until_very_many_keys_have_expired(
     assert isinstance(written, V2Event)
     assert written.index == began + 11, "only the first ten keys have expired before"
     # Those with the same time expire together: 6 times ten, then 35.
-    assert inside.call(lambda: inside.node.committed_index) == before + 1 + 7
+    assert inside.call(lambda: inside.node.position.committed_index) == before + 1 + 7
 
 
 def test_waiting_requests_get_an_error_when_the_member_stops(tmp_path: Path) -> None:

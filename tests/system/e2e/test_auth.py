@@ -239,7 +239,7 @@ def test_permissions_are_checked_again_when_an_entry_is_applied(
     body = pb.PutRequest(key=b"a/late", value=b"v").SerializeToString()
 
     def propose(revision: int) -> None:
-        node.propose(requests.PUT, body, answers.append, None, Identity("alice", revision).encode())
+        node.proposer.propose(requests.PUT, body, answers.append, None, Identity("alice", revision).encode())
 
     revision = inside.call(lambda: node.auth.store.revision)
     inside.call(lambda: propose(revision - 1))
@@ -247,7 +247,7 @@ def test_permissions_are_checked_again_when_an_entry_is_applied(
     wait_until(lambda: len(answers) == 2, "both answers")
     assert answers[0].error == errors.ERR_AUTH_OLD_REVISION()
     assert answers[1].error is None
-    inside.call(lambda: node.propose(requests.PUT, body, answers.append))
+    inside.call(lambda: node.proposer.propose(requests.PUT, body, answers.append))
     wait_until(lambda: len(answers) == 3, "the third answer")
     assert answers[2].error == errors.ERR_USER_EMPTY()
 
@@ -315,14 +315,14 @@ def test_an_election_only_delays_a_login(
 ) -> None:
     """etcd's client logs in before it reopens a watch, and gives up the watch if that fails."""
     elections = [errors.ERR_LEADER_CHANGED(), errors.ERR_LEADER_CHANGED()]
-    read = inside.node.linearizable_read
+    read = inside.node.reader.linearizable_read
 
     async def read_after_elections() -> None:
         if elections:
             raise elections.pop()
         await read()
 
-    monkeypatch.setattr(inside.node, "linearizable_read", read_after_elections)
+    monkeypatch.setattr(inside.node.reader, "linearizable_read", read_after_elections)
     users.log_in("alice", "alice")
     assert not elections
 

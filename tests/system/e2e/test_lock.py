@@ -345,9 +345,9 @@ def test_repeated_calls_that_end_together_need_one_deletion_each(tmp_path: Path)
         with Client(inside.endpoint) as other:
             calls = [Party(other).lock(b"many", lease) for lease in leases[1:]]
             wait_until(lambda: inside.node.key_observers.size == len(calls))
-            before = inside.node.applied_index
+            before = inside.node.position.applied_index
         p.await_queue(b"many", leases[0])
-        assert inside.node.applied_index - before == len(calls)
+        assert inside.node.position.applied_index - before == len(calls)
 
 
 def test_a_busy_member_deletes_the_key_of_a_cancelled_call_later(
@@ -436,8 +436,8 @@ def test_a_lost_leader_does_not_keep_a_cancelled_call_in_the_queue(
     def lose_the_first(client: LocalClient, key: bytes, conditions: list[pb.Compare], done: Done) -> None:
         delete(client, key, conditions, done)
         if not lost:
-            lost.extend(client.node.proposals.take())
-            client.node.proposals.fail_after_snapshot()
+            lost.extend(client.node.proposer.proposals.take())
+            client.node.proposer.proposals.fail_after_snapshot()
 
     monkeypatch.setattr(LocalClient, "delete_as_root", lose_the_first)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:

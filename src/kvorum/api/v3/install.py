@@ -42,7 +42,7 @@ def install_services(
     """Register the services. Returns the open streams, which must be stopped with the member."""
     methods = CheckedMethods(server, node.position, node.cluster, gate)
     streams = LongLivedStreams(
-        node.position, node.timers, node.election_seconds, lambda: node.stalled_seconds
+        node.position, node.timers, node.options.election_seconds, node.stalls.stalled_seconds
     )
     KvService(node, gate, max_txn_ops=max_txn_ops, max_request_bytes=max_request_bytes).register(methods)
     VersionsService(node, gate).register(methods)

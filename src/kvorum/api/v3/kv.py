@@ -49,7 +49,6 @@ class KvService(V3Service):
     ) -> None:
         super().__init__(node, gate)
         self._times: Final = node.times.ranges
-        node.reads.run_batch = self._times.run
         self._max_txn_ops: Final = max_txn_ops
         self._max_plain_ops: Final = min(max_txn_ops, plain.MAX_OPERATIONS)
         self._streams: Final = RangeStreams(node, gate, max_request_bytes)

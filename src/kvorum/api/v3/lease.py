@@ -144,7 +144,7 @@ class LeaseService(V3Service):
 
     def _is_changing(self, request: LeaseTimeToLiveRequest) -> bool:
         """Return whether a long write may have changed the answer only in part."""
-        return self.node.is_finishing_write and (request.keys or self.node.may_change_lease(request.ID))
+        return self.node.is_finishing_write and (request.keys or self._leases.may_change(request.ID))
 
     def _reply_ttl(self, call: UnaryCall, response: LeaseTimeToLiveResponse) -> None:
         self.reply(call, self.node.revision, response.SerializeToString())

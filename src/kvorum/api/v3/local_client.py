@@ -178,7 +178,7 @@ class LocalClient:
             self.node.timers.call_later(_REFUSAL_SECONDS, partial(applied, refusal))
 
     async def linearizable_read(self, call: UnaryCall | StreamCall, request_bytes: int = 0) -> None:
-        """Wait like ``Node.linearizable_read``. Thousands of calls may wait for the same answer."""
+        """Wait like ``Reader.linearizable_read``. Thousands of calls may wait for the same answer."""
         error = await self._answer(call, partial(self.node.reads.wait, request_bytes=request_bytes))
         if error is not None:
             raise copy(error)

@@ -61,7 +61,7 @@ class V3Service:
         """Propose a client's request together with its user. Answer with the result, or pass it to ``done``.
 
         Raises:
-            EtcdError: as ``Node.propose`` and ``Gate.log_identity``.
+            EtcdError: as ``Proposer.propose`` and ``Gate.log_identity``.
         """
         self.propose_body(call, number, known_fields(request), done or Reply(self, call), parsed)
 
@@ -76,7 +76,7 @@ class V3Service:
     ) -> None:
         """Propose a request as ``propose`` does, in the form that enters the log.
 
-        ``through`` is called instead of ``Node.propose``.
+        ``through`` is called instead of ``Proposer.propose``.
         """
         user = self.gate.log_identity(call) if self.users.enabled else b""
         if user and self.gate.must_check_entry(number, body, parsed, user):
@@ -84,7 +84,7 @@ class V3Service:
             propose = partial(self._propose_allowed, through, call, number, body, done, parsed)
             self.node.reads.wait(partial(_run_deferred, call, propose), len(body))
         elif through is None:
-            self.node.propose(number, body, done, parsed, user)
+            self.node.proposer.propose(number, body, done, parsed, user)
         else:
             through(number, body, done, parsed, user)
 
@@ -140,7 +140,7 @@ async def apply_request(node: Node, number: int, body: bytes, user: bytes, parse
     """Propose a request and wait until it is applied.
 
     Raises:
-        EtcdError: the error of the applied request, or as ``Node.propose``.
+        EtcdError: the error of the applied request, or as ``Proposer.propose``.
     """
     applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
 

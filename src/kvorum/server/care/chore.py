@@ -22,6 +22,8 @@ class Chore(ABC):
 
     def __init__(self, node: Node, peers: PeerNotes, log: Logger) -> None:
         self._node: Final = node
+        self._position: Final = node.position
+        self._id: Final = node.position.member_id
         self._peers: Final = peers
         self._log: Final = log
         self.done_total = self.failed_total = 0
@@ -32,7 +34,7 @@ class Chore(ABC):
     async def run(self) -> None:
         """Look once in each election timeout, until the task is cancelled."""
         while True:
-            await pause(self._node.timers, self._node.election_seconds)
+            await pause(self._node.timers, self._node.options.election_seconds)
             try:
                 await self._look()
             except EtcdError as error:
@@ -63,14 +65,14 @@ class Chore(ABC):
     async def _is_caught_up(self) -> bool:
         """Return whether this member gets the leader's commit index and applies it in good time."""
         node = self._node
-        if not node.leader:
+        if not self._position.leader:
             return False
         began = node.timers.time()
         try:
-            await node.linearizable_read()
+            await node.reader.linearizable_read()
         except EtcdError:
             return False
-        return node.timers.time() - began < node.election_seconds * limits.CARE_LAG_SHARE
+        return node.timers.time() - began < node.options.election_seconds * limits.CARE_LAG_SHARE
 
     def _has_alarm(self, member_id: int, kind: int = NONE) -> bool:
         """Return whether a member has an alarm of this kind, or of any kind."""

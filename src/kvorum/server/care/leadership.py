@@ -47,15 +47,20 @@ class TakeLeadership(Chore):
     @property
     def claim(self) -> int:
         """The priority that this member tells the others: 0 while it should not lead."""
-        node = self._node
         return (
-            self.priority if (node.is_leader or self._is_fit) and not self._has_alarm(node.member_id) else 0
+            self.priority
+            if (self._position.is_leader or self._is_fit) and not self._has_alarm(self._id)
+            else 0
         )
 
     async def _look(self) -> None:
         node = self._node
-        of_leader = await self._note_of_leader() if not node.is_leader and await self._is_healthy() else None
-        self._is_fit = node.is_leader or of_leader is not None
+        of_leader = (
+            await self._note_of_leader()
+            if not self._position.is_leader and await self._is_healthy()
+            else None
+        )
+        self._is_fit = self._position.is_leader or of_leader is not None
         is_same_term, self._term = self._term == self._raft.term, self._raft.term
         is_due = self._is_steady(of_leader is not None and is_same_term)
         if of_leader is None:
@@ -63,29 +68,33 @@ class TakeLeadership(Chore):
         if of_leader.priority > self.priority:
             self._outranked_at = node.timers.time()
         elif of_leader.priority < self.priority and is_due:
-            known = (node.member_id, of_leader.member_id)
+            known = (self._id, of_leader.member_id)
             others = [voter for voter in node.cluster.voters() if voter.id not in known]
             notes = await self._peers.of_all(others)
-            if self._may_ask(of_leader, notes) and self._term == self._raft.term and node.leader == known[1]:
+            if (
+                self._may_ask(of_leader, notes)
+                and self._term == self._raft.term
+                and self._position.leader == known[1]
+            ):
                 await self._ask(of_leader)
 
     def _is_needed(self) -> bool:
-        return self._asked_in_term == self._raft.term and not self._node.is_leader
+        return self._asked_in_term == self._raft.term and not self._position.is_leader
 
     async def _note_of_leader(self) -> Note | None:
-        leader = self._node.cluster.member(self._node.leader)
+        leader = self._node.cluster.member(self._position.leader)
         return None if leader is None else await self._peers.of(leader)
 
     async def _is_healthy(self) -> bool:
         node = self._node
-        if node.is_learner or self._has_alarm(node.member_id) or node.timers.time() < self._unfit_until:
+        if node.cluster.is_learner or self._has_alarm(self._id) or node.timers.time() < self._unfit_until:
             return False
-        is_disk_slow = node.stalled_seconds >= node.election_seconds * limits.CARE_LAG_SHARE
+        is_disk_slow = node.stalls.stalled_seconds() >= node.options.election_seconds * limits.CARE_LAG_SHARE
         return not is_disk_slow and await self._is_caught_up()
 
     def _may_ask(self, of_leader: Note, others: Sequence[Note]) -> bool:
-        node, now = self._node, self._node.timers.time()
-        if any((note.priority, -note.member_id) > (self.priority, -node.member_id) for note in others):
+        now = self._node.timers.time()
+        if any((note.priority, -note.member_id) > (self.priority, -self._id) for note in others):
             return False
         calm_at = max(map(self._end_of_restart_loop, (of_leader, *others)))
         if now < calm_at:
@@ -95,7 +104,7 @@ class TakeLeadership(Chore):
             )
             return False
         # An operator may have moved the leadership. This member keeps its claim, so the others wait, too.
-        losses = [at for leader, at in node.position.former_leaders if leader == node.member_id]
+        losses = [at for leader, at in self._position.former_leaders if leader == self._id]
         if losses and self._outranked_at < losses[-1] > now - limits.LEADERSHIP_REST_SECONDS:
             wait = losses[-1] + limits.LEADERSHIP_REST_SECONDS - now
             self._held_back("this member lost the leadership a short time ago", wait=f"{wait:.0f}s")
@@ -104,22 +113,22 @@ class TakeLeadership(Chore):
 
     def _end_of_restart_loop(self, note: Note) -> float:
         """Return until when this member counts as restarting in a loop. Only the others remember that."""
-        node, now = self._node, self._node.timers.time()
-        losses = [now - age_ms / 1000 for leader, age_ms in note.former_leaders if leader == node.member_id]
+        now = self._node.timers.time()
+        losses = [now - age_ms / 1000 for leader, age_ms in note.former_leaders if leader == self._id]
         # The others may replace a leader only after it has started again.
-        own = sum(leader == node.member_id for leader, _ in node.position.former_leaders)
+        own = sum(leader == self._id for leader, _ in self._position.former_leaders)
         earlier = sorted(losses)[: max(0, len(losses) - own)]
         return earlier[-2] + limits.LEADERSHIP_LOOP_SECONDS if len(earlier) > 1 else -math.inf
 
     async def _ask(self, of_leader: Note) -> None:
         node, timers = self._node, self._node.timers
         self._asked_in_term = self._raft.term
-        node.run_or_stop_member(lambda: self._raft.transfer_leadership(node.member_id))
-        node.schedule_round()
-        deadline = timers.time() + _TRANSFER_TIMEOUTS * node.election_seconds
-        while not node.is_leader and timers.time() < deadline:
+        node.ready.run_or_stop_member(lambda: self._raft.transfer_leadership(self._id))
+        node.ready.schedule_round()
+        deadline = timers.time() + _TRANSFER_TIMEOUTS * node.options.election_seconds
+        while not self._position.is_leader and timers.time() < deadline:
             await pause(timers, _POLL_SECONDS)
-        if node.is_leader:
+        if self._position.is_leader:
             reason = f"priority {self.priority} is above the leader's {of_leader.priority}"
             self._done("took the leadership", reason, old_leader_member_id=hex_id(of_leader.member_id))
         else:  # the leader takes no writes while it tries, so the next request must not follow soon

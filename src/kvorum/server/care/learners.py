@@ -38,14 +38,16 @@ class PromoteLearners(Chore):
 
     async def _look(self) -> None:
         node = self._node
-        committed, self._committed = self._committed, node.committed_index
-        learners = [member for member in node.cluster.listed() if member.is_learner and node.is_leader]
+        committed, self._committed = self._committed, self._position.committed_index
+        learners = [
+            member for member in node.cluster.listed() if member.is_learner and self._position.is_leader
+        ]
         ready = [learner.id for learner in learners if await self._is_ready(learner, committed)]
         self._good_looks = {member_id: self._good_looks.get(member_id, 0) + 1 for member_id in ready}
         due = [member_id for member_id in ready if self._good_looks[member_id] > limits.CARE_STEADY_LOOKS]
         if due:
             member_id = due[-1]  # it has answered last
-            seconds = (self._good_looks.pop(member_id) - 1) * node.election_seconds
+            seconds = (self._good_looks.pop(member_id) - 1) * node.options.election_seconds
             self.on_request(member_id)
             await node.reconfigure.promote_as_leader(member_id)
             self._done(
@@ -53,7 +55,7 @@ class PromoteLearners(Chore):
             )
 
     def _is_needed(self) -> bool:
-        return self._node.is_leader and any(member.is_learner for member in self._node.cluster.listed())
+        return self._position.is_leader and any(member.is_learner for member in self._node.cluster.listed())
 
     async def _is_ready(self, learner: MemberInfo, committed: int) -> bool:
         progress = self._raft.status().progress.get(learner.id)

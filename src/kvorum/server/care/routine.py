@@ -41,7 +41,7 @@ class RoutineCare:
         self._node: Final = node
         self._options: Final = options
         self._log: Final = log
-        peers = PeerNotes(client, node.election_seconds)
+        peers = PeerNotes(client, node.options.election_seconds)
         self.defragment: Final = Defragment(node, peers, log)
         self.disarm: Final = DisarmNoSpace(node, peers, log)
         self.learners: Final = PromoteLearners(node, peers, log, raft)
@@ -76,7 +76,7 @@ class RoutineCare:
     def _answer(self, _request: HttpRequest) -> HttpResponse:
         node, now = self._node, self._node.timers.time()
         note = Note(
-            node.member_id,
+            node.position.member_id,
             self.leadership.claim if self._tasks else 0,
             node.background_jobs.defragmenter.is_running,
             self._options.stays_learner,

@@ -39,24 +39,24 @@ class Defragment(Chore):
 
     async def _look(self) -> None:
         node = self._node
-        place = sum(member_id < node.member_id for member_id in node.cluster.members)
+        place = sum(member_id < self._id for member_id in node.cluster.members)
         if not self._is_steady(self._is_worthwhile() and self._has_room(), 1 + place):
             return
         if any(note.is_defragmenting for note in await self._peers.of_all(node.cluster.others())):
             self._steady_looks = 0  # else all waiting members would begin when that one ends
             return
-        size, free = node.db_file_bytes, self._free_bytes()
+        size, free = node.quota.file_bytes, self._free_bytes()
         try:
             await node.background_jobs.defragmenter.run()
         finally:
             self._rests_until = node.timers.time() + limits.AUTO_DEFRAG_REST_SECONDS
         # A compaction during the copy also leaves free pages, but the next run would free those.
-        self._unfreed_bytes = self._free_bytes() if node.db_file_bytes >= size else 0
+        self._unfreed_bytes = self._free_bytes() if node.quota.file_bytes >= size else 0
         reason = f"{free / size:.0%} of the file was free"
-        self._done("defragmented", reason, size_before_bytes=size, size_bytes=node.db_file_bytes)
+        self._done("defragmented", reason, size_before_bytes=size, size_bytes=node.quota.file_bytes)
 
     def _free_bytes(self) -> int:
-        return max(0, self._node.db_file_bytes - self._node.db_size_in_use_bytes)
+        return max(0, self._node.quota.file_bytes - self._node.quota.in_use_bytes)
 
     def _is_worthwhile(self) -> bool:
         node = self._node
@@ -65,10 +65,10 @@ class Defragment(Chore):
         return self._is_needed()
 
     def _is_needed(self) -> bool:
-        node = self._node
-        least = min(limits.AUTO_DEFRAG_BYTES, node.quota_bytes * limits.AUTO_DEFRAG_QUOTA_SHARE or math.inf)
+        quota = self._node.quota
+        least = min(limits.AUTO_DEFRAG_BYTES, quota.limit_bytes * limits.AUTO_DEFRAG_QUOTA_SHARE or math.inf)
         gain = self._free_bytes() - self._unfreed_bytes
-        return gain >= max(least, node.db_file_bytes * limits.AUTO_DEFRAG_FREE_SHARE)
+        return gain >= max(least, quota.file_bytes * limits.AUTO_DEFRAG_FREE_SHARE)
 
     def _has_room(self) -> bool:
         backend = self._node.store.backend
@@ -93,7 +93,7 @@ class DisarmNoSpace(Chore):
 
     async def _look(self) -> None:
         node = self._node
-        is_raised = self._has_alarm(node.member_id, NOSPACE)
+        is_raised = self._has_alarm(self._id, NOSPACE)
         if is_raised and self._disarmed_at > -math.inf:
             is_back = node.timers.time() - self._disarmed_at < limits.NOSPACE_RETURN_SECONDS
             self._factor = min(2 * self._factor, limits.NOSPACE_MAX_WAIT_FACTOR) if is_back else 1
@@ -101,10 +101,12 @@ class DisarmNoSpace(Chore):
         if not self._is_steady(is_raised and await self._is_caught_up() and self._has_room(), self._factor):
             return
         request = AlarmRequest(
-            action=AlarmRequest.AlarmAction.DEACTIVATE, memberID=node.member_id, alarm=AlarmType.NOSPACE
+            action=AlarmRequest.AlarmAction.DEACTIVATE,
+            memberID=self._id,
+            alarm=AlarmType.NOSPACE,
         )
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        node.propose(requests.ALARM, request.SerializeToString(), partial(settle, applied))
+        node.proposer.propose(requests.ALARM, request.SerializeToString(), partial(settle, applied))
         if (error := (await applied).error) is not None:
             self._failed(error.message)
             return
@@ -112,16 +114,16 @@ class DisarmNoSpace(Chore):
         self._done(
             "disarmed the NOSPACE alarm",
             f"at least {limits.NOSPACE_FREE_SHARE:.0%} of the quota is free",
-            size_in_use_bytes=node.db_size_in_use_bytes,
+            size_in_use_bytes=node.quota.in_use_bytes,
             quota_used_bytes=node.store.backend.quota_used_bytes,
-            quota_size_bytes=node.quota_bytes,
+            quota_size_bytes=node.quota.limit_bytes,
         )
 
     def _is_needed(self) -> bool:
-        return self._has_alarm(self._node.member_id, NOSPACE)
+        return self._has_alarm(self._id, NOSPACE)
 
     def _has_room(self) -> bool:
-        quota = self._node.quota_bytes
+        quota = self._node.quota.limit_bytes
         return not quota or self._node.store.backend.has_room_for(
             int(quota * limits.NOSPACE_FREE_SHARE), quota
         )

@@ -19,7 +19,9 @@ from kvorum.proto.rpc_pb2 import LeaseCheckpointRequest, LeaseGrantRequest, Leas
 from kvorum.raft.rawnode import RawNode
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
+from kvorum.server.position import MemberPosition
 from kvorum.server.requests import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE
+from kvorum.state.lease.lessor import Lessor
 
 _TAGS: Final = tuple(bytes([number << 3 | 2]) for number in (LEASE_GRANT, LEASE_REVOKE, LEASE_CHECKPOINT))
 """Kvorum and etcd begin the entries of these requests so. An expiry does not decode the other entries."""
@@ -53,7 +55,9 @@ class _LastIndexes:
 class LeaseBacklog:
     """Finds the requests about leases in these entries. Each method reads an entry at most once."""
 
-    def __init__(self, raft: RawNode) -> None:
+    def __init__(self, raft: RawNode, position: MemberPosition, lessor: Lessor) -> None:
+        self._position: Final = position
+        self._lessor: Final = lessor
         self._raft: Final = raft
         self._committed: Final = _LastIndexes()
         self._logged = _LastIndexes()
@@ -61,24 +65,24 @@ class LeaseBacklog:
         self._logged_term = 0
         """The term for which ``_logged`` is valid. During its term, a leader replaces no entry."""
 
-    def may_change(self, lease_id: int, applied: int, *, exists: bool) -> bool:
+    def may_change(self, lease_id: int) -> bool:
         """Return whether committed entries may revoke a lease that exists, or grant a missing one."""
-        committed = self._committed
+        committed, applied = self._committed, self._position.applied_index
         if (start := max(applied, committed.read_index)) < self._raft.commit:
             committed.forget(applied)
             for change in _changes(self._raft.committed_after(start)):
                 committed.note(*change)
             committed.read_index = self._raft.commit
-        return committed.get(LEASE_REVOKE if exists else LEASE_GRANT, lease_id) > applied
+        return committed.get(LEASE_REVOKE if lease_id in self._lessor else LEASE_GRANT, lease_id) > applied
 
-    def logged_at(self, number: int, lease_id: int, applied: int) -> int:
+    def logged_at(self, number: int, lease_id: int) -> int:
         """Return the index of a leader's last entry with this request about a lease, or 0.
 
         A grant counts only after a revocation, and a checkpoint only if it is a reset.
         """
         if self._logged_term != self._raft.term:
             self._logged, self._logged_term = _LastIndexes(), self._raft.term
-        logged = self._logged
+        logged, applied = self._logged, self._position.applied_index
         logged.forget(applied)
         if (start := max(applied, logged.read_index)) < self._raft.last_index:
             entries = [entry for entry in self._raft.entries_after(start) if entry.data.startswith(_TAGS)]

@@ -117,7 +117,8 @@ class LeaseClock:
 class Leases:
     """Renews and revokes leases on behalf of the lessor.
 
-    The arguments from ``propose`` to ``lease_logged_at`` are methods of ``Node``.
+    The arguments from ``propose`` to ``lease_logged_at`` are methods of ``Proposer``, ``Reader`` and
+    ``LeaseBacklog``.
 
     Args:
         is_alone: returns whether the cluster has no other member.
@@ -143,12 +144,12 @@ class Leases:
     ) -> None:
         self.lessor: Final = lessor
         self._position: Final = position
-        self._lease_clock: Final = lease_clock
+        self.clock: Final = lease_clock
         self._election_seconds: Final = election_seconds
         self._propose: Final = propose
         self._propose_as_leader: Final = propose_as_leader
         self._linearizable_read: Final = linearizable_read
-        self._may_change_lease: Final = may_change_lease
+        self.may_change: Final = may_change_lease
         self._lease_logged_at: Final = lease_logged_at
         self.is_alone: Final = is_alone
         self._timers: Final = timers
@@ -157,9 +158,9 @@ class Leases:
         self.leader_leases: LeaderLeases | None = None
         """Access to the leases of another leader; None for a member without peers."""
         self.expired_total = 0
+        """Leases that expired and were revoked while this member was the leader."""
         self.observe_expiry: Callable[[int, Done], Done] = lambda _lease_id, done: done
         """May wrap the callback of an expiry that is proposed."""
-        """Leases that expired and were revoked while this member was the leader."""
         self._single_renewals: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
         self._queries: Final = FairLock(LEASE_REQUESTS_TO_LEADER)
         """Both limit the requests about one lease that wait for another leader. Clients take turns."""
@@ -182,6 +183,10 @@ class Leases:
         return choose_id(self._next_id, self.lessor.__contains__)
 
     # --- expiry and checkpoints ---------------------------------------------------------------------------
+
+    def begin_term(self) -> None:
+        """Start the expiry, because this member has become the leader."""
+        self.lessor.promote(self._election_seconds, self.clock.time())
 
     def propose_due(self, now: float) -> None:
         """Propose the revocations and checkpoints that are due; called on every tick.
@@ -268,7 +273,7 @@ class Leases:
         """
         await self._require_confirmed_leader(applies=False)
         await self._reach_failpoint()
-        may_change = self._may_change_lease
+        may_change = self.may_change
         return [None if may_change(lease_id) else self._renew(lease_id) for lease_id in lease_ids]
 
     async def _reach_failpoint(self) -> None:
@@ -316,7 +321,7 @@ class Leases:
         if lessor.needs_reset(lease_id):
             return None
         try:
-            return lessor.renew(lease_id, self._lease_clock.time())
+            return lessor.renew(lease_id, self.clock.time())
         except LeaseExpiringError:
             return None
 
@@ -404,7 +409,7 @@ class Leases:
         while True:
             await self._require_confirmed_leader(applies=False)
             await self._reach_failpoint()
-            if self._may_change_lease(lease_id):
+            if self.may_change(lease_id):
                 with self._kept_alive([lease_id]):
                     await self._require_confirmed_leader()
             ttl = self._renew(lease_id)
@@ -420,7 +425,7 @@ class Leases:
 
     async def wait_for_changes(self, lease_ids: Sequence[int]) -> bool:
         """As leader, wait for entries that grant or revoke these leases. Returns whether there were any."""
-        if not self.lessor.primary or not any(map(self._may_change_lease, lease_ids)):
+        if not self.lessor.primary or not any(map(self.may_change, lease_ids)):
             return False
         with self._kept_alive(lease_ids):
             await self._catch_up()
@@ -464,7 +469,7 @@ class Leases:
         assert lessor.primary, "only the primary lessor can tell what is left of a lease"
         if lease_id not in lessor:
             return LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
-        left = lessor.time_to_live(lease_id, self._lease_clock.time() + _CLOCK_STEP_SECONDS)
+        left = lessor.time_to_live(lease_id, self.clock.time() + _CLOCK_STEP_SECONDS)
         attached = lessor.keys(lease_id) if keys else ()
         return LeaseTimeToLiveResponse(
             ID=lease_id, TTL=left.remaining, grantedTTL=left.granted, keys=attached

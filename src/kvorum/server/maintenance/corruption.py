@@ -19,12 +19,10 @@ from typing import Final, final
 
 from kvorum.base.duration import Duration
 from kvorum.cluster.forward import PeerHttpClient
-from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.proto.rpc_pb2 import AlarmRequest, AlarmType
-from kvorum.runtime.timers import Timers, pause
+from kvorum.runtime.timers import pause
 from kvorum.server import requests
-from kvorum.server.maintenance.background_jobs import BackgroundJobs
 from kvorum.server.maintenance.peer_hashes import (
     COMPACTED,
     FUTURE_REVISION,
@@ -34,11 +32,9 @@ from kvorum.server.maintenance.peer_hashes import (
     PeerHashes,
     PeerRequests,
 )
-from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Propose
+from kvorum.server.node import Node
 from kvorum.server.versions.cluster_version import Version, ask_versions, parse_version
 from kvorum.storage.mvcc.hash import HashKvResult
-from kvorum.storage.mvcc.store import Store
 from kvorum.telemetry.logging import Logger, hex_id
 from kvorum.telemetry.problems import Problems
 
@@ -107,27 +103,14 @@ async def without_wrong_hashes(
 class CorruptionChecks:
     """The checks of one member."""
 
-    def __init__(
-        self,
-        position: MemberPosition,
-        cluster: Cluster,
-        store: Store,
-        background_jobs: BackgroundJobs,
-        propose: Propose,
-        linearizable_read: Callable[..., Awaitable[None]],
-        timers: Timers,
-        client: PeerRequests,
-        log: Logger,
-        *,
-        timeout_seconds: float,
-    ) -> None:
-        self._position: Final = position
-        self._cluster: Final = cluster
-        self._store: Final = store
-        self._background_jobs: Final = background_jobs
-        self._propose: Final = propose
-        self._linearizable_read: Final = linearizable_read
-        self._timers: Final = timers
+    def __init__(self, node: Node, client: PeerRequests, log: Logger, *, timeout_seconds: float) -> None:
+        self._position: Final = node.position
+        self._cluster: Final = node.cluster
+        self._store: Final = node.store
+        self._background_jobs: Final = node.background_jobs
+        self._propose: Final = node.proposer.propose
+        self._linearizable_read: Final = node.reader.linearizable_read
+        self._timers: Final = node.timers
         self._client: Final = client
         self._log: Final = log
         self._timeout: Final = Duration.from_seconds(timeout_seconds)

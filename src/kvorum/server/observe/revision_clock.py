@@ -42,7 +42,7 @@ class RevisionClock:
         self._early_step: tuple[int, int] | None = None
         self._first_revision = 0
         """The revision of the last row from before this start."""
-        self._file: Final = TimesFile(path, node.cluster.id, node.member_id)
+        self._file: Final = TimesFile(path, node.cluster.id, node.position.member_id)
         self._log: Final = log
         self._times = RevisionTimes()
         self._revision = 0
@@ -78,7 +78,7 @@ class RevisionClock:
 
     def span_of(self, revision: int) -> tuple[int, int]:
         """Return the earliest and the latest time of a revision. 0 means that a time is unknown."""
-        if self._revision < revision <= self._node.revision:
+        if self._revision < revision <= self._node.store.revision:
             now = self.wall.read()
             return min(self._current_ms, now.earliest_ms), now.latest_ms
         return self._times.span_of(revision)
@@ -87,7 +87,7 @@ class RevisionClock:
         """Return what ``RevisionTimes.find`` does. The present and the future have the current revision."""
         now_ms, found = self.wall.read().latest_ms, self._times.find(time_ms)
         is_present = time_ms >= now_ms and found[1] == self._revision
-        return (now_ms, self._node.revision) if is_present else found
+        return (now_ms, self._node.store.revision) if is_present else found
 
     def rival_of(self, time_ms: int) -> int:
         """Return what ``RevisionTimes.rival_of`` does."""
@@ -109,9 +109,9 @@ class RevisionClock:
         if not self._is_running:
             return
         self._node.timers.call_later(_PERIOD_SECONDS, self._tick)
-        if self._node.leader and not self._is_reading:
+        if self._node.position.leader and not self._is_reading:
             self._is_reading = True
-            self._node.reads.wait(RoutineRead(partial(self._confirmed, self.wall.read())))
+            self._node.reader.linearizable.wait(RoutineRead(partial(self._confirmed, self.wall.read())))
         else:
             self._note()
 
@@ -124,7 +124,7 @@ class RevisionClock:
 
     def _note(self) -> None:
         """Add a row if there are new revisions, and widen the rows that a step of the clock puts in doubt."""
-        revision = self._node.revision
+        revision = self._node.store.revision
         if revision > self._revision:
             self._times.add(TimeRow(*self.span_of(revision), revision, self._content_of(revision)))
             self._revision = revision

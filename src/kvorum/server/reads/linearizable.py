@@ -102,6 +102,7 @@ class LinearizableReads:
         "_has_time",
         "_ids",
         "_log",
+        "_run_batch",
         "_schedule_round",
         "_searched",
         "_timeout_seconds",
@@ -109,7 +110,6 @@ class LinearizableReads:
         "_waiting_bytes",
         "failed_total",
         "pool",
-        "run_batch",
         "slow_total",
         "timeline",
     )
@@ -122,7 +122,9 @@ class LinearizableReads:
         has_time: Callable[[], bool],
         timeout_seconds: float,
         pool: Pool,
+        run_batch: Callable[[Callable[[], None]], None] = _run,
     ) -> None:
+        """``run_batch`` runs the reads of a round, and may measure them."""
         self._log: Final = log
         self._has_time: Final = has_time
         self._ids: Final = ids
@@ -141,8 +143,7 @@ class LinearizableReads:
         self.slow_total = 0
         """Batches that have timed out."""
         self.timeline: Timeline | None = None
-        self.run_batch: Callable[[Callable[[], None]], None] = _run
-        """Runs the reads of a round. It may measure them."""
+        self._run_batch: Final = run_batch
 
     def wait(self, read: Read, request_bytes: int = 0) -> None:
         """Call ``read(None)`` once the store is up to date with this moment, or ``read(error)``.
@@ -206,7 +207,7 @@ class LinearizableReads:
         """Run the reads whose index has been applied, and answer failed ones, some in each round."""
         self._answer_failed()
         if self._confirmed and self._confirmed[0].index <= applied_index:
-            self.run_batch(partial(self._run_confirmed, applied_index))
+            self._run_batch(partial(self._run_confirmed, applied_index))
 
     def _run_confirmed(self, applied_index: int) -> None:
         confirmed, left = self._confirmed, READS_PER_ROUND

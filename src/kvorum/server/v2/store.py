@@ -13,7 +13,7 @@ installs it refuses all requests for v2 keys until it has got the tree from anot
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final, TypeAlias, final
 
 from kvorum.base import limits
@@ -23,11 +23,10 @@ from kvorum.cluster.membership import Cluster
 from kvorum.cluster.v2 import V2Members, is_rebuilt
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, UNAVAILABLE, EtcdError
 from kvorum.runtime import garbage
+from kvorum.runtime.memory import Pool
 from kvorum.server import requests
-from kvorum.server.position import MemberPosition
-from kvorum.server.propose import Propose
-from kvorum.server.reads.linearizable import LinearizableReads
-from kvorum.server.reads.long_reads import LongReads
+from kvorum.server.proposer import Proposer
+from kvorum.server.reads.reader import Reader
 from kvorum.server.timed_out import TimedOutProposals, is_timeout
 from kvorum.state.apply.applier import Result
 from kvorum.state.apply.v2 import V2Applier, is_taken_for_attributes
@@ -72,18 +71,17 @@ class V2Server:
 
     def __init__(
         self,
-        position: MemberPosition,
-        reads: LinearizableReads,
-        long_reads: LongReads,
-        propose: Propose,
-        linearizable_read: Callable[..., Awaitable[None]],
-        tables: BackendTables,
+        *,
+        proposer: Proposer,
+        reader: Reader,
         cluster: Cluster,
+        long_keys: Pool,
         wall_clock: Callable[[], int],
-        log_index: Callable[[], int],
     ) -> None:
-        """``log_index`` is as for the ``V2Store``."""
-        self.store: Final = V2Store(tables, wall_clock, log_index=log_index)
+        position, reads, tables = proposer.position, reader.linearizable, reader.store
+        self.store: Final = V2Store(
+            tables, wall_clock, log_index=lambda: tables.consistent_index, long_keys=long_keys
+        )
         self.applier: Final = V2Applier(self.store, cluster)
         self._members: Final = V2Members(self.store)
         cluster.mirror = self._members
@@ -94,9 +92,9 @@ class V2Server:
         self._cluster: Final = cluster
         self._position: Final = position
         self._reads: Final = reads
-        self._long_reads: Final = long_reads
-        self._propose: Final = propose
-        self._linearizable_read: Final = linearizable_read
+        self._long_reads: Final = reader.long_reads
+        self._proposer: Final = proposer
+        self._linearizable_read: Final = reader.linearizable_read
         self._wall_clock: Final = wall_clock
         self._next_sync_at = 0.0
         self._frozen_at = 0
@@ -165,7 +163,7 @@ class V2Server:
             return
         self._proposed_bytes += growth
         try:
-            self._propose(requests.V2, request.encode(), applied, request)
+            self._proposer.propose(requests.V2, request.encode(), applied, request)
         except EtcdError as error:
             self._proposed_bytes -= growth
             done(error)
@@ -334,7 +332,7 @@ class V2Server:
         request.time = cutoff
         self._syncing = True
         try:
-            self._propose(requests.V2, request.encode(), self._synced, request)
+            self._proposer.propose(requests.V2, request.encode(), self._synced, request)
         except EtcdError:
             self._syncing = False
 

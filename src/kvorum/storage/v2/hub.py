@@ -189,10 +189,10 @@ class WatcherHub:
 
     __slots__ = ("_watchers", "count", "deletion", "history", "long_keys", "most_parts", "requests_total")
 
-    def __init__(self) -> None:
+    def __init__(self, long_keys: Pool | None = None) -> None:
         self.history = EventHistory()
         self.count = 0
-        self.long_keys = Pool()
+        self.long_keys: Final = long_keys or Pool()
         self.most_parts = 0
         self.deletion: V2Event | None = None
         """A deletion whose watchers are being notified in steps. It is not in the history yet."""

@@ -23,6 +23,7 @@ from typing import Final, final
 from kvorum.base import limits
 from kvorum.base.steps import Steps, finish, interruptible
 from kvorum.base.tables import BackendTables
+from kvorum.runtime.memory import Pool
 from kvorum.storage.v2 import event as actions
 from kvorum.storage.v2 import stats as counters
 from kvorum.storage.v2.errors import (
@@ -105,12 +106,13 @@ class V2Store:
         now: Callable[[], int],
         namespaces: Sequence[str] = NAMESPACES,
         log_index: Callable[[], int] = lambda: 0,
+        long_keys: Pool | None = None,
     ) -> None:
         self._now: Final = now
         self._log_index: Final = log_index
         self._records = Records(tables)
         self._read_only: Final = frozenset(("/", *namespaces))
-        self.hub: Final = WatcherHub()
+        self.hub: Final = WatcherHub(long_keys)
         self.stats: Final = Stats()
         self.listings: Final[dict[Listing, None]] = {}
         """The running listings."""

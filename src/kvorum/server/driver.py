@@ -1,0 +1,239 @@
+"""The driver: passes each event of a member to the parts of its node that it concerns.
+
+The events are ticks of the clock, messages from other members, and what the Ready loop reports: a new leader,
+committed entries, or a snapshot. Time comes from ``Timers``, so the same code runs on a real loop or a
+simulated one.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final, final
+
+from kvorum.errors import ERR_STOPPED
+from kvorum.raft.codec import encode_conf_state
+from kvorum.raft.rawnode import RawNode
+from kvorum.raft.types import MSG_APP, MSG_PROP, Entry, Message, Snapshot
+from kvorum.runtime import failpoint
+from kvorum.server import requests
+from kvorum.server.apply_queue import ApplyQueue
+from kvorum.server.forwarded import ForwardedRequests
+from kvorum.server.node import Node
+from kvorum.server.proposer import ignore_result
+from kvorum.server.snapshots.local import Snapshots
+from kvorum.server.watch_driver import WatchDriver
+from kvorum.telemetry.logging import Logger
+
+
+@final
+class Driver:
+    """Drives one node from ``start`` to ``stop``."""
+
+    def __init__(
+        self,
+        node: Node,
+        *,
+        raft: RawNode,
+        apply_queue: ApplyQueue,
+        snapshots: Snapshots,
+        watch_driver: WatchDriver,
+        removed: Callable[[], None],
+        log: Logger,
+    ) -> None:
+        """``removed`` is called after this member was removed and had time to notify the others."""
+        self.node: Final = node
+        self.position = node.position
+        self.snapshots: Final = snapshots
+        self.watch_driver: Final = watch_driver
+        self._raft: Final = raft
+        self._loop: Final = node.ready
+        self._apply_queue: Final = apply_queue
+        self._forwarded: Final = ForwardedRequests(
+            raft, node.memory.forwarded, 2 * node.options.election_seconds, node.proposer.is_full
+        )
+        self._removed: Final = removed
+        self._log: Final = log
+        self._stopped = self._is_removed = False
+
+    # --- messages from other members ---------------------------------------------------------------------
+
+    def receive(self, message: Message) -> None:
+        """Handle a Raft message from another member."""
+        if self._stopped:
+            return
+        if message.type == MSG_PROP:
+            self._forwarded.receive(message, self.node.timers.time())
+        elif message.type == MSG_APP and message.entries and self.node.proposer.is_full():
+            return  # as if the message were lost: the leader sends the entries again
+        else:
+            self._raft.step(message)
+        self._loop.schedule_round()
+
+    def unreachable(self, member_id: int) -> None:
+        """Record that the last message to a member could not be sent."""
+        if not self._stopped:
+            self._raft.report_unreachable(member_id)
+
+    def not_sent(self, message: Message) -> None:
+        """Keep requests that could not be forwarded to the leader for the next tick, or the next leader.
+
+        A leader that has died remains the leader until the election timeout.
+        """
+        if not self._stopped and message.type == MSG_PROP:
+            self.node.proposer.proposals.repeat([entry.data for entry in message.entries if entry.data])
+            self.node.reconfigure.repeat(message.entries)
+
+    def snapshot_sent(self, member_id: int, ok: bool) -> None:
+        """Record whether the snapshot sent to a member arrived.
+
+        A member of etcd 3.6 or later that has installed a snapshot refuses all proposals, even its own, until
+        it applies another entry. So an entry without effect follows each snapshot.
+        """
+        if not self._stopped:
+            self._raft.report_snapshot(member_id, ok)
+            self._loop.schedule_round()
+            if ok:
+                self.node.proposer.propose_as_leader([(requests.RANGE, b"", ignore_result)])
+
+    # --- callbacks of the Ready loop -------------------------------------------------------------------
+
+    def leader_changed(self, leader: int) -> None:
+        """Handle the loss of the leader, or a new one."""
+        node = self.node
+        if leader == self.position.leader:
+            return
+        self._log.named("raft").info(self.position.describe_change(leader))
+        self.position.set_leader(leader, node.timers.time())
+        node.reader.linearizable.leader_changed()
+        node.proposer.proposals.leader_changed()
+        if not self.position.is_leader:
+            node.lessor.demote()
+        if leader:
+            self._forwarded.retry(node.timers.time())
+            self._loop.schedule_round()  # forwards the proposals that waited for a leader
+
+    def apply(self, entries: Sequence[Entry]) -> None:
+        """Apply committed entries in order, and answer the calls that wait for them."""
+        if failpoint.enabled:
+            failpoint.hit("apply_before")
+        self._apply_queue.apply(entries)
+
+    def save_snapshot(self, snapshot: Snapshot, done: Callable[[], None]) -> None:
+        """Write the ``.snap`` file of a snapshot from the leader, and call ``done`` once it is durable."""
+        self.snapshots.save_received(snapshot, done)
+
+    def install_snapshot(self, snapshot: Snapshot) -> None:
+        """Replace the whole state by the snapshot's database, which was received before Raft got the message.
+
+        Every part that caches data from the store is reloaded. Source: etcd ``server.go`` (applySnapshot).
+        """
+        node = self.node
+        metadata = snapshot.metadata
+        fields = {
+            "current-snapshot-index": self.position.applied_index,
+            "incoming-leader-snapshot-index": metadata.index,
+        }
+        self._log.info("applying snapshot", fields)
+        self._apply_queue.discard()
+        store = node.store
+        loaded = self.snapshots.install(snapshot)
+        assert store.consistent_index <= metadata.index, "the database is newer than its snapshot"
+        store.consistent_index, store.term = metadata.index, metadata.term
+        store.conf_state = encode_conf_state(metadata.conf_state)
+        self.position.applied_index, self.position.term = metadata.index, self._raft.term
+        node.cluster.recover(store)
+        node.cluster.report_recovered()
+        node.v2.reload(store, loaded.v2_tree)
+        node.alarms.restore()
+        node.auth.reload()
+        node.lessor.restore(loaded.leases)
+        node.watch_hub.restore(store.revision)
+        node.key_observers.restored()
+        node.background_jobs.compact()
+        node.reconfigure.reconnect()
+        node.proposer.proposals.fail_after_snapshot()
+        self._raft.applied_to(metadata.index)
+        self._log.info("applied snapshot", fields)
+
+    # --- time ------------------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Start ticking. A member that is the only voter starts an election at once."""
+        node = self.node
+        if self._raft.status().conf_state.voters == (self.position.member_id,):
+            self._raft.campaign()
+        if node.cluster.downgrade_target is not None:
+            # Each member restarts before the downgrade ends. After that, members of the older release can
+            # join, and would panic at the entry with the newer version.
+            self.snapshots.drop_log(self.position.applied_index)
+        node.timers.call_later(node.options.heartbeat_seconds, self._tick)
+        node.reconfigure.start()
+        self._loop.schedule_round()
+
+    def fast_forward(self, ticks: int) -> None:
+        """Advance Raft's clock by some ticks, so that a new member waits less for its first election.
+
+        This is ``--initial-election-tick-advance``.
+        """
+        if not self._stopped:
+            for _ in range(ticks):
+                self._raft.tick()
+            self._loop.schedule_round()
+
+    def _tick(self) -> None:
+        if not self._stopped:
+            self._loop.run_or_stop_member(self._on_tick)
+            self.node.timers.call_later(self.node.options.heartbeat_seconds, self._tick)
+
+    def _on_tick(self) -> None:
+        node = self.node
+        if self._is_removed:
+            self._fail_waiting_calls()
+        now = node.timers.time()
+        node.stalls.check_heartbeat(now)
+        self._raft.tick()
+        if not self.position.leader and self.snapshots.is_alone():
+            self._raft.campaign()  # no other member can lead, so there is no election timeout to wait for
+        node.leases.propose_due(node.leases.clock.time())
+        self.watch_driver.tick(now)
+        self._forwarded.retry(now)
+        node.proposer.proposals.expire(now)
+        node.reader.linearizable.expire(now)
+        node.reconfigure.tick(now)
+        node.v2.tick(now)
+        node.stalls.check_disk()
+        node.store.commit_if_due(now)
+        self._loop.tick()
+
+    # --- the end -------------------------------------------------------------------------------------------
+
+    def stop_after_removal(self) -> None:
+        """Shut down: this member was removed, and the others know it.
+
+        Waiting calls get no other answer, because this member receives no more log entries. Until it has
+        stopped, each tick ends those that have arrived since.
+        """
+        self._is_removed = True
+        self._fail_waiting_calls()
+        self._removed()
+
+    def stop(self) -> None:
+        """Answer all waiting calls with "server stopped" and stop applying."""
+        if self._stopped:
+            return
+        self._stopped = self.node.proposer.is_stopped = True
+        self._apply_queue.stop()
+        self.watch_driver.stop()
+        self.node.background_jobs.stop()
+        self._fail_waiting_calls()
+
+    async def close(self) -> None:
+        """Stop, and wait until the log on disk has all entries. The caller closes the files."""
+        self.stop()
+        idle = asyncio.Event()
+        self._loop.stop(idle.set)
+        await idle.wait()
+
+    def _fail_waiting_calls(self) -> None:
+        self.node.proposer.proposals.fail_all(ERR_STOPPED())
+        self.node.reader.linearizable.fail_all(ERR_STOPPED())
+        self.node.reconfigure.fail_all(ERR_STOPPED())
