@@ -165,7 +165,7 @@ def test_the_sizing_page_gets_the_nodes_of_one_core(root):
 
 
 def test_a_recorded_command_has_no_folder_of_the_machine(monkeypatch):
-    monkeypatch.setattr("sys.argv", ["bench", "--add", "old=/home/ann/old", "--rounds", "3"])
+    monkeypatch.setattr("sys.argv", ["bench", "--add", "old=/opt/kvorum-old", "--rounds", "3"])
     assert report.about("bench")["command"] == "python -m bench --add old=FOLDER --rounds 3"
 
 
