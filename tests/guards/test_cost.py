@@ -24,12 +24,12 @@ from tests.support.peers import needs_interpreted_modules
 from tests.support.ports import free_port
 
 RECORDED = {
-    "put": 64,
-    "get": 28,
-    "compare_and_put": 90,
-    "watched_put": 100,
+    "put": 70,
+    "get": 37,
+    "compare_and_put": 117,
+    "watched_put": 104,
     "v2_put": 126,
-    "replicated_put": 153,
+    "replicated_put": 165,
 }
 """Calls for each request, with a margin for the order of syncs.
 

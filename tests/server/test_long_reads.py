@@ -29,6 +29,7 @@ from kvorum.server.reads.long_reads import (
     LongReads,
 )
 from kvorum.state.apply import range as ranges
+from kvorum.state.apply.decode import range_of
 from kvorum.state.apply.range import STEP_KEYS
 from tests.net.grpc.grpc_kit import RawClient, prefixed
 from tests.support.client import Client, op_delete, op_put, op_range, refused_with
@@ -332,7 +333,7 @@ def test_a_page_needs_one_step(inside: Inside) -> None:
 
     def steps(**fields: Any) -> int:
         request = pb.RangeRequest(key=b"k", range_end=b"l", limit=500, **fields)
-        return sum(1 for _ in ranges.execute_in_steps(inside.node.reader.view(), request))
+        return sum(1 for _ in ranges.execute_in_steps(inside.node.reader.view(), range_of(request)))
 
     newest = {"sort_target": TARGET.KEY, "sort_order": ORDER.DESCEND}
     for fields in ({}, {"revision": revision}, {"keys_only": True}, newest):

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import threading
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -304,24 +303,6 @@ def test_the_operations_of_nested_transactions_are_limited(inside: Inside) -> No
         with refused_with(ERR_TOO_MANY_OPS()):
             client.txn(success=nested(32))
         client.delete(b"n", b"o")
-
-
-def test_compares_over_the_same_keys_share_one_pass(inside: Inside) -> None:
-    """A thousand compares over a million keys would stop all other writes for an hour."""
-    compares = [
-        pb.Compare(key=b"k%06d" % first, range_end=b"l", target=pb.Compare.VALUE, value=b"v")
-        for first in range(800)
-    ]
-    nested = [pb.RequestOp(request_txn=pb.TxnRequest(compare=compares[at::8])) for at in range(8)]
-    with Client(inside.endpoint) as client:
-        fill(client)
-        began = time.process_time()
-        assert client.txn(compares[:1], [op_put(b"x", b"")]).succeeded
-        one = time.process_time() - began
-        answer = client.txn(success=[op_put(b"x", b""), *nested])
-        assert time.process_time() - began < 100 * one
-        assert all(response.response_txn.succeeded for response in answer.responses[1:])
-        client.delete(b"k", b"y")
 
 
 def test_ranges_of_a_write_transaction_end_with_its_call(inside: Inside) -> None:

@@ -27,9 +27,9 @@ from kvorum.runtime.timers import Timers
 from kvorum.server.auth import Auth
 from kvorum.server.position import MemberPosition
 from kvorum.server.requests import LEASE_REVOKE
-from kvorum.state.apply.auth import refuses_txn
-from kvorum.state.apply.txn import ParsedTxn
-from kvorum.state.auth.identity import ANONYMOUS, Identity, decode
+from kvorum.state.apply import access
+from kvorum.state.apply.operations import KvOp
+from kvorum.state.auth.identity import ANONYMOUS, Identity, decode, identity_of
 from kvorum.state.auth.store import LENIENT_VERSIONS, AuthStore
 from kvorum.state.lease.lessor import Lessor
 from kvorum.telemetry.logging import Logger
@@ -292,10 +292,11 @@ class Gate:
 
     def _certificate_user(self, fields: list[tuple[str, str]], connection: TransportInfo) -> Identity:
         """Return the user that the connection's certificate names, unless a JSON gateway sent the request."""
-        if any(name == "grpcgateway-accept" for name, _ in fields):
-            return ANONYMOUS
+        for field, _ in fields:
+            if field == "grpcgateway-accept":
+                return ANONYMOUS
         name = connection.extra_info(COMMON_NAME)
-        return ANONYMOUS if name is None else Identity(name, self.users.revision)
+        return ANONYMOUS if name is None else identity_of(name, self.users.revision)
 
     def _log_invalid_token(self, token: str, peer: str) -> None:
         """Log an invalid token at most once a second. The log shows a hash, not the token."""
@@ -357,10 +358,10 @@ class Gate:
         if self.users.enabled:
             _raise_if_refused(self._auth.applier.refusal(number, body, parsed, user))
 
-    def check_txn(self, call: UnaryCall, opened: ParsedTxn) -> None:
-        """Refuse a transaction that the user may not run. Call it in the same turn as the reads."""
+    def check_request(self, call: UnaryCall, request: KvOp) -> None:
+        """Refuse a KV request that the user may not make. Call it in the same loop turn as the reads."""
         user = self.user_of(call)
-        _raise_if_refused(refuses_txn(self.users, self._lessor, user, opened))
+        _raise_if_refused(access.refusal(self.users, self._lessor, user, request))
         self.check_current(user)
 
     def check_current(self, user: Identity) -> None:

@@ -401,6 +401,8 @@ MAX_AUTH_CALLS: Final = 2000
 """Calls of the Auth service that wait for a password or for the log (etcd: no bound)."""
 MAX_JWT_BYTES: Final = 16_384
 """Longest token whose signature is verified (etcd: the size of a header)."""
+VERIFIED_JWTS: Final = 4096
+"""Signed tokens whose verification is cached. With more in use at once, some are verified again."""
 
 # --- audit log ----------------------------------------------------------------------------------------------
 AUDIT_KEY_BYTES: Final = 512

@@ -41,7 +41,6 @@ from kvorum.server.stalls import Stalls
 from kvorum.server.v2.store import V2Server
 from kvorum.server.watch_driver import WatchDriver
 from kvorum.state.apply.applier import Applier
-from kvorum.state.apply.plain import PlainReads
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.store import Store
@@ -171,7 +170,6 @@ class _Parts:
             timers=timers,
             times=self.times,
             problems=Problems(self._log, timers.time),
-            plain_reads=PlainReads(store),
             proposals=self.proposer.proposals,
             reads=self.reader.linearizable,
         )

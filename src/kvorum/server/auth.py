@@ -15,7 +15,8 @@ from kvorum.runtime.timers import Timers
 from kvorum.server.options import NodeOptions
 from kvorum.server.passwords import hash_in_steps
 from kvorum.server.position import MemberPosition
-from kvorum.state.apply.auth import AuthApplier, LeaseKeys
+from kvorum.state.apply.access import LeaseKeys
+from kvorum.state.apply.auth import AuthApplier
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ROOT, AuthStore
 from kvorum.state.auth.tokens import PREFIX_LENGTH, PREFIX_LETTERS, SimpleTokens, TokenProvider

@@ -29,7 +29,6 @@ from kvorum.server.ready import ReadyLoop
 from kvorum.server.stalls import Stalls
 from kvorum.server.v2.store import V2Server
 from kvorum.state.apply.alarms import Alarms
-from kvorum.state.apply.plain import PlainReads
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.watch.hub import WatchHub
 from kvorum.storage.mvcc.store import ReadView, Store
@@ -71,7 +70,6 @@ class Node:
 
     # --- for the services of the API that do not take their parts yet ---------------------------------------
 
-    plain_reads: PlainReads
     proposals: Proposals
     reads: LinearizableReads
 

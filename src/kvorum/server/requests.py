@@ -191,9 +191,9 @@ def _decode_v2(data: bytes) -> tuple[bytes, int, bytes, bytes] | None:
 
 def _decode_header(header: bytes, number: int, body: bytes) -> tuple[bytes, int, bytes, bytes] | None:
     """Split a header into its ID and its user; return None if it contains anything else."""
-    end = next((at for at, byte in enumerate(header) if byte < 128), -1) + 1
-    if not end:
-        return None
+    end = 1
+    while header[end - 1] > 127:  # its last byte is not
+        end += 1
     try:
         decode_identity(header[end:])
     except (ValueError, IndexError):

@@ -26,7 +26,7 @@ from kvorum.raft.types import (
     Message,
 )
 from kvorum.state.apply.applier import Result
-from kvorum.state.apply.txn import parse_txn
+from kvorum.state.apply.decode import txn_of
 from kvorum.storage.mvcc.backend import BackendError
 from kvorum.storage.mvcc.revision import after_main
 
@@ -559,7 +559,7 @@ def parse_with_limited_depth(_original: Function) -> Function:
 
     def decode(body: bytes) -> Any:
         yield from ()
-        return parse_txn(TxnRequest.FromString(body))
+        return txn_of(TxnRequest.FromString(body))
 
     return decode
 
@@ -655,11 +655,11 @@ def take_no_turn(_original: Function) -> Function:
 def allow_calls_from_before_authentication(original: Function) -> Function:
     """Skip the check after a read has waited, if the call has no token."""
 
-    def check_range(gate: Any, call: Any, key: bytes, range_end: bytes) -> None:
+    def check_request(gate: Any, call: Any, request: Any) -> None:
         if call.request.fields:
-            original(gate, call, key, range_end)
+            original(gate, call, request)
 
-    return check_range
+    return check_request
 
 
 # --- locks ------------------------------------------------------------------------------------------------

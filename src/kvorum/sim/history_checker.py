@@ -30,6 +30,7 @@ from typing import Any, Final, final
 from google.protobuf.message import Message as ProtobufMessage
 
 from kvorum import errors
+from kvorum.api.v3.kv_checks import refuse_lost_keys
 from kvorum.cluster.conf_changes import decode_steps
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import (
@@ -50,7 +51,8 @@ from kvorum.server import requests
 from kvorum.sim.entries import request_of
 from kvorum.sim.model import COMPACTED, FUTURE, Answer, Model
 from kvorum.sim.trace import ViolationError
-from kvorum.state.apply.txn import for_lenient_members, parse_txn, refuse_lost_keys
+from kvorum.state.apply.decode import txn_of
+from kvorum.state.apply.older_members import for_lenient_members
 
 FIELDS: Final = {
     "put": "put",
@@ -325,7 +327,7 @@ def _logged_forms(request: ProtobufMessage) -> list[ProtobufMessage]:
     """Return the request, and the form that a transaction has in the log beside members of older releases."""
     if not isinstance(request, TxnRequest):
         return [request]
-    body = for_lenient_members(request.SerializeToString(), parse_txn(request))
+    body = for_lenient_members(request.SerializeToString(), txn_of(request))
     return [request, TxnRequest.FromString(body)]
 
 
@@ -334,7 +336,7 @@ def _may_lose_keys(request: ProtobufMessage) -> bool:
     if not isinstance(request, TxnRequest):
         return False
     try:
-        refuse_lost_keys(parse_txn(request))
+        refuse_lost_keys(txn_of(request))
     except errors.EtcdError:
         return True
     return False

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, final
 
 from kvorum.api.gate import Gate
-from kvorum.api.v3 import kv
+from kvorum.api.v3 import kv_requests
 from kvorum.api.v3.local_client import LocalClient
 from kvorum.api.v3.queues import Queues
 from kvorum.archive import moments
@@ -46,7 +46,7 @@ from kvorum.sim import bug_patches, process, storage_patches
 from kvorum.sim import profile as profiles
 from kvorum.sim.bug_patches import Function
 from kvorum.sim.run import Verdict, run
-from kvorum.state.apply import alarms, applier, auth, txn
+from kvorum.state.apply import alarms, applier, auth, decode
 from kvorum.state.lease.lessor import Lessor
 from kvorum.state.watch import hub
 from kvorum.state.watch.hub import WatchHub
@@ -582,7 +582,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "deep-transaction": Bug(
         "a deeply nested transaction from a member of etcd cannot be applied",
-        ((txn, "decode_txn", bug_patches.parse_with_limited_depth),),
+        ((decode, "decode_txn", bug_patches.parse_with_limited_depth),),
         ("program",), 5, _UNUSUAL,
     ),
     "name-not-utf-8": Bug(
@@ -592,7 +592,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "wrong-wire-type": Bug(
         "a put enters the log with a field that members of etcd cannot read",
-        ((kv, "known_fields", bug_patches.log_put_unchanged),),
+        ((kv_requests, "known_fields", bug_patches.log_put_unchanged),),
         ("log-format",), 5, _UNUSUAL,
     ),
     "callback-ends-member": Bug(
@@ -632,7 +632,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "read-from-before-auth": Bug(
         "a read without a user waits while authentication is enabled, and is then answered",
-        ((Gate, "check_range", bug_patches.allow_calls_from_before_authentication),),
+        ((Gate, "check_request", bug_patches.allow_calls_from_before_authentication),),
         ("access",), 20, _REVOCATIONS,
     ),
     "late-lock-call-elsewhere": Bug(
@@ -653,7 +653,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "answer-the-logged-form": Bug(
         "a transaction that waited for a leader is answered in the form that it has for older releases",
-        ((txn, "txn_of_entry", bug_patches.apply_the_logged_form),),
+        ((decode, "txn_of_entry", bug_patches.apply_the_logged_form),),
         ("linearizability",), 20,
         {**_CRASHES, "faults": ("kill",), "leader_share": 1.0, "fault_seconds": 2.0, "readers": 0,
          "clients": 8, "old_release": True, "mixed_share": 1.0},

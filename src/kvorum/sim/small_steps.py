@@ -12,7 +12,7 @@ from unittest.mock import patch
 from kvorum.base import limits
 from kvorum.runtime import scheduler
 from kvorum.server.reads import long_reads
-from kvorum.state.apply import applier, kv, txn
+from kvorum.state.apply import applier, decode, kv, txn
 from kvorum.state.apply import range as ranges
 from kvorum.storage.mvcc import scan, store, view, write
 from kvorum.storage.v2 import store as v2_store
@@ -20,6 +20,7 @@ from kvorum.storage.v2 import store as v2_store
 _MODULES: Final = (
     limits,
     applier,
+    decode,
     kv,
     txn,
     long_reads,

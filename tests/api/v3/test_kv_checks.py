@@ -17,8 +17,16 @@ from kvorum.proto.rpc_pb2 import (
     RequestOp,
     TxnRequest,
 )
-from kvorum.state.apply.txn import parse_txn
+from kvorum.state.apply.decode import delete_of, put_of, range_of, txn_of
 from tests.support.examples import examples
+
+
+def error_of(check, *arguments):
+    try:
+        check(*arguments)
+    except errors.EtcdError as error:
+        return error
+    return None
 
 
 def put(key: bytes) -> RequestOp:
@@ -43,7 +51,7 @@ def nested(success: list[RequestOp], failure: list[RequestOp] | None = None) -> 
     ],
 )
 def test_range(request_: RangeRequest, error: errors.EtcdError | None) -> None:
-    assert kv_checks.check_range(request_) == error
+    assert error_of(kv_checks.check_range, range_of(request_)) == error
 
 
 @pytest.mark.parametrize(
@@ -56,12 +64,12 @@ def test_range(request_: RangeRequest, error: errors.EtcdError | None) -> None:
     ],
 )
 def test_put(request_: PutRequest, error: errors.EtcdError | None) -> None:
-    assert kv_checks.check_put(request_) == error
+    assert error_of(kv_checks.check_put, put_of(request_)) == error
 
 
 def test_delete_needs_a_key() -> None:
-    assert kv_checks.check_delete(DeleteRangeRequest()) == errors.ERR_EMPTY_KEY()
-    assert kv_checks.check_delete(DeleteRangeRequest(key=b"k")) is None
+    assert error_of(kv_checks.check_delete, delete_of(DeleteRangeRequest())) == errors.ERR_EMPTY_KEY()
+    assert error_of(kv_checks.check_delete, delete_of(DeleteRangeRequest(key=b"k"))) is None
 
 
 @pytest.mark.parametrize(
@@ -83,7 +91,7 @@ def test_delete_needs_a_key() -> None:
 )
 def test_txn_with_two_operations_allowed(request_: TxnRequest, error: errors.EtcdError | None) -> None:
     # A nested transaction may use the operations that the outer one leaves: here one.
-    assert kv_checks.check_txn(parse_txn(request_), 2) == error
+    assert error_of(kv_checks.check_txn, txn_of(request_), 2) == error
 
 
 KEYS = [b"a", b"b", b"c"]
@@ -122,7 +130,7 @@ def paths(ops: list[RequestOp]) -> list[list[tuple[str, bytes, int]]]:
 @settings(max_examples=examples(300))
 @given(st.lists(OPS, max_size=3))
 def test_a_valid_transaction_puts_no_key_twice(ops: list[RequestOp]) -> None:
-    error = kv_checks.check_txn(parse_txn(TxnRequest(success=ops)), 100)
+    error = error_of(kv_checks.check_txn, txn_of(TxnRequest(success=ops)), 100)
     doubled = any(
         len(puts) != len(set(puts))
         for way in paths(ops)
@@ -141,7 +149,7 @@ def test_a_valid_transaction_puts_no_key_twice(ops: list[RequestOp]) -> None:
 def test_many_keys_and_ranges_are_checked_in_a_moment() -> None:
     puts = [put(b"put/%05d" % number) for number in range(5000)]
     deletes = [delete(b"delete/%05d" % number, b"delete/%05d/" % number) for number in range(5000)]
-    opened = parse_txn(TxnRequest(success=[*deletes, *puts]))
+    opened = txn_of(TxnRequest(success=[*deletes, *puts]))
     began = time.thread_time()
-    assert kv_checks.check_txn(opened, 10_000) is None
+    assert error_of(kv_checks.check_txn, opened, 10_000) is None
     assert time.thread_time() - began < 0.3, "25 million comparisons take seconds"

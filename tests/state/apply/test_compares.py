@@ -1,5 +1,6 @@
-"""Compares over ranges share their reads, and have the results that each would have alone."""
+"""A compare over a range holds if it holds for each key, whether it reads the index or the records."""
 
+import operator
 from collections.abc import Iterator
 
 import pytest
@@ -7,8 +8,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.base.steps import finish
+from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import Compare
-from kvorum.state.apply.compares import failing_over_ranges, holds_for_key
+from kvorum.state.apply.compares import holds_for_range
+from kvorum.state.apply.decode import condition_of
 from kvorum.storage.mvcc.store import Store
 from tests.support.examples import examples
 
@@ -40,11 +43,20 @@ def compares(draw: st.DrawFn) -> Compare:
     return Compare(target=target, **fields, **operand)  # type: ignore[arg-type]
 
 
+def holds(kv: KeyValue | None, compare: Compare) -> bool:
+    """The model. An unknown target compares equal, and an unknown result holds."""
+    if kv is None and compare.target == Compare.VALUE:
+        return False
+    name = {**OPERANDS, 3: "value"}[compare.target]
+    has, wanted = (0, 0) if compare.target == 9 else (getattr(kv or KeyValue(), name), getattr(compare, name))
+    return compare.result == 4 or (operator.eq, operator.gt, operator.lt, operator.ne)[compare.result](
+        has, wanted
+    )
+
+
 @settings(max_examples=examples(1000), deadline=None)
-@given(st.lists(compares(), min_size=1, max_size=12))
-def test_shared_compares_equal_single_ones(store: Store, some: list[Compare]) -> None:
-    failing = finish(failing_over_ranges(store.read(), some))
-    for compare in some:
-        found = store.range(compare.key, compare.range_end).kvs
-        expected = all(holds_for_key(kv, compare) for kv in found) if found else holds_for_key(None, compare)
-        assert (compare.SerializeToString() not in failing) == expected
+@given(compares())
+def test_a_compare_over_a_range_equals_the_model(store: Store, compare: Compare) -> None:
+    found = [KeyValue.FromString(kv) for kv in store.range(compare.key, compare.range_end).kvs]
+    expected = all(holds(kv, compare) for kv in found or [None])
+    assert finish(holds_for_range(store.read(), condition_of(compare))) == expected

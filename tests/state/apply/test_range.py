@@ -12,6 +12,7 @@ from kvorum.base.steps import finish
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.proto.rpc_pb2 import RangeRequest, RangeResponse
 from kvorum.state.apply import range as ranges
+from kvorum.state.apply.decode import range_of
 from kvorum.storage.mvcc.scan import STEP_KEYS
 from kvorum.storage.mvcc.store import Store
 from tests.support.examples import examples
@@ -24,6 +25,15 @@ FIELDS = {
     "MOD": lambda kv: kv.mod_revision,
     "VALUE": lambda kv: kv.value,
 }
+
+
+def execute(view, request):
+    """Answer a range as a member does: at once if it is small, and otherwise in steps."""
+    response = ranges.execute_if_small(view, range_of(request))
+    if response is not None:
+        return view.revision, response
+    revision, pieces = finish(ranges.execute_in_steps(view, range_of(request)))
+    return revision, b"".join(pieces)
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +62,7 @@ def expected(store: Store, request: RangeRequest) -> RangeResponse:
     order = RangeRequest.SortOrder.Name(request.sort_order)
     target = RangeRequest.SortTarget.Name(request.sort_target)
     limit = request.limit if request.limit > 0 else count
-    if order == "NONE" and target != "KEY" and request.limit > 0 and not ranges.is_bounded(request):
+    if order == "NONE" and target != "KEY" and request.limit > 0 and not range_of(request).is_bounded:
         kvs = kvs[: limit + 1]  # without a sort order, etcd truncates first and sorts the rest
     kvs.sort(key=FIELDS[target], reverse=order == "DESCEND")
     if request.keys_only:
@@ -82,7 +92,7 @@ REVISIONS = st.just(0) | st.just(0) | st.integers(min_value=0, max_value=9)
     )
 )
 def test_ranges_agree_with_a_simple_implementation(store: Store, request_: RangeRequest) -> None:
-    revision, body = ranges.execute(store.read(), request_)
+    revision, body = execute(store.read(), request_)
     assert revision == store.revision
     assert RangeResponse.FromString(body) == expected(store, request_)
 
@@ -116,7 +126,7 @@ def test_the_first_of_many_values(large_store: Store, order: str, limit: int, lo
         sort_target="VALUE",
         min_mod_revision=lowest,
     )
-    body = ranges.execute(large_store.read(), request)[1]
+    body = execute(large_store.read(), request)[1]
     assert RangeResponse.FromString(body) == expected(large_store, request)
 
 
@@ -134,7 +144,7 @@ def test_a_count_continues_when_its_revision_is_compacted(tmp_path: Path) -> Non
             for number in range(3 * STEP_KEYS):
                 txn.put(b"new%04d" % number, b"")
     request = RangeRequest(key=b"\0", range_end=b"\0", revision=old, count_only=True)
-    steps = ranges.execute_in_steps(store.read(), request)
+    steps = ranges.execute_in_steps(store.read(), range_of(request))
     next(steps)
     store.compact(store.revision)
     _, pieces = finish(steps)
@@ -149,20 +159,18 @@ def test_a_count_during_a_long_write_is_made_in_steps(tmp_path: Path) -> None:
         for key in KEYS:
             txn.put(key, b"")
     request = RangeRequest(key=b"\0", range_end=b"\0", count_only=True)
-    assert ranges.execute_if_small(store.read(), request) is not None
+    assert ranges.execute_if_small(store.read(), range_of(request)) is not None
     writing = store.write()
     writing.delete_range(b"a", b"c")
     store.paused = True
-    assert ranges.execute_if_small(store.read(), request) is None
-    assert RangeResponse.FromString(ranges.execute(store.read(), request)[1]).count == len(KEYS)
+    assert ranges.execute_if_small(store.read(), range_of(request)) is None
+    assert RangeResponse.FromString(execute(store.read(), request)[1]).count == len(KEYS)
     store.paused = False
     writing.end()
-    assert RangeResponse.FromString(ranges.execute(store.read(), request)[1]).count == len(KEYS) - 2
+    assert RangeResponse.FromString(execute(store.read(), request)[1]).count == len(KEYS) - 2
     store.close()
 
 
 def test_a_count_has_no_key_values(store: Store) -> None:
     request = RangeRequest(key=b"\0", range_end=b"\0", count_only=True, limit=1, min_mod_revision=5)
-    assert RangeResponse.FromString(ranges.execute(store.read(), request)[1]) == RangeResponse(
-        count=len(KEYS)
-    )
+    assert RangeResponse.FromString(execute(store.read(), request)[1]) == RangeResponse(count=len(KEYS))

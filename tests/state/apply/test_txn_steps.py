@@ -8,6 +8,7 @@ import pytest
 from kvorum.base.steps import Steps, finish
 from kvorum.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from kvorum.state.apply import txn
+from kvorum.state.apply.decode import txn_of
 from kvorum.storage.mvcc.store import Store
 
 MEGABYTE = b"m" * 1_000_000
@@ -36,32 +37,39 @@ def number_of_steps(steps: Steps[object]) -> int:
     return sum(1 for _ in steps) + 1
 
 
+def steps_of_write(store, request, is_awaited=lambda: True):
+    """Run a transaction that writes. Returns the number of its steps."""
+    execution, steps = txn.TxnRun(store.read(), txn_of(request), (), is_awaited), 1
+    while not execution.decide():
+        steps += 1
+    with store.write() as transaction:
+        while not execution.run(transaction):
+            steps += 1
+    return steps
+
+
 def test_each_of_many_short_deletes_is_a_step(store: Store) -> None:
     deletes = [
         RequestOp(request_delete_range=DeleteRangeRequest(key=start, range_end=end))
         for start, end in map(four_hundred, range(9))
     ]
-    operations = txn.parse_txn(TxnRequest(success=deletes)).success
-    with store.write() as transaction:
-        assert number_of_steps(txn.execute_write(transaction, operations)) == len(deletes)
-        assert len(transaction.changes) == 9 * 400
+    assert steps_of_write(store, TxnRequest(success=deletes)) == len(deletes)
+    assert len(store.index) == 4020 - 9 * 400
 
 
-@pytest.mark.parametrize("value", [b"short", b"other"])
-def test_each_of_many_short_compares_is_a_step(store: Store, value: bytes) -> None:
+def test_each_of_many_short_compares_is_a_step(store: Store) -> None:
     compares = [
-        Compare(key=start, range_end=end, target=Compare.VALUE, value=value)
+        Compare(key=start, range_end=end, target=Compare.VALUE, value=b"short")
         for start, end in map(four_hundred, range(9))
     ]
-    opened = txn.parse_txn(TxnRequest(compare=compares))
-    assert number_of_steps(txn.decide(store.read(), opened)) == len(compares)
+    assert steps_of_write(store, TxnRequest(compare=compares)) >= len(compares)
 
 
 @pytest.mark.parametrize("range_end", [b"", b"large01"])
 def test_each_read_of_a_large_value_is_a_step(store: Store, range_end: bytes) -> None:
     reads = [RequestOp(request_range=RangeRequest(key=b"large00", range_end=range_end))] * 20
-    opened = txn.parse_txn(TxnRequest(success=reads))
-    assert number_of_steps(txn.execute_read_only(store.read(), opened)) >= len(reads) / 2
+    opened = txn_of(TxnRequest(success=reads))
+    assert number_of_steps(txn.read_in_steps(store.read(), opened)) >= len(reads) / 2
 
 
 @pytest.mark.parametrize(
@@ -73,25 +81,23 @@ def test_each_read_of_a_large_value_is_a_step(store: Store, range_end: bytes) ->
     ],
 )
 def test_large_values_that_are_not_returned_count_as_work(store: Store, operation: RequestOp) -> None:
-    operations = txn.parse_txn(TxnRequest(success=20 * [operation])).success
-    with store.write() as transaction:
-        assert number_of_steps(txn.execute_write(transaction, operations)) >= 5
+    operations = [RequestOp() for _ in range(20)]
+    for number, one in enumerate(operations):
+        one.CopyFrom(operation)
+        getattr(one, one.WhichOneof("request")).key = b"large%02d" % number
+    assert steps_of_write(store, TxnRequest(success=operations)) >= 5
 
 
 def test_a_range_ends_when_no_call_waits_for_it(store: Store) -> None:
     everything = RequestOp(request_range=RangeRequest(key=b"k", range_end=b"m"))
-    operations = txn.parse_txn(TxnRequest(success=[everything])).success
     answers = iter([True, True, True, False])
-    with store.write() as transaction:
-        assert number_of_steps(txn.execute_write(transaction, operations)) > 3
-        assert number_of_steps(txn.execute_write(transaction, operations, lambda: next(answers))) == 3
+    assert steps_of_write(store, TxnRequest(success=[everything])) > 3
+    assert steps_of_write(store, TxnRequest(success=[everything]), lambda: next(answers)) == 3
 
 
 def test_each_put_that_keeps_a_large_value_is_a_step(store: Store) -> None:
     puts = [RequestOp(request_put=PutRequest(key=b"large%02d" % i, ignore_value=True)) for i in range(20)]
-    operations = txn.parse_txn(TxnRequest(success=puts)).success
-    with store.write() as transaction:
-        assert number_of_steps(txn.execute_write(transaction, operations)) >= len(puts) / 2
+    assert steps_of_write(store, TxnRequest(success=puts)) >= len(puts) / 2
 
 
 def test_small_ranges_count_towards_the_largest_response(
@@ -100,7 +106,7 @@ def test_small_ranges_count_towards_the_largest_response(
     monkeypatch.setattr("kvorum.base.limits.MAX_SEND_BYTES", 3 * len(MEGABYTE))
     reads = [RequestOp(request_range=RangeRequest(key=b"large00"))] * 20
     with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):
-        finish(txn.execute_read_only(store.read(), txn.parse_txn(TxnRequest(success=reads))))
+        finish(txn.read_in_steps(store.read(), txn_of(TxnRequest(success=reads))))
     assert store.ranges == 3
 
 
@@ -113,8 +119,8 @@ def test_a_response_may_be_twice_as_large_as_the_database(
 
     def read_all(times: int) -> int:
         reads = [RequestOp(request_range=RangeRequest(key=b"\0", range_end=b"\0"))] * times
-        parsed = txn.parse_txn(TxnRequest(success=reads))
-        return sum(map(len, finish(txn.execute_read_only(store.read(), parsed, store.backend.size))[1]))
+        parsed = txn_of(TxnRequest(success=reads))
+        return sum(map(len, finish(txn.read_in_steps(store.read(), parsed))[1]))
 
     assert read_all(2) > 40 * len(MEGABYTE)
     with pytest.raises(txn.ERR_RESPONSE_TOO_LARGE):

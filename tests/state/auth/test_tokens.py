@@ -310,3 +310,25 @@ def test_a_key_is_read_again_when_its_permissions_change(tmp_path: Path) -> None
     key.chmod(0o600 if key.stat().st_mode & 0o077 else 0o640)
     assert tokens._changed_keys() is not None
     assert tokens._changed_keys() is None
+
+
+@given(st.lists(st.tuples(st.sampled_from(["issue", "pass", "rotate"]), st.integers(0, 40)), max_size=12))
+def test_cached_signatures_give_the_results_of_an_uncached_twin(steps):
+    """A token that was valid a moment ago expires, and ends with its key."""
+    clock, issued = Clock(), []
+    secrets = [b"a" * 32, b"b" * 32]
+    cached = JwtTokens(make_keys("HS256", b"", secrets[0]), 30, clock)
+    for action, number in steps:
+        if action == "issue":
+            issued.append(cached.assign(f"user{number}", number, "", 0, requested_here=True))
+            early = {"username": "early", "revision": 1, "nbf": clock.now + number}
+            issued.append(jwt.encode(early, cached.keys.signing))
+        elif action == "pass":
+            clock.now += number
+        else:
+            cached.keys = make_keys("HS256", b"", secrets[number % 2])
+        for token in issued:
+            twin = JwtTokens(
+                make_keys("HS256", b"", cached.keys.signing), 30, clock
+            )  # new keys are not cached
+            assert cached.identify(token, 7) == twin.identify(token, 7)

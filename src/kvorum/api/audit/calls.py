@@ -22,8 +22,9 @@ from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.wire import read_varint
 from kvorum.server.node import Node
 from kvorum.server.propose import Done
-from kvorum.state.apply import plain
+from kvorum.state.apply import quick_decode
 from kvorum.state.apply.applier import Result
+from kvorum.state.apply.operations import DeleteOp, PutOp
 
 _REFUSALS: Final = frozenset(
     (
@@ -126,9 +127,10 @@ class AuditedCalls:
     def txn_subject(self, body: bytes, code: int, text: str, answer: list[bytes]) -> str | None:
         """Return the keys that a transaction has written, or may write. None means that it needs no line."""
         succeeded = _number_after_header(answer) != 0 if code == OK else None
-        simple = plain.read_txn(body) if code == OK else None
-        if simple is not None:
-            puts = (simple.success if succeeded else simple.failure).puts
+        simple = quick_decode.read_txn(body) if code == OK else None
+        branch = [] if simple is None else simple.success if succeeded else simple.failure
+        if simple is not None and not any(isinstance(one, DeleteOp) for one in branch):
+            puts = [one for one in branch if isinstance(one, PutOp)]
             objects = [lines.key_object(lines.PUT, put.key) for put in puts]
             return lines.keys_field(objects, len(objects)) or None
         try:
@@ -154,8 +156,8 @@ class AuditedCalls:
         key = _short_key_of_put(body)
         if key:
             return _Put(self, self._caller_fields(call), key)
-        put = plain.read_put(body, 0, len(body))
-        if put is None:
+        put = quick_decode.read_put(body, 0, len(body))
+        if put is None or put.prev_kv:
             return self._observer(call, _PUT, body)
         subject = lines.lease_field(put.lease) + lines.one_key(lines.PUT, put.key)
         return _Change(self, _PUT, self.head(call, _PUT), subject, b"")

@@ -1,82 +1,104 @@
-"""Validation of KV requests before they are proposed. Each function returns the error or None.
+"""Validation of KV requests, before they are read or proposed. Each function raises EtcdError.
 
-The errors are returned, not raised, because these functions run for every request. Source: etcd
-``server/etcdserver/api/v3rpc/key.go``.
+Source: etcd ``server/etcdserver/api/v3rpc/key.go``.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable
 from itertools import accumulate
-from typing import Any, Final
+from typing import Final
 
 from kvorum import errors
-from kvorum.errors import EtcdError
-from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
-from kvorum.state.apply.txn import DELETE_RANGE, PUT, RANGE, TXN, Operation, ParsedTxn
+from kvorum.proto.rpc_pb2 import RangeRequest
+from kvorum.state.apply.operations import DeleteOp, KvOp, PutOp, RangeOp, TxnOp
 
-_SORT_ORDERS = frozenset(RangeRequest.SortOrder.values())
-_SORT_TARGETS = frozenset(RangeRequest.SortTarget.values())
+_SORT_ORDERS: Final = frozenset(RangeRequest.SortOrder.values())
+_SORT_TARGETS: Final = frozenset(RangeRequest.SortTarget.values())
+_OPEN_END: Final = b"\0"
+"""The range end that stands for all keys from the first one on."""
 
 
-def check_range(request: RangeRequest) -> EtcdError | None:
+def check_range(request: RangeOp) -> None:
     """Check that a range has a key and a known sort order."""
     if not request.key:
-        return errors.ERR_EMPTY_KEY()
-    if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_TARGETS:
-        return errors.ERR_INVALID_SORT_OPTION()
-    return None
+        raise errors.ERR_EMPTY_KEY
+    order, target = request.sort_order, request.sort_target
+    if (order or target) and (order not in _SORT_ORDERS or target not in _SORT_TARGETS):
+        raise errors.ERR_INVALID_SORT_OPTION
 
 
-def check_put(request: PutRequest) -> EtcdError | None:
+def check_put(request: PutOp) -> None:
     """Check that a put has a key, and no value or lease if the present one is to be kept."""
     if not request.key:
-        return errors.ERR_EMPTY_KEY()
+        raise errors.ERR_EMPTY_KEY
     if request.ignore_value and request.value:
-        return errors.ERR_VALUE_PROVIDED()
+        raise errors.ERR_VALUE_PROVIDED
     if request.ignore_lease and request.lease:
-        return errors.ERR_LEASE_PROVIDED()
-    return None
+        raise errors.ERR_LEASE_PROVIDED
 
 
-def check_delete(request: DeleteRangeRequest) -> EtcdError | None:
+def check_delete(request: DeleteOp) -> None:
     """Check that a delete has a key."""
-    return None if request.key else errors.ERR_EMPTY_KEY()
+    if not request.key:
+        raise errors.ERR_EMPTY_KEY
 
 
-def check_txn(opened: ParsedTxn, max_ops: int) -> EtcdError | None:
+def check_txn(request: TxnOp, max_ops: int) -> int:
     """Check that a transaction isn't too long, its operations are valid, and no key is written twice.
 
-    ``max_ops`` limits the sum of the operations along each path of nested transactions.
+    ``max_ops`` limits the sum of the operations along each path of nested transactions. Returns the number
+    of puts with ``ignore_value``, in all branches.
     """
-    return _check_ops(opened, max_ops) or _check_overlaps(opened)
+    kept_values = _check_ops(request, max_ops)
+    if request.writes > 1:
+        _written(request.success)
+        _written(request.failure)
+    return kept_values
 
 
-def _check_ops(opened: ParsedTxn, max_ops: int) -> EtcdError | None:
-    used = max(len(opened.compares), len(opened.success), len(opened.failure))
+def _check_ops(request: TxnOp, max_ops: int) -> int:
+    used = max(len(request.success), len(request.failure))
+    used = max(used, len(request.compares))
     if used > max_ops:
-        return errors.ERR_TOO_MANY_OPS()
-    if not all(compare.key for compare in opened.compares):
-        return errors.ERR_EMPTY_KEY()
-    for kind, part in (*opened.success, *opened.failure):
-        if kind == TXN:
-            error = _check_ops(part, max_ops - used)
+        raise errors.ERR_TOO_MANY_OPS
+    for compare in request.compares:
+        if not compare.key:
+            raise errors.ERR_EMPTY_KEY
+    kept_values = 0
+    for operation in request.success + request.failure:
+        if isinstance(operation, RangeOp):
+            check_range(operation)
+        elif isinstance(operation, PutOp):
+            check_put(operation)
+            kept_values += operation.ignore_value
+        elif isinstance(operation, DeleteOp):
+            check_delete(operation)
+        elif isinstance(operation, TxnOp):
+            kept_values += _check_ops(operation, max_ops - used)
         else:
-            check = _CHECKS.get(kind)
-            error = errors.ERR_KEY_NOT_FOUND() if check is None else check(part)
-        if error is not None:
-            return error
-    return None
+            raise errors.ERR_KEY_NOT_FOUND
+    return kept_values
 
 
-_CHECKS: Final[dict[str | None, Callable[[Any], EtcdError | None]]] = {
-    RANGE: check_range,
-    PUT: check_put,
-    DELETE_RANGE: check_delete,
-}
+def refuse_lost_keys(request: TxnOp, deleted_from: bytes = b"") -> bytes:
+    """Refuse a transaction if a put in it may keep the value or lease of a key that it has deleted.
 
+    Members of etcd would panic. A delete without an end is the only one that may precede a put of its keys.
+    Which branches run is known only when the transaction is applied.
 
-class _OverlapError(Exception):
-    """A transaction would write a key twice."""
+    Returns the first key of such deletes; empty if there is none.
+    """
+    found = []
+    for branch in (request.success, request.failure):
+        first = deleted_from
+        for one in branch:
+            if isinstance(one, TxnOp):
+                first = refuse_lost_keys(one, first)
+            elif isinstance(one, DeleteOp) and one.range_end == _OPEN_END:
+                first = min(first or one.key, one.key)
+            elif isinstance(one, PutOp) and (one.ignore_value or one.ignore_lease) and b"" < first <= one.key:
+                raise errors.ERR_KEY_NOT_FOUND
+        found.append(first)
+    return min(filter(None, found), default=b"")
 
 
 class _Deletes:
@@ -88,7 +110,7 @@ class _Deletes:
         self.keys: set[bytes] = set()
         self.ranges: list[tuple[bytes, bytes]] = []
 
-    def add(self, request: DeleteRangeRequest) -> None:
+    def add(self, request: DeleteOp) -> None:
         if not request.range_end:
             self.keys.add(request.key)
         elif request.key < request.range_end:
@@ -113,16 +135,7 @@ class _Deletes:
         return any((at := bisect_right(starts, key)) and key < ends[at - 1] for key in keys)
 
 
-def _check_overlaps(opened: ParsedTxn) -> EtcdError | None:
-    try:
-        _written(opened.success)
-        _written(opened.failure)
-    except _OverlapError:
-        return errors.ERR_DUPLICATE_KEY()
-    return None
-
-
-def _written(operations: list[Operation]) -> tuple[set[bytes], _Deletes]:
+def _written(operations: list[KvOp]) -> tuple[set[bytes], _Deletes]:
     """Return the keys put and the ranges deleted by one branch, including nested transactions.
 
     Only one branch of a nested transaction runs, so both may write the same key. A delete of this level
@@ -130,17 +143,17 @@ def _written(operations: list[Operation]) -> tuple[set[bytes], _Deletes]:
     level.
 
     Raises:
-        _OverlapError: a key would be written twice.
+        EtcdError: ERR_DUPLICATE_KEY: a key would be written twice.
     """
     deletes = _Deletes()
     keys: list[bytes] = []
-    nested: list[ParsedTxn] = []
-    for kind, part in operations:
-        if kind == PUT:
+    nested: list[TxnOp] = []
+    for part in operations:
+        if isinstance(part, PutOp):
             keys.append(part.key)
-        elif kind == DELETE_RANGE:
+        elif isinstance(part, DeleteOp):
             deletes.add(part)
-        elif kind == TXN:
+        elif isinstance(part, TxnOp):
             nested.append(part)
     puts: set[bytes] = set()
     for opened in nested:
@@ -148,11 +161,11 @@ def _written(operations: list[Operation]) -> tuple[set[bytes], _Deletes]:
         else_puts, else_deletes = _written(opened.failure)
         below = then_puts | else_puts
         if below & puts or deletes.cover_any(below):
-            raise _OverlapError
+            raise errors.ERR_DUPLICATE_KEY
         puts |= below
         deletes.update(then_deletes)
         deletes.update(else_deletes)
     distinct = set(keys)
     if len(distinct) < len(keys) or distinct & puts or deletes.cover_any(distinct):
-        raise _OverlapError
+        raise errors.ERR_DUPLICATE_KEY
     return puts | distinct, deletes

@@ -36,7 +36,8 @@ from kvorum.server.propose import Done
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.applier import Result
-from kvorum.state.apply.txn import parse_txn
+from kvorum.state.apply.decode import txn_of
+from kvorum.state.apply.operations import RangeOp
 
 T = TypeVar("T")
 
@@ -92,12 +93,10 @@ class LocalClient:
         Raises:
             EtcdError: as KV.Txn.
         """
-        opened = parse_txn(request)
+        opened = txn_of(request)
         if not self.node.has_room_for(opened.cost_bytes):
             raise errors.ERR_NO_SPACE
-        error = kv_checks.check_txn(opened, self._max_txn_ops)
-        if error is not None:
-            raise error
+        kv_checks.check_txn(opened, self._max_txn_ops)
 
         def applied(result: Result) -> Result:
             if result.error is None and result.body.startswith(_SUCCEEDED):
@@ -220,7 +219,7 @@ class LocalClient:
         return self._read_first(call, first_created(prefix))
 
     def _read_first(
-        self, call: UnaryCall | StreamCall | None, request: RangeRequest
+        self, call: UnaryCall | StreamCall | None, request: RangeOp
     ) -> Steps[tuple[int, bytes | None]]:
         if call is not None:
             self._gate.check_range(call, request.key, request.range_end)
@@ -235,7 +234,7 @@ class LocalClient:
         Raises:
             EtcdError: as a serializable KV.Range.
         """
-        request = RangeRequest(
+        request = RangeOp(
             key=prefix,
             range_end=prefix_end(prefix) or b"\0",
             sort_order=RangeRequest.SortOrder.DESCEND,
@@ -294,9 +293,9 @@ def created_at(key: bytes, revision: int) -> Compare:
     )
 
 
-def first_created(prefix: bytes) -> RangeRequest:
+def first_created(prefix: bytes) -> RangeOp:
     """Return the request for the oldest key with a prefix."""
-    return RangeRequest(
+    return RangeOp(
         key=prefix,
         range_end=prefix_end(prefix) or b"\0",
         sort_order=RangeRequest.SortOrder.ASCEND,

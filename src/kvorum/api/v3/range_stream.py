@@ -16,6 +16,8 @@ from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint
 from kvorum.server.node import Node
 from kvorum.state.apply import range as ranges
+from kvorum.state.apply.decode import range_of
+from kvorum.state.apply.operations import RangeOp
 
 T = TypeVar("T")
 
@@ -46,16 +48,14 @@ class RangeStreams(V3Service):
         body = await call.read()
         if body is None:
             raise EtcdError(errors.INTERNAL, "grpc: client closed the stream without a request")
-        request = parse(RangeRequest, body)
-        error = kv_checks.check_range(request)
-        if error is not None:
-            raise error
+        request = range_of(parse(RangeRequest, body))
+        kv_checks.check_range(request)
         if request.sort_order != RangeRequest.SortOrder.NONE and not (
             request.sort_target == RangeRequest.SortTarget.KEY
             and request.sort_order == RangeRequest.SortOrder.ASCEND
         ):
             raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
-        if ranges.is_bounded(request):
+        if request.is_bounded:
             raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support revision filters")
         if not request.serializable:
             await self.node.linearizable_read(request_bytes=len(body))
@@ -63,7 +63,7 @@ class RangeStreams(V3Service):
             del body
             await self._stream_range(call, request)
 
-    async def _stream_range(self, call: StreamCall, request: RangeRequest) -> None:
+    async def _stream_range(self, call: StreamCall, request: RangeOp) -> None:
         """Send the whole answer of a RangeStream."""
         if request.range_end and (request.count_only or not ranges.is_by_key(request)):
             # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
@@ -77,8 +77,8 @@ class RangeStreams(V3Service):
     async def _read(
         self,
         call: StreamCall,
-        request: RangeRequest,
-        read: Callable[[ranges.Readable, RangeRequest], Steps[T]],
+        request: RangeOp,
+        read: Callable[[ranges.Readable, RangeOp], Steps[T]],
     ) -> T:
         """Read one chunk in steps, so that other requests are answered meanwhile.
 
@@ -97,7 +97,7 @@ class RangeStreams(V3Service):
             if chunk is not None:
                 return chunk
 
-    async def _stream(self, call: StreamCall, request: RangeRequest) -> None:
+    async def _stream(self, call: StreamCall, request: RangeOp) -> None:
         """Send the chunks. Double or halve their number of keys to keep their size near max-request-bytes."""
         total_limit = request.limit
         sent = 0

@@ -74,6 +74,7 @@ class UnaryCall(Stream):
         "message",
         "observer",
         "on_cancel",
+        "parsed",
         "phase",
         "started",
     )
@@ -93,6 +94,7 @@ class UnaryCall(Stream):
         self.on_cancel: Callable[[], None] | None = None
         self.observer: CallObserver | None = None
         self.phase: int = RECEIVING
+        self.parsed: object = None  # the typed request of a KV call (``api/v3/kv_requests.py``)
         self.entry: Any = None  # if ``api/load`` counts this call
         self.incomplete: IncompleteMessage | None = None
         self.started = connection.engine.now
@@ -134,7 +136,7 @@ class UnaryCall(Stream):
         connection.engine.respond(self, message)
         if self.started < counters.reported_before or self.outgoing is not None:
             counters.report(self, OK, [message])
-        self.message = b""  # the answer may wait for long
+        self.message, self.parsed = b"", None  # the answer may wait for long
         if not connection.flush_pending:
             connection.flush_soon()
 
@@ -161,7 +163,7 @@ class UnaryCall(Stream):
             connection.engine.respond_in_pieces(self, pieces, length)
             if self.started < counters.reported_before or self.outgoing is not None:
                 counters.report(self, OK, pieces)
-            self.message = b""
+            self.message, self.parsed = b"", None
             connection.flush_soon()
 
     def _count_answer(self, size: int) -> None:

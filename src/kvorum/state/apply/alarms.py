@@ -105,8 +105,3 @@ KEY_OVERHEAD_BYTES: Final = 256
 """The size that a key needs in addition to its data (etcd ``quota.go``: kvOverhead)."""
 LEASE_COST_BYTES: Final = 64
 """The size that a lease may add to the backend (etcd ``quota.go``: leaseOverhead)."""
-
-
-def cost_of_put(key: bytes, value: bytes) -> int:
-    """Return by how many bytes a put may grow the backend (etcd ``costPut``)."""
-    return KEY_OVERHEAD_BYTES + len(key) + len(value)

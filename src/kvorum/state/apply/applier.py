@@ -20,7 +20,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum import errors
-from kvorum.base.steps import Steps
+from kvorum.base.steps import Steps, finish
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import readable_text, with_bytes
 from kvorum.proto.membership_pb2 import (
@@ -34,19 +34,19 @@ from kvorum.proto.rpc_pb2 import (
     AlarmResponse,
     AlarmType,
     CompactionRequest,
-    DeleteRangeRequest,
     LeaseCheckpointRequest,
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseRevokeRequest,
-    PutRequest,
 )
 from kvorum.runtime import failpoint
 from kvorum.runtime.out_of_memory import raise_if_out_of_memory
-from kvorum.state.apply import kv, plain, txn
-from kvorum.state.apply.alarms import NOSPACE, Alarms
+from kvorum.state.apply import access, decode, kv, txn
+from kvorum.state.apply.alarms import Alarms
 from kvorum.state.apply.auth import AuthApplier
+from kvorum.state.apply.operations import KvOp, TxnOp
 from kvorum.state.apply.v2 import V2Applier, V2Outcome
+from kvorum.state.auth import identity as identities
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.backend import BackendError, ReadError
 from kvorum.storage.mvcc.keyvalue import is_delete, key_of, parse
@@ -161,9 +161,14 @@ LongAnswer = Steps[tuple[int, list[bytes]]]
 def _in_pieces(answer: tuple[int, list[bytes]]) -> Result:
     """Return the Result for a response in pieces. The pieces of a short response are joined."""
     revision, pieces = answer
-    if sum(map(len, pieces)) <= _JOINED_BYTES:
+    if len(pieces) == 1 or sum(map(len, pieces)) <= _JOINED_BYTES:
         return Result(revision, b"".join(pieces))
     return Result(revision, pieces[0], rest=pieces[1:])
+
+
+def _answer_after(steps: Steps[None], answer: Answer) -> LongAnswer:
+    yield from steps
+    return answer[0], [answer[1]]
 
 
 def _without_response(_: None) -> Result:
@@ -246,9 +251,6 @@ class Applier:
         self._users: Final = auth.store
         self._operations: Final[dict[int, Callable[[bytes, object], Answer | LongAnswer]]] = {
             _RANGE: self._range,
-            _PUT: self._put,
-            _DELETE_RANGE: self._delete_range,
-            _TXN: self._txn,
             _COMPACTION: self._compaction,
             _LEASE_GRANT: self._lease_grant,
             _LEASE_REVOKE: self._lease_revoke,
@@ -263,8 +265,8 @@ class Applier:
     def apply(self, number: int, body: bytes, parsed: object = None, identity: bytes = b"") -> Result:
         """Apply the request ``body`` from field ``number`` of an InternalRaftRequest.
 
-        ``parsed`` is the request of the member that proposed it: a plain one (``plain.py``), a PutRequest,
-        a ParsedTxn or its bytes, or None. ``identity`` is the user's encoded ``Identity``.
+        ``parsed`` is the request of the member that proposed it: a typed request (``operations.py``), the
+        bytes of a transaction, or None. ``identity`` is the user's encoded ``Identity``.
 
         Raises:
             BackendError: the disk failed.
@@ -287,16 +289,7 @@ class Applier:
                 if isinstance(outcome, V2Event) or not isinstance(outcome, Generator):  # the first is faster
                     return _of_v2(outcome)
                 return self._start(number, outcome, _of_v2)
-            operation = self._operations.get(number)
-            if operation is None:
-                return self._refuse(number, "unknown request")
-            if self._users.enabled:
-                if number == _TXN:
-                    return self._start(number, self._txn_if_permitted(body, parsed, identity), _in_pieces)
-                refusal = self._auth.refusal(number, body, parsed, identity)
-                if refusal is not None:
-                    return Result(0, b"", refusal)
-            answer = operation(body, parsed)
+            answer = self._dispatch(number, body, parsed, identity)
         except _FATAL:
             raise
         except Exception as error:
@@ -305,22 +298,35 @@ class Applier:
             return Result(answer[0], answer[1])
         return self._start(number, answer, _in_pieces)
 
-    def _txn_if_permitted(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
-        """Decode a transaction once, check its permissions, and run it."""
-        parsed = yield from txn.txn_of_entry(body, parsed)
-        refusal = self._auth.refusal(_TXN, body, parsed, identity)
+    def _dispatch(self, number: int, body: bytes, parsed: object, identity: bytes) -> Answer | LongAnswer:
+        if number == _PUT:
+            return self._put(body, parsed, identity)
+        if number == _TXN:
+            return self._txn(body, parsed, identity)
+        if number == _DELETE_RANGE:
+            return self._delete_range(body, parsed, identity)
+        operation = self._operations.get(number)
+        if operation is None:
+            raise LookupError("unknown request")
+        if self._users.enabled:
+            refusal = self._auth.refusal(number, body, parsed, identity)
+            if refusal is not None:
+                raise refusal
+        return operation(body, parsed)
+
+    def _authorize(self, request: KvOp, identity: bytes) -> None:
+        """Check the permissions of the entry's user. Authentication must be enabled."""
+        refusal = access.refusal(self._users, self._lessor, identities.decode(identity), request)
         if refusal is not None:
             raise refusal
-        return (yield from self._txn_in_steps(body, parsed))
 
     def _start(self, number: int, steps: Steps[T], result_of: Callable[[T], Result]) -> Result | LongRequest:
         """Run the first steps. Returns the result if there are no more."""
-        advance = partial(self._advance, number, result_of)
         for _ in range(STEPS_AT_ONCE):
-            result = advance(steps)
+            result = self._advance(number, result_of, steps)
             if result is not None:
                 return result
-        return LongRequest(steps, advance)
+        return LongRequest(steps, partial(self._advance, number, result_of))
 
     def _advance(self, number: int, result_of: Callable[[T], Result], steps: Steps[T]) -> Result | None:
         """Run one step. Returns the result after the last one, else None."""
@@ -340,10 +346,7 @@ class Applier:
             error.__context__ = None
             return Result(0, b"", error.with_traceback(None))
         raise_if_out_of_memory(error, self._request_bytes)
-        return self._refuse(number, error)
-
-    def _refuse(self, number: int, reason: object) -> Result:
-        self._log.error("ignored a log entry that cannot be applied", request_field=number, error=reason)
+        self._log.error("ignored a log entry that cannot be applied", request_field=number, error=error)
         return Result(0, b"", ERR_NOT_APPLIED())
 
     def _write(self, change: Callable[[WriteTxn], LongAnswer]) -> LongAnswer:
@@ -351,38 +354,40 @@ class Applier:
         transaction = self._store.write()
         try:
             answer = yield from change(transaction)
-        except (BackendError, ReadError):
+        except Exception as error:
+            yield from self._undo(transaction, error)
+            raise
+        publishing = self._end(transaction)
+        if publishing is not None:
+            yield from publishing
+        return answer
+
+    def _undo(self, transaction: WriteTxn, error: Exception) -> Steps[None]:
+        if isinstance(error, (BackendError, ReadError)):
             self._store.abandon_write()
-            raise
-        except Exception:
+        else:
             yield from transaction.undo()
-            raise
+
+    def _end(self, transaction: WriteTxn) -> Steps[None] | None:
+        """End a transaction, and tell leases, watchers and observers. Returns the remaining steps."""
         if failpoint.enabled:
             failpoint.hit("beforeWritebackBuf")
         transaction.end()
         if failpoint.enabled:
             failpoint.hit("afterWritebackBuf")
-        yield from self._publish_in_steps(transaction)
-        return answer
-
-    def _publish(self, transaction: WriteTxn) -> None:
-        """Update the leases' keys and notify watchers, after a transaction of a few keys."""
         changes = transaction.changes
         if not changes:
-            return
+            return None
+        if len(changes) > 1 and (len(changes) > STEP_KEYS or sum(map(len, changes)) > 2 * STEP_BYTES):
+            return self._publish_in_steps(transaction)
         if len(self._lessor):
             for change in changes:
                 self._update_lease(change)
         self._notify_watchers(transaction.main, changes)
+        return self._observers.notify(changes) if self._observers.size else None
 
     def _publish_in_steps(self, transaction: WriteTxn) -> Steps[None]:
-        """Do the same as ``_publish``, in steps, and call the observers."""
         changes = transaction.changes
-        if len(changes) <= STEP_KEYS and sum(map(len, changes)) <= 2 * STEP_BYTES:
-            self._publish(transaction)
-            if self._observers.size:
-                yield from self._observers.notify(changes)
-            return
         if len(self._lessor):
             size = 0
             for change in changes:
@@ -417,82 +422,60 @@ class Applier:
         else:
             self._lessor.detach(fields.key)
 
-    def _put(self, body: bytes, parsed: object) -> Answer | LongAnswer:
+    def _put(self, body: bytes, parsed: object, identity: bytes) -> Answer | LongAnswer:
+        request = decode.put_of_entry(body, parsed)
+        if self._users.enabled:
+            self._authorize(request, identity)
         self.alarms.refuse_growth()
-        put = plain.read_put(body, 0, len(body)) if parsed is None else parsed
-        if isinstance(put, plain.Put):
-            return self._write_plain([put], b"")
-        request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
-        if request.lease or request.ignore_value or request.ignore_lease:
-            # Outside a transaction, the lease is checked before the key, as in etcd.
+        if request.lease:  # outside a transaction, the lease is checked before the key, as in etcd
             kv.check_lease(request, self._lessor)
-            kv.check_put(self._store.read(), request, self._lessor)
-        with self._store.write() as transaction:
-            response = kv.put(transaction, request)[1]
-            if failpoint.enabled:
-                failpoint.hit("beforeWritebackBuf")
-        return self._written(transaction, response)
-
-    def _write_plain(self, puts: list[plain.Put], response: bytes) -> Answer | LongAnswer:
-        """Write plain puts as one revision."""
-        for put in puts:
-            if put.lease and put.lease not in self._lessor:
-                raise errors.ERR_LEASE_NOT_FOUND
+        if request.ignore_value or request.ignore_lease:
+            kv.check_key(self._store.read(), request)
         transaction = self._store.write()
-        try:  # as ``with``, but without its three calls
-            for put in puts:
-                transaction.put(put.key, put.value, put.lease)
-            if failpoint.enabled:
-                failpoint.hit("beforeWritebackBuf")
-        except BaseException as error:
-            transaction.__exit__(type(error))
+        try:
+            response = kv.put(transaction, request)
+        except Exception as error:
+            finish(self._undo(transaction, error))
             raise
-        self._store.txn_ended(transaction)
-        return self._written(transaction, response)
+        publishing = self._end(transaction)
+        answer = transaction.main, response
+        return answer if publishing is None else _answer_after(publishing, answer)
 
-    def _written(self, transaction: WriteTxn, response: bytes) -> Answer | LongAnswer:
-        """Publish a transaction of a few puts, which has ended."""
-        if failpoint.enabled:
-            failpoint.hit("afterWritebackBuf")
-        self._publish(transaction)
-        answer = self._store.revision, response
-        return self._observed(transaction.changes, answer) if self._observers.size else answer
-
-    def _observed(self, changes: Sequence[bytes], answer: Answer) -> LongAnswer:
-        """Call the observers of a put, and then return its answer."""
-        yield from self._observers.notify(changes)
-        return answer[0], [answer[1]]
-
-    def _delete_range(self, body: bytes, _parsed: object) -> LongAnswer:
+    def _delete_range(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
+        request = decode.delete_of_entry(body, parsed)
+        if self._users.enabled:
+            self._authorize(request, identity)
         self.alarms.refuse_corrupt()
-        request = parse_from_go(DeleteRangeRequest, body)
         return self._write(lambda transaction: kv.delete_range(transaction, request))
 
-    def _txn(self, body: bytes, parsed: object) -> Answer | LongAnswer:
-        request = plain.read_txn(body) if parsed is None else parsed
-        if isinstance(request, plain.Txn) and request.cost_bytes:
+    def _txn(self, body: bytes, parsed: object, identity: bytes) -> LongAnswer:
+        decoding = decode.txn_of_entry(body, parsed)
+        request = decoding if isinstance(decoding, TxnOp) else (yield from decoding)
+        if self._users.enabled:
+            self._authorize(request, identity)
+        if request.cost_bytes:
             self.alarms.refuse_growth()
-            branch = request.choose(self._store)
-            is_needed = parsed is not None or self.is_awaited()
-            response = plain.answer_branch(self._store, request, branch) if is_needed else b""
-            if response is not None:
-                self._store.txns += is_needed and len(branch.gets) > 1
-                return self._write_plain(branch.puts, response)
-        return self._txn_in_steps(body, parsed)
-
-    def _txn_in_steps(self, body: bytes, parsed: object) -> LongAnswer:
-        parsed_txn = yield from txn.txn_of_entry(body, parsed)
-        self.alarms.refuse_corrupt()
-        if self.alarms.is_raised(NOSPACE) and parsed_txn.cost_bytes:
-            raise errors.ERR_NO_SPACE
-        operations = yield from txn.check(self._store.read(), parsed_txn, self._lessor)
-        size = self._store.backend.size
-        answer = yield from self._write(
-            lambda write: txn.execute_write(write, operations, self.is_awaited, size)
-        )
-        if not answer[1]:  # the writes stay, as when gRPC refuses to send a response
-            raise txn.ERR_RESPONSE_TOO_LARGE
-        return answer
+        else:
+            self.alarms.refuse_corrupt()
+        execution = txn.TxnRun(self._store.read(), request, self._lessor, self.is_awaited)
+        transaction = None
+        try:
+            while not execution.decide():
+                yield
+            transaction = self._store.write()
+            while not execution.run(transaction):
+                yield
+        except GeneratorExit:
+            execution.close()
+            raise
+        except Exception as error:
+            if transaction is not None:
+                yield from self._undo(transaction, error)
+            raise
+        publishing = self._end(transaction)
+        if publishing is not None:
+            yield from publishing
+        return self._store.revision, execution.response()
 
     def _lease_grant(self, body: bytes, _parsed: object) -> tuple[int, bytes]:
         self.alarms.refuse_growth()

@@ -8,13 +8,12 @@ are named in the code), ``apply.go``.
 
 import re
 from base64 import b64decode
-from collections.abc import Callable, Collection
-from typing import Any, Final, Protocol, TypeAlias, final
+from collections.abc import Callable
+from typing import Any, Final, TypeAlias, final
 
 from google.protobuf.message import Message
 
 from kvorum import errors
-from kvorum.base.keyset import KeySet
 from kvorum.base.steps import Steps, finish
 from kvorum.errors import EtcdError
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
@@ -39,13 +38,12 @@ from kvorum.proto.rpc_pb2 import (
     AuthUserGrantRoleRequest,
     AuthUserListResponse,
     AuthUserRevokeRoleRequest,
-    DeleteRangeRequest,
     LeaseRevokeRequest,
-    PutRequest,
     RangeRequest,
 )
-from kvorum.state.apply import txn
-from kvorum.state.apply.txn import Operation, ParsedTxn
+from kvorum.state.apply import decode
+from kvorum.state.apply.access import LeaseKeys, refusal, refuses_lease
+from kvorum.state.apply.operations import TxnOp
 from kvorum.state.auth import identity
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.store import ERR_NO_PASSWORD_USER, ROOT, AuthStore
@@ -93,16 +91,6 @@ _NEED_ADMIN: Final = frozenset(
     }
 )  # fmt: skip
 """Requests that need the root role (etcd ``needAdminPermission``; AuthStatus no longer does since 3.7)."""
-
-
-class LeaseKeys(Protocol):
-    """The keys attached to leases (``lease.Lessor``)."""
-
-    def __contains__(self, lease_id: int, /) -> bool:
-        """Return whether the lease exists."""
-
-    def attached(self, lease_id: int, /) -> KeySet:
-        """Return the keys attached to a lease."""
 
 
 @final
@@ -186,22 +174,19 @@ class AuthApplier:
         return None if refuses is None else refuses(user, body, parsed)
 
     def _range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        request = parse_from_go(RangeRequest, body)
-        return self.store.refuses_read(user, request.key, request.range_end)
+        return refusal(self.store, self._leases, user, decode.range_of(parse_from_go(RangeRequest, body)))
 
     def _put(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        request = parsed if isinstance(parsed, PutRequest) else parse_from_go(PutRequest, body)
-        return refuses_put(self.store, self._leases, user, request)
+        return refusal(self.store, self._leases, user, decode.put_of_entry(body, parsed))
 
-    def _delete_range(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
-        request = parse_from_go(DeleteRangeRequest, body)
-        refused = self.store.refuses_write(user, request.key, request.range_end)
-        if refused is None and request.prev_kv:
-            return self.store.refuses_read(user, request.key, request.range_end)
-        return refused
+    def _delete_range(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
+        return refusal(self.store, self._leases, user, decode.delete_of_entry(body, parsed))
 
     def _txn(self, user: Identity, body: bytes, parsed: object) -> EtcdError | None:
-        return refuses_txn(self.store, self._leases, user, finish(txn.txn_of_entry(body, parsed)))
+        request = decode.txn_of_entry(body, parsed)
+        return refusal(
+            self.store, self._leases, user, request if isinstance(request, TxnOp) else finish(request)
+        )
 
     def _lease_revoke(self, user: Identity, body: bytes, _parsed: object) -> EtcdError | None:
         return refuses_lease(self.store, self._leases, user, parse_from_go(LeaseRevokeRequest, body).ID)
@@ -395,66 +380,6 @@ class AuthApplier:
         self.store.revoke_permission(role, request.key, request.range_end)
         self._log.info("revoked a permission on range", role_name=role)
         return self._revision(), b""
-
-
-# --- permission checks that are also used before proposals ------------------------------------------------
-
-
-def refuses_put(
-    store: AuthStore, leases: LeaseKeys, user: Identity, request: PutRequest, allowed: Collection[int] = ()
-) -> EtcdError | None:
-    """Return the error if a user may not put a key, change its lease's keys, or read the previous value.
-
-    ``allowed`` contains leases whose keys the user is known to be allowed to write.
-    """
-    refused = store.refuses_write(user, request.key)
-    if refused is None and request.lease and request.lease not in allowed:
-        refused = refuses_lease(store, leases, user, request.lease)
-    if refused is None and request.prev_kv:
-        refused = store.refuses_read(user, request.key)
-    return refused
-
-
-def refuses_lease(store: AuthStore, leases: LeaseKeys, user: Identity, lease_id: int) -> EtcdError | None:
-    """Return the error if a user may not delete the keys attached to a lease; None if it does not exist."""
-    if lease_id not in leases or store.refuses_admin(user) is None:
-        return None
-    return store.refuses_keys(user, leases.attached(lease_id), write=True)
-
-
-def refuses_txn(
-    store: AuthStore, leases: LeaseKeys, user: Identity, parsed_txn: ParsedTxn
-) -> EtcdError | None:
-    """Return the error if a user may not run a transaction, else None.
-
-    Checks every compare and operation in both branches, including nested transactions (CVE-2026-33343). Puts
-    are checked like separate ones (CVE-2026-44283).
-    """
-    allowed: set[int] = set()
-    for part in parsed_txn.with_nested():
-        compared = [(txn.RANGE, compare) for compare in part.compares]
-        for operation in (*compared, *part.success, *part.failure):
-            refused = _refuses_operation(store, leases, user, operation, allowed)
-            if refused is not None:
-                return refused
-    return None
-
-
-def _refuses_operation(
-    store: AuthStore, leases: LeaseKeys, user: Identity, operation: Operation, allowed: set[int]
-) -> EtcdError | None:
-    """Return the error if a user may not run an operation; ``allowed`` has the leases already checked."""
-    kind, part = operation
-    if kind == txn.PUT:
-        refused = refuses_put(store, leases, user, part, allowed)
-        allowed.add(part.lease)
-        return refused
-    if kind == txn.RANGE:
-        return store.refuses_read(user, part.key, part.range_end)
-    if kind == txn.DELETE_RANGE:
-        refused = store.refuses_read(user, part.key, part.range_end) if part.prev_kv else None
-        return refused or store.refuses_write(user, part.key, part.range_end)
-    return None
 
 
 def _parse(kind: type[Message], body: bytes) -> Any:

@@ -1,18 +1,18 @@
 """Put and DeleteRange as operations on a transaction of the store.
 
-Each takes a transaction and the parsed request, and returns ``(revision, bytes)``: the revision for the
-response's header, and the response without its header. Source: etcd ``server/etcdserver/apply.go``.
+A request alone and an operation of a TxnRequest use the same functions. They return the response without its
+header. Source: etcd ``server/etcdserver/txn/`` (put.go, delete.go).
 """
 
 from typing import Final, Protocol
 
 from kvorum import errors
 from kvorum.base.steps import Steps
-from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest
 from kvorum.proto.wire import varint
-from kvorum.state.apply.range import Readable
+from kvorum.state.apply.operations import DeleteOp, PutOp
 from kvorum.storage.mvcc.keyvalue import parse, value_of
 from kvorum.storage.mvcc.scan import FETCHED_AT_ONCE, STEP_KEYS
+from kvorum.storage.mvcc.view import ReadView
 from kvorum.storage.mvcc.write import WriteTxn
 
 _PREV_KV_TAG: Final = b"\x12"
@@ -27,20 +27,17 @@ class LeaseSet(Protocol):
         """Return whether the lease exists."""
 
 
-def check_put(view: Readable, request: PutRequest, leases: LeaseSet) -> None:
-    """Check whether ``put`` can succeed.
+def check_key(view: ReadView, request: PutOp) -> None:
+    """Check that the key exists, for a put that keeps its value or lease.
 
     Raises:
-        EtcdError: ERR_KEY_NOT_FOUND: the put keeps the value or lease of a key that does not exist.
-            ERR_LEASE_NOT_FOUND.
+        EtcdError: ERR_KEY_NOT_FOUND.
     """
-    keeps = request.ignore_value or request.ignore_lease
-    if keeps and not view.range(request.key, b"", count_only=True).count:  # without reading the value
+    if not view.range(request.key, b"", count_only=True).count:  # without reading the value
         raise errors.ERR_KEY_NOT_FOUND
-    check_lease(request, leases)
 
 
-def check_lease(request: PutRequest, leases: LeaseSet) -> None:
+def check_lease(request: PutOp, leases: LeaseSet) -> None:
     """Check that the put's lease exists.
 
     Raises:
@@ -50,8 +47,8 @@ def check_lease(request: PutRequest, leases: LeaseSet) -> None:
         raise errors.ERR_LEASE_NOT_FOUND
 
 
-def put(txn: WriteTxn, request: PutRequest) -> tuple[int, bytes]:
-    """Write a key. ``check_put`` must have succeeded on the store's state before the transaction.
+def put(txn: WriteTxn, request: PutOp) -> bytes:
+    """Write a key. Its checks must have succeeded on the store's state before the transaction.
 
     Raises:
         EtcdError: ERR_KEY_NOT_FOUND: the put keeps the value or lease of a key that the same transaction has
@@ -62,9 +59,8 @@ def put(txn: WriteTxn, request: PutRequest) -> tuple[int, bytes]:
         raise errors.ERR_EMPTY_KEY
     if not (request.prev_kv or request.ignore_value or request.ignore_lease):
         txn.put(key, value, lease)
-        return txn.main, b""
-    found = txn.range(key, b"").kvs
-    previous = found[0] if found else None
+        return b""
+    previous = txn.read_key(key, 0)
     if previous is None and (request.ignore_value or request.ignore_lease):
         raise errors.ERR_KEY_NOT_FOUND
     if previous is not None and request.ignore_value:
@@ -73,11 +69,11 @@ def put(txn: WriteTxn, request: PutRequest) -> tuple[int, bytes]:
         lease = parse(previous).lease
     txn.put(key, value, lease)
     if not request.prev_kv or previous is None:
-        return txn.main, b""
-    return txn.main, _PREV_KV_TAG + varint(len(previous)) + previous
+        return b""
+    return _PREV_KV_TAG + varint(len(previous)) + previous
 
 
-def delete_range(txn: WriteTxn, request: DeleteRangeRequest) -> Steps[tuple[int, list[bytes]]]:
+def delete_range(txn: WriteTxn, request: DeleteOp) -> Steps[tuple[int, list[bytes]]]:
     """Delete a range of keys. Returns the response in pieces. Without keys, the revision is unchanged."""
     key, range_end, fetch = request.key, request.range_end, request.prev_kv
     at_once = FETCHED_AT_ONCE if fetch else STEP_KEYS

@@ -7,12 +7,13 @@ of limit and bounds.
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol, final
+from typing import Final, TypeAlias, final
 
 from kvorum import errors
-from kvorum.base.steps import Steps, finish
+from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import SHORT_VARINTS, varint
+from kvorum.state.apply.operations import RangeOp
 from kvorum.storage.mvcc.index import create_revision_in, version_in
 from kvorum.storage.mvcc.keyvalue import create_revision_of as create_revision_of
 from kvorum.storage.mvcc.keyvalue import key_of as key_of
@@ -24,7 +25,9 @@ from kvorum.storage.mvcc.scan import Scan
 from kvorum.storage.mvcc.scan import StoreReplacedError as StoreReplacedError
 from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, TopItems
 from kvorum.storage.mvcc.sorting import Sorter as Sorter
-from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, RangeResult
+from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError
+from kvorum.storage.mvcc.view import ReadView
+from kvorum.storage.mvcc.write import WriteTxn
 
 _NONE: Final = int(RangeRequest.SortOrder.NONE)
 _DESCEND: Final = int(RangeRequest.SortOrder.DESCEND)
@@ -34,6 +37,7 @@ _VALUE: Final = int(RangeRequest.SortTarget.VALUE)
 _KVS_TAG: Final = b"\x12"
 _MORE: Final = b"\x18\x01"
 _COUNT_TAG: Final = b"\x20"
+_COUNT_ONE: Final = b"\x20\x01"
 
 _VERSION: Final = int(RangeRequest.SortTarget.VERSION)
 _CREATE: Final = int(RangeRequest.SortTarget.CREATE)
@@ -46,60 +50,17 @@ _IN_STATE: Final[dict[int, Callable[[bytes], int]]] = {
 _SORT_TARGETS: Final = {_KEY, _VALUE, *_IN_STATE}
 
 
-class Readable(Protocol):
-    """What a range reads from: a view of the current state, or an open transaction with its own writes."""
-
-    def get(self, key: bytes) -> bytes | None:
-        """Return a key's serialized KeyValue, or None."""
-
-    @property
-    def at_head(self) -> bool:
-        """Whether this is the current state, where counting needs no scan."""
-
-    def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
-        """Return the first keys of [key, range_end), or None if there are many. All if the limit is ≤ 0."""
-
-    def scan(self, key: bytes, range_end: bytes, revision: int, *, backwards: bool) -> Scan:
-        """Start reading the keys of [key, range_end) in steps."""
-
-    def range(
-        self,
-        key: bytes,
-        range_end: bytes,
-        *,
-        limit: int = 0,
-        revision: int = 0,
-        count_only: bool = False,
-        keys_only: bool = False,
-    ) -> RangeResult:
-        """Return keys of [key, range_end) in order, and their total number."""
+Readable: TypeAlias = ReadView | WriteTxn
+"""What a range reads from: a view of the current state, or an open transaction with its own writes."""
 
 
-def is_bounded(r: RangeRequest) -> bool:
-    """Return whether the request has bounds for create or mod revisions."""
-    return bool(r.min_mod_revision or r.max_mod_revision or r.min_create_revision or r.max_create_revision)
-
-
-def is_by_key(r: RangeRequest) -> bool:
+def is_by_key(r: RangeOp) -> bool:
     """Return whether the response is sorted by key. Sort targets of later versions count as the key."""
     return r.sort_target == _KEY or r.sort_target not in _SORT_TARGETS
 
 
-def execute(view: Readable, r: RangeRequest) -> tuple[int, bytes]:
-    """Answer ``r``. Returns the revision for the header, and the response without its header.
-
-    Raises:
-        EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
-    """
-    answered = execute_if_small(view, r)
-    if answered is not None:
-        return answered
-    revision, pieces = finish(execute_in_steps(view, r))
-    return revision, b"".join(pieces)
-
-
-def execute_if_small(view: Readable, r: RangeRequest) -> tuple[int, bytes] | None:
-    """Answer ``r`` like ``execute``, or return None if it needs a scan.
+def execute_if_small(view: Readable, r: RangeOp) -> bytes | None:
+    """Return the response to ``r`` without its header, or None if it needs ``execute_in_steps``.
 
     One key, a count and a range of few keys need no scan.
 
@@ -107,37 +68,23 @@ def execute_if_small(view: Readable, r: RangeRequest) -> tuple[int, bytes] | Non
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
     """
     if not r.range_end:
-        revision, kvs, count = _one(view, r)
-        return revision, encode(kvs, count, False)
-    if r.sort_target or r.sort_order or r.revision or r.keys_only or is_bounded(r):
+        return _one(view, r)
+    if r.sort_target or r.sort_order or r.revision or r.keys_only or r.is_bounded:
         return None
     if r.count_only:
         if not view.at_head:
             return None
-        found = view.range(r.key, r.range_end, count_only=True)
-    else:
-        few = view.small_range(r.key, r.range_end, r.limit)
-        if few is None:
-            return None
-        found = few
-    return found.revision, encode(found.kvs, found.count, 0 < len(found.kvs) < found.count)
+        return encode((), view.range(r.key, r.range_end, count_only=True).count, False)
+    few = view.small_range(r.key, r.range_end, r.limit)
+    return None if few is None else encode(few.kvs, few.count, 0 < len(few.kvs) < few.count)
 
 
 Selected = tuple[int, list[bytes], int, bool]
 """Store revision, serialized key-values, count, more."""
 
 
-def select(view: Readable, r: RangeRequest) -> Selected:
-    """Return the key-values requested by ``r``.
-
-    Raises:
-        EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
-    """
-    return finish(select_in_steps(view, r))
-
-
-def select_in_steps(view: Readable, r: RangeRequest, max_bytes: int = sys.maxsize) -> Steps[Selected]:
-    """Do the same as ``select``, in steps. Writes are allowed between the steps.
+def select_in_steps(view: Readable, r: RangeOp, max_bytes: int = sys.maxsize) -> Steps[Selected]:
+    """Return the key-values requested by ``r``, in steps. Writes are allowed between the steps.
 
     A result in the order of keys ends soon after ``max_bytes``, as if the limit were reached.
 
@@ -145,15 +92,13 @@ def select_in_steps(view: Readable, r: RangeRequest, max_bytes: int = sys.maxsiz
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
         StoreReplacedError: start again.
     """
-    if not r.range_end:
-        return *_one(view, r), False
     kvs: list[bytes] = []
     revision, count, more = yield from _find(view, r, kvs.extend, max_bytes)
     return revision, kvs, count, more
 
 
-def execute_in_steps(view: Readable, r: RangeRequest) -> Steps[tuple[int, list[bytes]]]:
-    """Answer ``r`` like ``execute``, in steps, with the response in pieces.
+def execute_in_steps(view: Readable, r: RangeOp) -> Steps[tuple[int, list[bytes]]]:
+    """Answer ``r`` in steps. Returns the revision for the header, and the rest of the response in pieces.
 
     All data is read at the revision of the view. Writes are allowed between the steps.
 
@@ -167,18 +112,23 @@ def execute_in_steps(view: Readable, r: RangeRequest) -> Steps[tuple[int, list[b
     return revision, pieces
 
 
-def _one(view: Readable, r: RangeRequest) -> tuple[int, list[bytes], int]:
-    """Read a single key. Returns (store revision, list of at most one serialized key-value, count)."""
+def _one(view: Readable, r: RangeOp) -> bytes:
+    """Return the response to a range of a single key."""
     try:
-        found = view.range(r.key, b"", revision=r.revision, count_only=r.count_only, keys_only=r.keys_only)
+        if r.count_only:  # without reading the value
+            return encode((), view.range(r.key, b"", revision=r.revision, count_only=True).count, False)
+        kv = view.read_key(r.key, r.revision)
     except CompactedError:
         raise errors.ERR_COMPACTED from None
     except FutureRevisionError:
         raise errors.ERR_FUTURE_REV from None
-    kvs = found.kvs
-    if kvs and is_bounded(r):
-        kvs = _within_bounds(kvs, r, mod_revision_of, create_revision_of)
-    return found.revision, kvs, found.count
+    if kv is None:
+        return b""
+    if r.is_bounded and not _within_bounds([kv], r, mod_revision_of, create_revision_of):
+        return _COUNT_ONE
+    if r.keys_only:
+        kv = without_value(kv)
+    return b"".join((_KVS_TAG, varint(len(kv)), kv, _COUNT_ONE))
 
 
 @final
@@ -211,14 +161,14 @@ class _Page:
 
 
 def _find(
-    view: Readable, r: RangeRequest, take: Callable[[list[bytes]], None], max_bytes: int = sys.maxsize
+    view: Readable, r: RangeOp, take: Callable[[list[bytes]], None], max_bytes: int = sys.maxsize
 ) -> Steps[tuple[int, int, bool]]:
     """Pass the key-values of a range to ``take`` in groups. Returns (revision, count, more)."""
     limit = max(r.limit, 0)
     page = _Page(take, limit, keys_only=r.keys_only, max_bytes=max_bytes)
     backwards = is_by_key(r) and r.sort_order == _DESCEND
     try:
-        scan = view.scan(r.key, r.range_end, r.revision, backwards=backwards)
+        scan = view.scan(r.key, r.range_end or r.key + b"\0", r.revision, backwards=backwards)
     except CompactedError:
         raise errors.ERR_COMPACTED from None
     except FutureRevisionError:
@@ -228,7 +178,7 @@ def _find(
     return scan.current, count, page.more
 
 
-def _find_in(scan: Scan, r: RangeRequest, limit: int, page: _Page) -> Steps[int]:
+def _find_in(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[int]:
     """Read a range. Returns the number of its keys."""
     count = -1
     if limit or r.count_only or scan.main == scan.current:
@@ -237,11 +187,11 @@ def _find_in(scan: Scan, r: RangeRequest, limit: int, page: _Page) -> Steps[int]
             return count
     # One key more than the limit shows whether there are more. Without a sort order, etcd only sorts the
     # first ``limit`` keys, unless the request has bounds.
-    in_page = limit and r.sort_order == _NONE and not is_bounded(r)
+    in_page = limit and r.sort_order == _NONE and not r.is_bounded
     wanted = limit + 1 if in_page else sys.maxsize
     if r.sort_target == _VALUE:
         yield from _read_by_value(scan, r, limit, wanted, page)
-    elif is_bounded(r) or not is_by_key(r):
+    elif r.is_bounded or not is_by_key(r):
         yield from _read_chosen(scan, r, limit, wanted, page)
     else:
         page.add(scan.read(min(page.room + 1, STEP_KEYS)))
@@ -252,7 +202,7 @@ def _find_in(scan: Scan, r: RangeRequest, limit: int, page: _Page) -> Steps[int]
     return scan.seen if count < 0 else count
 
 
-def _read_chosen(scan: Scan, r: RangeRequest, limit: int, wanted: int, page: _Page) -> Steps[None]:
+def _read_chosen(scan: Scan, r: RangeOp, limit: int, wanted: int, page: _Page) -> Steps[None]:
     """Select and sort key-values by fields in the index, and read only the requested ones."""
     sorter = None
     if not is_by_key(r):
@@ -260,7 +210,7 @@ def _read_chosen(scan: Scan, r: RangeRequest, limit: int, wanted: int, page: _Pa
     while True:
         states = scan.states(min(wanted, STEP_KEYS))
         wanted -= len(states)
-        if is_bounded(r):
+        if r.is_bounded:
             states = _within_bounds(states, r, main_of, create_revision_in)
         if sorter:
             sorter.add(states)
@@ -288,7 +238,7 @@ def _fetch(scan: Scan, states: list[bytes], page: _Page) -> Steps[None]:
         page.add(kvs)
 
 
-def _read_by_value(scan: Scan, r: RangeRequest, limit: int, wanted: int, page: _Page) -> Steps[None]:
+def _read_by_value(scan: Scan, r: RangeOp, limit: int, wanted: int, page: _Page) -> Steps[None]:
     """Read all key-values, and sort them by value."""
     descending = r.sort_order == _DESCEND
     few = 0 < limit < MOST_TOP_ITEMS and wanted > limit + 1
@@ -303,7 +253,7 @@ def _read_by_value(scan: Scan, r: RangeRequest, limit: int, wanted: int, page: _
         else:
             kvs = scan.read(min(wanted, STEP_KEYS))
         wanted -= len(kvs)
-        sorter.add(_within_bounds(kvs, r, mod_revision_of, create_revision_of) if is_bounded(r) else kvs)
+        sorter.add(_within_bounds(kvs, r, mod_revision_of, create_revision_of) if r.is_bounded else kvs)
         if isinstance(sorter, TopItems):
             yield from sorter.discard()
         if not wanted or scan.done:
@@ -320,8 +270,6 @@ def _read_by_value(scan: Scan, r: RangeRequest, limit: int, wanted: int, page: _
 def encode(kvs: Sequence[bytes], count: int, more: bool) -> bytes:
     """Encode a RangeResponse without its header: kvs, more, count."""
     tail = (_MORE if more else b"") + (_COUNT_TAG + varint(count) if count else b"")
-    if len(kvs) == 1:
-        return b"".join((_KVS_TAG, varint(len(kvs[0])), kvs[0], tail))
     parts = [_KVS_TAG, b"", b""] * len(kvs)
     try:
         parts[1::3] = [SHORT_VARINTS[len(kv)] for kv in kvs]
@@ -333,7 +281,7 @@ def encode(kvs: Sequence[bytes], count: int, more: bool) -> bytes:
 
 
 def _within_bounds(
-    found: list[bytes], r: RangeRequest, mod_of: Callable[[bytes], int], create_of: Callable[[bytes], int]
+    found: list[bytes], r: RangeOp, mod_of: Callable[[bytes], int], create_of: Callable[[bytes], int]
 ) -> list[bytes]:
     """Return the key-values, or states, whose revisions are within the request's bounds."""
     # 0 means no bound. A negative upper bound excludes everything, as in etcd.

@@ -1,33 +1,24 @@
-"""Transactions: choose the branches, check the operations, then run them as one revision.
+"""Transactions: choose the branches, check their operations, then run them as one revision.
 
 The compares of a nested transaction see the store as it was before the outer transaction. Its operations see
 the results of earlier operations of the same request. The chosen operations form one flat list, in which a
-nested transaction is enclosed by BEGIN and END. So nested transactions need no recursion; in etcd, only
-``--max-txn-ops`` limits their depth. Source: etcd ``server/etcdserver/apply.go`` (Txn, compareToPath,
-checkRequests, applyTxn).
+nested transaction is enclosed by markers. So nested transactions need no recursion; in etcd, only
+``--max-txn-ops`` limits their depth. Source: etcd ``server/etcdserver/txn/txn.go`` (Txn, compareToPath,
+checkTxn, executeTxn).
 """
 
-import sys
-from collections.abc import Callable, Iterator, MutableSequence, Sequence
-from contextlib import closing, suppress
-from typing import Any, Final, final
-
-from google.protobuf.message import DecodeError, Message
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final, final
 
 from kvorum import errors
 from kvorum.base import limits
 from kvorum.base.steps import Steps
-from kvorum.proto.elements import takes_long_to_parse
-from kvorum.proto.go_messages import fields_before_unknown, parse_from_go
-from kvorum.proto.rpc_pb2 import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from kvorum.proto.wire import delimited, varint
-from kvorum.state.apply import kv
+from kvorum.proto.wire import varint
+from kvorum.state.apply import compares, kv
 from kvorum.state.apply import range as ranges
-from kvorum.state.apply.alarms import cost_of_put
-from kvorum.state.apply.compares import failing_over_ranges, holds_for_key
-from kvorum.state.apply.plain import response_op
-from kvorum.state.apply.range import Readable
-from kvorum.storage.mvcc.store import ReadView
+from kvorum.state.apply.operations import Condition, DeleteOp, KvOp, PutOp, RangeOp, TxnOp
+from kvorum.storage.mvcc.view import ReadView
 from kvorum.storage.mvcc.write import WriteTxn
 
 _SUCCEEDED: Final = b"\x10\x01"
@@ -38,52 +29,24 @@ _DELETE_RANGE_TAG: Final = b"\x1a"
 _TXN_TAG: Final = b"\x22"
 _EMPTY_HEADER: Final = b"\x0a\x00"
 
-_GROUP_COMPARES: Final = 1024
-"""Compares over ranges that share one pass: as many as a client may send by default. The cost of a pass grows
-with the square of their number, and a member of etcd may log 65,000 in branches that never run."""
-
-_OPEN_END: Final = b"\0"
-"""The range end that stands for all keys from the first one on."""
 _STEP_WORK: Final = 256
 """The work of one step: this many operations on single keys with short values."""
 _BYTES_PER_OPERATION: Final = 4096
 """Copying this many bytes takes about as long as an operation on a key with a short value."""
 _UNMEASURED_WORK: Final = 64
 """The work of an operation that may read more than it returns."""
-_OPERATION_MEMORY_BYTES: Final = 400
-"""What a parsed operation needs. In a request it may have seven bytes."""
 _SHORT_BYTES: Final = 64 * 1024
-"""Responses up to this size are joined with their neighbours."""
-_DISCARDED_LEVELS: Final = 16
-"""Nested transactions that one call of ``DiscardUnknownFields`` certainly reaches."""
+"""Pieces of a response up to this size are joined with their neighbours."""
 _ALLOWED_RESPONSE_BYTES = 256 * 1024 * 1024  # not final: tests change it
 """A response may have this size, or twice the size of the database. Only one that repeats keys is larger."""
 ERR_RESPONSE_TOO_LARGE: Final = errors.known_error(
     errors.RESOURCE_EXHAUSTED, "grpc: trying to send message larger than max (the response of a transaction)"
 )
 
-# Field numbers of TxnRequest, and of the transaction in RequestOp.
-_COMPARE_FIELD: Final = 1
-_SUCCESS_FIELD: Final = 2
-_FAILURE_FIELD: Final = 3
-_NESTED_TXN_FIELD: Final = 4
-_SUCCESS_TAG: Final = b"\x12"
-_FAILURE_TAG: Final = b"\x1a"
-_NESTED_TXN_TAG: Final = b"\x22"
-
-PUT: Final = "request_put"
-RANGE: Final = "request_range"
-DELETE_RANGE: Final = "request_delete_range"
-TXN: Final = "request_txn"
-BEGIN: Final = "begin"
-END: Final = "end"
-
-Operation = tuple[str | None, Any]
-"""The kind of an operation, and its request.
-
-The kind is the name of a field of RequestOp, or None if all fields are empty. For BEGIN, the request is
-whether the compares succeeded.
-"""
+# The markers around the operations of a nested transaction.
+_BEGIN_SUCCESS: Final = KvOp()
+_BEGIN_FAILURE: Final = KvOp()
+_END: Final = KvOp()
 
 
 class RangeFailedError(Exception):
@@ -94,526 +57,323 @@ class RangeFailedError(Exception):
     """
 
 
-@final
-class ParsedTxn:
-    """A TxnRequest in parsed form, because repeated access to a protobuf message's fields is slow.
+def _always() -> bool:
+    return True
 
-    A nested transaction is an operation whose request is a ParsedTxn.
+
+@final
+class TxnRun:
+    """The execution of one transaction: call ``decide``, then ``run``, each until it returns True.
+
+    Each call does one step of limited work, so a small transaction needs one call of each. Work on very many
+    keys is a generator in ``_scan``, which ends before anything else continues.
+
+    Args:
+        view: the store before the transaction.
+        is_awaited: ranges change nothing, and all other writes wait for them. So they are left out once this
+            returns False: the call is another member's, or has timed out.
     """
 
-    __slots__ = ("compares", "failure", "success")
+    __slots__ = (
+        "_chosen",
+        "_compared",
+        "_done",
+        "_is_awaited",
+        "_leases",
+        "_nested",
+        "_pieces",
+        "_request",
+        "_scan",
+        "_size",
+        "_undecided",
+        "_unreadable",
+        "_view",
+        "_work",
+        "_written",
+    )
 
     def __init__(
-        self, compares: MutableSequence[Compare], success: list[Operation], failure: list[Operation]
+        self, view: ReadView, request: TxnOp, leases: kv.LeaseSet, is_awaited: Callable[[], bool] = _always
     ) -> None:
-        self.compares: Final = compares
-        self.success: Final = success
-        self.failure: Final = failure
+        self._view: Final = view
+        self._request: Final = request
+        self._leases: Final = leases
+        self._is_awaited: Final = is_awaited
+        self._work = 0
+        self._scan: Steps[None] | None = None
+        self._undecided: Final[list[KvOp]] = [request]
+        """What ``decide`` has yet to look at, the next one last."""
+        self._compared = 0
+        """The compares of the next transaction that hold."""
+        self._written: set[bytes] | None = set() if request.writes > 1 else None
+        self._unreadable: type[errors.KnownError] | None = None
+        self._chosen: Final[list[KvOp]] = []
+        self._done = 0
+        """The chosen operations that ``run`` has begun."""
+        self._pieces: Final[list[bytes]] = []
+        self._size = 0
+        self._nested: list[tuple[int, int]] | None = None
+        """For each open nested transaction: the piece for its tags and length, and the size before it."""
 
-    @property
-    def is_read_only(self) -> bool:
-        """Whether both branches contain only ranges; such a transaction needs no log entry.
+    def _scan_goes_on(self) -> bool:
+        """Run a step of the scan, if there is one. Returns whether it needs another."""
+        for _ in self._scan or ():
+            return True
+        self._scan = None
+        return False
 
-        A nested transaction always counts as a write, as in etcd.
+    def _must_pause(self) -> bool:
+        """Continue the scan, and return whether this step is over."""
+        if self._scan_goes_on() or self._work >= _STEP_WORK:
+            self._work = 0
+            return True
+        return False
+
+    def close(self) -> None:
+        """Release the revision that an unfinished scan holds."""
+        if self._scan is not None:
+            self._scan.close()
+
+    # --- compares and checks --------------------------------------------------------------------------------
+
+    def decide(self) -> bool:
+        """Evaluate compares, and check that the chosen operations can succeed. Nothing is written.
+
+        Raises:
+            EtcdError: ERR_KEY_NOT_FOUND, ERR_LEASE_NOT_FOUND, ERR_DUPLICATE_KEY; or else ERR_COMPACTED,
+                ERR_FUTURE_REV.
         """
-        return all(kind == RANGE for kind, _ in self.success) and all(
-            kind == RANGE for kind, _ in self.failure
-        )
-
-    @property
-    def is_serializable(self) -> bool:
-        """Whether the client asked for serializable ranges in a read-only transaction.
-
-        One that only compares is linearizable. In etcd it is not, so an isolated member may answer it.
-        """
-        ranges_read = [request for _, request in (*self.success, *self.failure)]
-        return bool(ranges_read) and all(request.serializable for request in ranges_read)
-
-    @property
-    def cost_bytes(self) -> int:
-        """The bytes by which the larger branch may grow the backend. 0: it contains no put.
-
-        Source: etcd ``costTxn``, which counts nested transactions since 3.5.33, 3.6.14 and 3.7.1.
-        """
-        costs: dict[ParsedTxn, int] = {}
-        for transaction in reversed([*self.with_nested()]):  # a nested one before the one that contains it
-            costs[transaction] = max(
-                sum(
-                    cost_of_put(part.key, part.value) if kind == PUT else costs[part]
-                    for kind, part in branch
-                    if kind in (PUT, TXN)
-                )
-                for branch in (transaction.success, transaction.failure)
-            )
-        return costs[self]
-
-    @property
-    def kept_values(self) -> int:
-        """The number of puts with ``ignore_value``, in all branches."""
-        count = 0
-        for transaction in self.with_nested():
-            for kind, part in (*transaction.success, *transaction.failure):
-                count += kind == PUT and part.ignore_value
-        return count
-
-    @property
-    def memory_bytes(self) -> int:
-        """Roughly the memory of this object, without its keys and values and without nested transactions."""
-        return _OPERATION_MEMORY_BYTES * (len(self.compares) + len(self.success) + len(self.failure))
-
-    def with_nested(self) -> "Iterator[ParsedTxn]":
-        """Yield this transaction and all transactions nested in its branches."""
-        waiting = [self]
-        while waiting:
-            transaction = waiting.pop()
-            yield transaction
-            waiting += [part for kind, part in (*transaction.success, *transaction.failure) if kind == TXN]
-
-
-def parse_txn(request: TxnRequest, max_total: int = sys.maxsize) -> ParsedTxn:
-    """Convert a TxnRequest to a ParsedTxn.
-
-    It discards the unknown fields of deeply nested transactions. protobuf's own function stops at 64 levels
-    of messages, and members of etcd may panic at such fields.
-
-    Raises:
-        EtcdError: ERR_TOO_MANY_OPS: it has more than ``max_total`` compares and operations, including nested
-            ones.
-    """
-    return _parse(request, [max_total], 0)
-
-
-def _parse(request: TxnRequest, left: list[int], depth: int) -> ParsedTxn:
-    """Convert a TxnRequest; ``left`` holds the number of compares and operations that are still allowed."""
-    left[0] -= len(request.compare) + len(request.success) + len(request.failure)
-    if left[0] < 0:
-        raise errors.ERR_TOO_MANY_OPS
-    if depth and not depth % _DISCARDED_LEVELS:
-        request.DiscardUnknownFields()
-    success, failure = _parse_all(request.success, left, depth), _parse_all(request.failure, left, depth)
-    return ParsedTxn(request.compare, success, failure)
-
-
-def _parse_all(ops: Sequence[RequestOp], left: list[int], depth: int = 0) -> list[Operation]:
-    operations: list[Operation] = []
-    for op in ops:
-        kind = op.WhichOneof("request")
-        if kind == TXN:
-            operations.append((kind, _parse(op.request_txn, left, depth + 1)))
-        else:
-            operations.append((kind, None if kind is None else getattr(op, kind)))
-    return operations
-
-
-def txn_of_entry(body: bytes, proposed: object) -> Steps[ParsedTxn]:
-    """Return the transaction to apply for an entry. Raises as ``decode_txn``.
-
-    The member with the client passes the client's request as ``proposed``, parsed or serialized. The entry
-    has the same effect, but may have another response (``for_lenient_members``).
-    """
-    if isinstance(proposed, ParsedTxn):
-        return proposed
-    return (yield from decode_txn(proposed if isinstance(proposed, bytes) else body))
-
-
-def decode_txn(body: bytes) -> Steps[ParsedTxn]:
-    """Decode a serialized TxnRequest with any depth of nested transactions.
-
-    Protobuf's own parser refuses messages with more than 100 levels, but members of etcd accept them. The
-    same holds for some unknown fields (``go_messages.py``). They also accept 200,000 operations, so such
-    a request is decoded in steps.
-
-    Raises:
-        DecodeError: the bytes are not a TxnRequest.
-    """
-    if not takes_long_to_parse(body, TxnRequest, limits.MAX_REQUEST_ELEMENTS):
-        with suppress(DecodeError):
-            return parse_txn(TxnRequest.FromString(body))
-    return (yield from _decode_in_steps(body))
-
-
-def _decode_in_steps(body: bytes) -> Steps[ParsedTxn]:
-    outermost = ParsedTxn([], [], [])
-    work = 0
-    waiting: list[tuple[ParsedTxn, bytes]] = [(outermost, body)]
-    while waiting:
-        transaction, data = waiting.pop()
-        for number, content in _submessages(TxnRequest, data):
-            work += 1 + len(content) // _BYTES_PER_OPERATION
-            if work >= _STEP_WORK:
-                work = 0
-                yield
-            if number == _COMPARE_FIELD:
-                transaction.compares.append(parse_from_go(Compare, content))
+        undecided = self._undecided
+        while undecided:
+            if (self._scan is not None or self._work >= _STEP_WORK) and self._must_pause():
+                return False
+            operation = undecided.pop()
+            self._work += 1
+            if isinstance(operation, TxnOp):
+                self._compare(operation)
                 continue
-            branch = {_SUCCESS_FIELD: transaction.success, _FAILURE_FIELD: transaction.failure}.get(number)
-            if branch is None:
-                continue
-            requests = list(_submessages(RequestOp, content))
-            if requests and requests[-1][0] == _NESTED_TXN_FIELD:  # in a oneof, the last field wins
-                nested = ParsedTxn([], [], [])
-                waiting.append((nested, requests[-1][1]))
-                branch.append((TXN, nested))
+            if isinstance(operation, PutOp):
+                self._check_put(operation)
+            elif isinstance(operation, RangeOp) and operation.revision:
+                self._unreadable = self._unreadable or _why_unreadable(self._view, operation.revision)
+            self._chosen.append(operation)
+        if self._unreadable is not None:
+            raise self._unreadable
+        return True
+
+    def _compare(self, transaction: TxnOp) -> None:
+        """Evaluate compares until the branch is known. At a pause, the transaction stays undecided."""
+        view = self._view
+        while 0 <= self._compared < len(transaction.compares):
+            compare = transaction.compares[self._compared]
+            if compare.range_end:
+                self._scan = self._compare_range(compare)
+            elif compares.is_in_index(compare) and view.at_head:
+                self._note(compares.holds_for_state(view.state(compare.key), compare), 1)
             else:
-                branch += _parse_all([parse_from_go(RequestOp, content)], [sys.maxsize])
-    return outermost
+                found = view.get(compare.key)
+                work = 1 if found is None else 1 + len(found) // _BYTES_PER_OPERATION
+                self._note(compares.holds_for_key(found, compare), work)
+            if self._scan is not None or self._work >= _STEP_WORK:
+                self._undecided.append(transaction)
+                return
+        succeeded, self._compared = self._compared >= 0, 0
+        if transaction is not self._request:
+            self._chosen.append(_BEGIN_SUCCESS if succeeded else _BEGIN_FAILURE)
+            self._undecided.append(_END)
+        elif succeeded:
+            self._add(_SUCCEEDED)
+        self._undecided.extend((transaction.success if succeeded else transaction.failure)[::-1])
 
+    def _compare_range(self, compare: Condition) -> Steps[None]:
+        self._note((yield from compares.holds_for_range(self._view, compare)), _STEP_WORK)
 
-def _submessages(kind: type[Message], data: bytes) -> Iterator[tuple[int, bytes]]:
-    for number, content in fields_before_unknown(kind.DESCRIPTOR, data):
-        if isinstance(content, bytes):
-            yield number, content
+    def _note(self, holds: bool, work: int) -> None:
+        self._compared = self._compared + 1 if holds else -1
+        self._work += work
 
-
-def check(view: ReadView, transaction: ParsedTxn, leases: kv.LeaseSet) -> Steps[list[Operation]]:
-    """Choose the operations to run, and check that all of them can succeed.
-
-    No member proposes two puts of one key. A short entry could copy a large value a thousand times that way.
-
-    Raises:
-        EtcdError: ERR_KEY_NOT_FOUND, ERR_LEASE_NOT_FOUND, ERR_COMPACTED, ERR_FUTURE_REV, ERR_DUPLICATE_KEY.
-            Nothing was written.
-    """
-    operations = yield from decide(view, transaction)
-    written: set[bytes] = set()
-    for number, (kind, part) in enumerate(operations, 1):
-        if kind == PUT:
-            if (key := part.key) in written:
+    def _check_put(self, put: PutOp) -> None:
+        """Check a put. No member proposes two of one key: they could copy a large value again and again."""
+        if self._written is not None:
+            if put.key in self._written:
                 raise errors.ERR_DUPLICATE_KEY
-            written.add(key)
-            if part.lease or part.ignore_value or part.ignore_lease:
-                kv.check_put(view, part, leases)
-        if not number % _STEP_WORK:
-            yield
-    yield from _check_ranges(view, operations)
-    return operations
+            self._written.add(put.key)
+        if put.ignore_value or put.ignore_lease:
+            kv.check_key(self._view, put)
+        if put.lease:
+            kv.check_lease(put, self._leases)
+
+    # --- operations -----------------------------------------------------------------------------------------
+
+    def run(self, store: ranges.Readable) -> bool:
+        """Run the chosen operations on a write transaction, or on the view if they only read.
+
+        Once the response is too large, further ranges do not run. Otherwise, 128 ranges of the same keys
+        would fill the member's memory.
+
+        Raises:
+            EtcdError: ERR_KEY_NOT_FOUND: a put keeps the value or lease of a key that an earlier operation
+                has deleted. The caller must roll the transaction back.
+            RangeFailedError: the member must stop.
+        """
+        chosen = self._chosen
+        while self._done < len(chosen):
+            if (self._scan is not None or self._work >= _STEP_WORK) and self._must_pause():
+                return False
+            operation = chosen[self._done]
+            self._done += 1
+            self._work += 1
+            if isinstance(operation, RangeOp):
+                if not self._is_too_large() and self._is_awaited():
+                    self._range(store, operation)
+            elif isinstance(operation, PutOp):
+                assert isinstance(store, WriteTxn), "a read-only transaction contains only ranges"
+                self._add(_response_op(_PUT_TAG, store.main, kv.put(store, operation)))
+                self._work += len(store.changes[-1]) // _BYTES_PER_OPERATION
+                self._work += _UNMEASURED_WORK if operation.ignore_lease else 0
+            elif isinstance(operation, DeleteOp):
+                assert isinstance(store, WriteTxn), "a read-only transaction contains only ranges"
+                self._scan = self._delete(store, operation)
+            else:
+                self._mark(operation)
+        return self._scan is None or not self._scan_goes_on()
+
+    def _range(self, store: ranges.Readable, request: RangeOp) -> None:
+        try:
+            response = ranges.execute_if_small(store, request)
+        except Exception as error:
+            _raise_fatal_if_writing(store, error)
+            raise
+        if response is None:
+            self._scan = self._long_range(store, request)
+            return
+        self._add(_response_op(_RANGE_TAG, store.revision, response))
+        if request.range_end or request.keys_only or request.is_bounded:
+            self._work += _UNMEASURED_WORK
+
+    def _long_range(self, store: ranges.Readable, request: RangeOp) -> Steps[None]:
+        """Run a range in steps, as long as a call waits for it."""
+        try:
+            with closing(ranges.execute_in_steps(store, request)) as steps:
+                while self._is_awaited():
+                    next(steps)
+                    yield
+        except StopIteration as end:
+            self._add_pieces(_RANGE_TAG, *end.value)
+            self._work += _STEP_WORK
+        except Exception as error:
+            _raise_fatal_if_writing(store, error)
+            raise
+
+    def _delete(self, transaction: WriteTxn, request: DeleteOp) -> Steps[None]:
+        before = len(transaction.changes)
+        revision, pieces = yield from kv.delete_range(transaction, request)
+        self._add_pieces(_DELETE_RANGE_TAG, revision, pieces)
+        self._work += len(transaction.changes) - before
+
+    # --- the response ---------------------------------------------------------------------------------------
+
+    def _add(self, piece: bytes) -> None:
+        self._pieces.append(piece)
+        self._size += len(piece)
+        self._work += len(piece) // _BYTES_PER_OPERATION
+
+    def _add_pieces(self, tag: bytes, revision: int, pieces: list[bytes]) -> None:
+        """Add a ResponseOp whose body may be too large to be joined."""
+        self._add(_response_op(tag, revision, b"", sum(map(len, pieces))))
+        for piece in pieces:
+            self._add(piece)
+
+    def _mark(self, marker: KvOp) -> None:
+        """Begin the response of a nested transaction, or end it: only then is its length known."""
+        if self._nested is None:
+            self._nested = []
+        if marker is _END:
+            at, before = self._nested.pop()
+            size = self._size - before
+            inner = _TXN_TAG + varint(size)
+            self._pieces[at] = head = _RESPONSES_TAG + varint(len(inner) + size) + inner
+            self._size += len(head)
+            return
+        assert marker is _BEGIN_SUCCESS or marker is _BEGIN_FAILURE, "no member proposes an empty operation"
+        self._nested.append((len(self._pieces), self._size))
+        self._add(b"")
+        self._add(_EMPTY_HEADER + _SUCCEEDED if marker is _BEGIN_SUCCESS else _EMPTY_HEADER)
+
+    def _is_too_large(self) -> bool:
+        if self._size <= _SHORT_BYTES:
+            return False
+        allowed = max(_ALLOWED_RESPONSE_BYTES, 2 * self._view.database_bytes)
+        return self._size > min(allowed, limits.MAX_SEND_BYTES)
+
+    def response(self) -> list[bytes]:
+        """Return the TxnResponse without its header, in pieces. A short one has one piece.
+
+        Raises:
+            EtcdError: ERR_RESPONSE_TOO_LARGE. The writes stay, as when gRPC refuses to send a response.
+        """
+        if self._size <= _SHORT_BYTES:
+            return [b"".join(self._pieces)]
+        if self._is_too_large():
+            raise ERR_RESPONSE_TOO_LARGE
+        joined: list[bytes] = []
+        short: list[bytes] = []
+        for piece in self._pieces:
+            if len(piece) <= _SHORT_BYTES:
+                short.append(piece)
+            else:
+                joined += (b"".join(short), piece)
+                short.clear()
+        return [*joined, b"".join(short)]
 
 
-def for_lenient_members(body: bytes, transaction: ParsedTxn) -> bytes:
-    """Return a log entry with the same effect, which members of etcd 3.4 to 3.6 refuse if Kvorum does.
-
-    They remove the ranges of a transaction that another member has proposed, and then execute it although a
-    range has a compacted or future revision. They keep the ranges of nested transactions. So each range at a
-    revision is nested.
-
-    Before 3.5.33, 3.6.14 and 3.7.1, they also execute it without space if all its puts are nested. And older
-    ones do not notice that users have changed, unless a write is not nested. So it gets another write, in a
-    branch that never runs.
-    """
-    if any(kind == RANGE and part.revision for kind, part in (*transaction.success, *transaction.failure)):
-        request = TxnRequest.FromString(body)
-        for part in (*request.success, *request.failure):
-            read = part.request_range
-            if read.revision:  # only the member with the client needs the keys
-                count = RangeRequest(
-                    key=read.key, range_end=read.range_end, revision=read.revision, count_only=True
-                )
-                part.request_txn.CopyFrom(TxnRequest(success=[RequestOp(request_range=count)]))
-        body = request.SerializeToString()
-    unused = _missing_write(transaction)
-    if unused is None:
-        return body
-    # The parser of protobuf would refuse the additional level of a deeply nested transaction.
-    nested = delimited(_NESTED_TXN_TAG, body)
-    return delimited(_SUCCESS_TAG, nested) + delimited(_FAILURE_TAG, unused.SerializeToString())
-
-
-def _missing_write(transaction: ParsedTxn) -> RequestOp | None:
-    """Return a write like a nested one, unless there is one that is not nested. A put counts more."""
-    found: dict[str, RequestOp | None] = {}
-    for one in transaction.with_nested():  # the outermost first
-        for kind, part in (*one.success, *one.failure):
-            if kind == PUT and kind not in found:
-                put = RequestOp(request_put=PutRequest(key=part.key))
-                found[kind] = None if one is transaction else put
-            elif kind == DELETE_RANGE and kind not in found:
-                found[kind] = None if one is transaction else RequestOp(request_delete_range=part)
-    return found.get(PUT, found.get(DELETE_RANGE))
-
-
-def refuse_lost_keys(transaction: ParsedTxn, deleted_from: bytes = b"") -> bytes:
-    """Refuse a transaction if a put in it may keep the value or lease of a key that it has deleted.
-
-    Members of etcd would panic. A delete without an end is the only one that may precede a put of its keys.
-    Which branches run is known only when the transaction is applied.
-
-    Returns the first key of such deletes; empty if there is none.
+def read_if_small(view: ReadView, request: TxnOp) -> bytes | None:
+    """Return the response to a read-only transaction, or None if it needs more than one step.
 
     Raises:
-        EtcdError: ERR_KEY_NOT_FOUND.
+        EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
     """
-    found = []
-    for branch in (transaction.success, transaction.failure):
-        first = deleted_from
-        for kind, part in branch:
-            if kind == TXN:
-                first = refuse_lost_keys(part, first)
-            elif kind == DELETE_RANGE and part.range_end == _OPEN_END:
-                first = min(first or part.key, part.key)
-            elif kind == PUT and (part.ignore_value or part.ignore_lease) and first and part.key >= first:
-                raise errors.ERR_KEY_NOT_FOUND
-        found.append(first)
-    return min(filter(None, found), default=b"")
+    execution = TxnRun(view, request, ())
+    if execution.decide() and execution.run(view):
+        return b"".join(execution.response())
+    execution.close()
+    return None
 
 
-def execute_write(
-    txn: WriteTxn,
-    operations: list[Operation],
-    is_awaited: Callable[[], bool] = lambda: True,
-    database_bytes: int = 0,
-) -> Steps[tuple[int, list[bytes]]]:
-    """Run the operations that ``check`` has returned for the same state. Returns the response in pieces.
-
-    Ranges change nothing, and all other writes wait for them. So they are left out once ``is_awaited``
-    returns False: the call is another member's, or has timed out. The response is useless then. There are
-    no pieces if the response is too large for a database of ``database_bytes``. The writes are done anyway.
-
-    Raises:
-        EtcdError: ERR_KEY_NOT_FOUND: a put keeps the value or lease of a key that an earlier operation has
-            deleted. The caller must roll the transaction back.
-        RangeFailedError: the member must stop.
-    """
-    pieces = yield from _run(txn, operations, is_awaited, database_bytes)
-    return txn.revision, pieces
-
-
-def execute_read_only(
-    view: ReadView, transaction: ParsedTxn, database_bytes: int = 0
-) -> Steps[tuple[int, list[bytes]]]:
-    """Run a transaction that contains only ranges, and return the response in pieces.
-
-    All data is read at the revision of the view. Writes are allowed between the steps.
+def read_in_steps(view: ReadView, request: TxnOp) -> Steps[tuple[int, list[bytes]]]:
+    """Run a read-only transaction at the view's revision. Writes are allowed between the steps.
 
     Raises:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV, ERR_RESPONSE_TOO_LARGE.
         StoreReplacedError: start again.
     """
-    with view:
-        operations = yield from decide(view, transaction)
-        yield from _check_ranges(view, operations)
-        pieces = yield from _run(view, operations, lambda: True, database_bytes)
-    if not pieces:
-        raise ERR_RESPONSE_TOO_LARGE
-    return view.revision, pieces
-
-
-def decide(view: Readable, transaction: ParsedTxn) -> Steps[list[Operation]]:
-    """Evaluate the compares, and return the operations of the chosen branches in order."""
-    operations: list[Operation] = []
-    waiting: list[Operation] = [(TXN, transaction)]
-    work = 0
-    groups: dict[bytes, _CompareGroup] = {}
-    while waiting:
-        kind, part = waiting.pop()
-        if kind == TXN:
-            succeeded = True
-            for compare in part.compares:
-                if work >= _STEP_WORK:
-                    work = 0
-                    yield
-                if compare.range_end:
-                    groups = groups or (yield from _group_compares(transaction))
-                    group = groups[name := compare.SerializeToString()]
-                    if group.failing is None:
-                        group.failing = yield from failing_over_ranges(view, group.compares)
-                    succeeded = name not in group.failing
-                    work += 1
-                else:
-                    found = view.get(compare.key)
-                    succeeded = holds_for_key(found, compare)
-                    work += 1 + len(found or b"") // _BYTES_PER_OPERATION
-                if not succeeded:
-                    break
-            operations.append((BEGIN, succeeded))
-            waiting.append((END, None))
-            waiting += reversed(part.success if succeeded else part.failure)
-        else:
-            operations.append((kind, part))
-    return operations
-
-
-@final
-class _CompareGroup:
-    """Compares over ranges that share one pass over the keys, and those that have failed in it."""
-
-    __slots__ = ("compares", "failing")
-
-    def __init__(self) -> None:
-        self.compares: Final[list[Compare]] = []
-        self.failing: set[bytes] | None = None
-
-
-def _group_compares(transaction: ParsedTxn) -> Steps[dict[bytes, _CompareGroup]]:
-    """Return the group of each serialized compare over a range, in all branches. Equal ones count once."""
-    groups: dict[bytes, _CompareGroup] = {}
-    group = _CompareGroup()
-    for number, compare in enumerate(_compares_over_ranges(transaction), 1):
-        if (name := compare.SerializeToString()) not in groups:
-            if len(group.compares) == _GROUP_COMPARES:
-                group = _CompareGroup()
-            group.compares.append(compare)
-            groups[name] = group
-        if not number % _GROUP_COMPARES:
+    with view, closing(TxnRun(view, request, ())) as execution:
+        while not execution.decide():
             yield
-    return groups
-
-
-def _compares_over_ranges(transaction: ParsedTxn) -> Iterator[Compare]:
-    for one in transaction.with_nested():
-        for compare in one.compares:
-            if compare.range_end:
-                yield compare
-
-
-def _check_ranges(view: ReadView, operations: list[Operation]) -> Steps[None]:
-    """Check that the revision of each range is readable, before anything is written.
-
-    As in etcd, -1 stands for the current revision until the first compaction.
-    """
-    for number, (kind, part) in enumerate(operations, 1):
-        if not number % _STEP_WORK:
+        while not execution.run(view):
             yield
-        if kind == RANGE and part.revision:
-            if part.revision < min(view.compact_revision, 0):
-                raise errors.ERR_COMPACTED
-            ranges.select(view, RangeRequest(key=part.key, revision=part.revision, count_only=True))
+    return view.revision, execution.response()
 
 
-def _run(
-    view: "Readable | WriteTxn",
-    operations: list[Operation],
-    is_awaited: Callable[[], bool],
-    database_bytes: int,
-) -> Steps[list[bytes]]:
-    """Run the operations, and return the TxnResponse without its header, in pieces.
-
-    Once the response is too large, further ranges do not run, and there are no pieces. Otherwise, 128 ranges
-    of the same keys would fill the member's memory.
-    """
-    max_bytes = min(max(_ALLOWED_RESPONSE_BYTES, 2 * database_bytes), limits.MAX_SEND_BYTES)
-    answers: list[bytes | list[bytes]] = []
-    size = work = 0
-    plain_put = b""
-    nested = False
-    for kind, part in operations:
-        if work >= _STEP_WORK:
-            work = 0
-            yield
-        answer: bytes | list[bytes] = b""
-        if kind == PUT:
-            assert isinstance(view, WriteTxn), "a read-only transaction contains only ranges"
-            revision, body = kv.put(view, part)
-            if body:
-                answer = _response_in_pieces(_PUT_TAG, revision, [body])
-            else:
-                # All puts of a transaction have the same revision, so those without prev_kv share a response.
-                answer = plain_put = plain_put or response_op(_PUT_TAG, revision, b"")
-            work += len(view.changes[-1]) // _BYTES_PER_OPERATION
-            work += _UNMEASURED_WORK if part.ignore_lease else 0
-        elif kind == RANGE:
-            if size <= max_bytes and is_awaited():
-                answer, effort = yield from _range(view, part, is_awaited)
-                work += effort
-        elif kind == BEGIN:
-            nested = nested or bool(answers)
-            answer = _SUCCEEDED if part else b""
-        elif kind != END:
-            assert kind == DELETE_RANGE, "empty operations are refused before they are proposed"
-            assert isinstance(view, WriteTxn), "a read-only transaction contains only ranges"
-            before = len(view.changes)
-            revision, pieces = yield from kv.delete_range(view, part)
-            answer = _response_in_pieces(_DELETE_RANGE_TAG, revision, pieces)
-            work += len(view.changes) - before
-        answers.append(answer)
-        copied = _size(answer)
-        size += copied
-        work += 1 + copied // _BYTES_PER_OPERATION
-    if size > max_bytes:
-        return []
-    if nested:
-        _wrap_nested(operations, answers)
-    return _join_short(answers)
+def _why_unreadable(view: ReadView, revision: int) -> type[errors.KnownError] | None:
+    """Return the error of a range at a revision. As in etcd, -1 is the current one until a compaction."""
+    if revision > view.revision:
+        return errors.ERR_FUTURE_REV
+    is_gone = revision < (view.compact_revision if revision > 0 else min(view.compact_revision, 0))
+    return errors.ERR_COMPACTED if is_gone and revision != view.revision else None
 
 
-def _range(
-    view: "Readable | WriteTxn", request: RangeRequest, is_awaited: Callable[[], bool]
-) -> Steps[tuple[bytes | list[bytes], int]]:
-    """Run a range. Returns its response, and its work besides copying that response."""
-    work = _UNMEASURED_WORK if request.range_end or request.keys_only or ranges.is_bounded(request) else 0
-    try:
-        answered = ranges.execute_if_small(view, request)
-        if answered is None:
-            revision, pieces = yield from _while_awaited(ranges.execute_in_steps(view, request), is_awaited)
-            work = _STEP_WORK
-        else:
-            revision, pieces = answered[0], [answered[1]]
-    except Exception as error:
-        if isinstance(view, WriteTxn):
-            raise RangeFailedError("a range of a transaction with writes has failed") from error
-        raise
-    return _response_in_pieces(_RANGE_TAG, revision, pieces), work
+def _raise_fatal_if_writing(store: ranges.Readable, error: Exception) -> None:
+    if isinstance(store, WriteTxn):
+        raise RangeFailedError("a range of a transaction with writes has failed") from error
 
 
-def _while_awaited(
-    steps: Steps[tuple[int, list[bytes]]], is_awaited: Callable[[], bool]
-) -> Steps[tuple[int, list[bytes]]]:
-    """Run the steps of a range. Returns an empty response as soon as no call waits for it."""
-    with closing(steps):
-        while is_awaited():
-            try:
-                next(steps)
-            except StopIteration as end:
-                answer: tuple[int, list[bytes]] = end.value
-                return answer
-            yield
-    return 0, []
-
-
-def _join_short(answers: list[bytes | list[bytes]]) -> list[bytes]:
-    """Join neighbouring short responses, and keep the pieces of long ones."""
-    pieces: list[bytes] = []
-    together: list[bytes] = []
-    for answer in answers:
-        if isinstance(answer, bytes):
-            together.append(answer)
-        else:
-            pieces += (b"".join(together), *answer)
-            together = []
-    return [*pieces, b"".join(together)]
-
-
-def _size(answer: bytes | list[bytes]) -> int:
-    return len(answer) if isinstance(answer, bytes) else sum(map(len, answer))
-
-
-def _wrap_nested(operations: list[Operation], answers: list[bytes | list[bytes]]) -> None:
-    """Insert tags and lengths before the response of each nested transaction.
-
-    The loop runs backwards, so that the length of the contents is known.
-    """
-    sizes: list[int] = []
-    for at in range(len(operations) - 1, 0, -1):
-        kind = operations[at][0]
-        if kind == END:
-            sizes.append(0)
-        elif kind == BEGIN:
-            succeeded = answers[at]
-            assert isinstance(succeeded, bytes)
-            inside = _EMPTY_HEADER + succeeded
-            size = len(inside) + sizes.pop()
-            txn_head = _TXN_TAG + varint(size)
-            head = _RESPONSES_TAG + varint(len(txn_head) + size) + txn_head
-            answers[at] = head + inside
-            sizes[-1] += len(head) + size
-        else:
-            sizes[-1] += _size(answers[at])
-
-
-def _response_in_pieces(tag: bytes, revision: int, pieces: list[bytes]) -> bytes | list[bytes]:
-    """Encode a ResponseOp like ``response_op``; its body may be too large to be joined."""
-    if _size(pieces) <= _SHORT_BYTES:
-        return response_op(tag, revision, b"".join(pieces))
-    header = delimited(b"\x0a", b"\x18" + varint(revision))
-    size = len(header) + sum(map(len, pieces))
-    head = tag + varint(size)
-    return [_RESPONSES_TAG + varint(len(head) + size) + head + header, *pieces]
+def _response_op(tag: bytes, revision: int, body: bytes, more_bytes: int = 0) -> bytes:
+    """Encode a ResponseOp, of which ``more_bytes`` follow. Its inner header contains only the revision."""
+    number = varint(revision)
+    size = 3 + len(number) + len(body) + more_bytes
+    inner = varint(size)
+    outer = varint(1 + len(inner) + size)
+    return b"".join(
+        (_RESPONSES_TAG, outer, tag, inner, b"\x0a", varint(1 + len(number)), b"\x18", number, body)
+    )

@@ -1,10 +1,13 @@
 """The user of a request, with the revision of the auth store at which the user was looked up."""
 
+from functools import lru_cache
 from typing import Final, final
 
 from kvorum.proto.go_strings import raw_bytes, text
 from kvorum.proto.wire import read_varint, varint
 
+_CACHED: Final = 1024
+"""The identities that are kept, so that a request need not encode or decode its user. They grant nothing."""
 _USERNAME_TAG: Final = b"\x12"
 _REVISION_TAG: Final = b"\x18"
 
@@ -17,11 +20,14 @@ class Identity:
     permissions that were revoked while the request was in the log.
     """
 
-    __slots__ = ("revision", "username")
+    __slots__ = ("_encoded", "revision", "username")
 
     def __init__(self, username: str, revision: int) -> None:
         self.username: Final = username
         self.revision: Final = revision
+        name = raw_bytes(username)
+        fields = _USERNAME_TAG + varint(len(name)) + name if name else b""
+        self._encoded: Final = fields + _REVISION_TAG + varint(revision) if revision else fields
 
     def __repr__(self) -> str:
         return f"Identity({self.username!r}, {self.revision})"
@@ -37,14 +43,19 @@ class Identity:
 
     def encode(self) -> bytes:
         """Encode the fields ``username`` and ``auth_revision`` of ``etcdserverpb.RequestHeader``."""
-        name = raw_bytes(self.username)
-        fields = _USERNAME_TAG + varint(len(name)) + name if name else b""
-        return fields + _REVISION_TAG + varint(self.revision) if self.revision else fields
+        return self._encoded
 
 
 ANONYMOUS: Final = Identity("", 0)
 
 
+@lru_cache(_CACHED)
+def identity_of(username: str, revision: int) -> Identity:
+    """Return the identity of a user at a revision of the auth store."""
+    return Identity(username, revision)
+
+
+@lru_cache(_CACHED)
 def decode(fields: bytes) -> Identity:
     """Decode the fields written by ``Identity.encode``.
 

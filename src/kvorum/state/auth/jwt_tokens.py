@@ -7,9 +7,11 @@ supported. Each member uses one method, and rejects tokens that were signed by a
 behaviour: etcd ``server/auth/jwt.go``, ``options.go``.
 """
 
+import math
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Any, Final, final
 
 import jwt
@@ -22,7 +24,7 @@ from cryptography.x509 import load_pem_x509_certificate
 from jwt.warnings import InsecureKeyLengthWarning
 
 from kvorum.base.duration import parse_duration
-from kvorum.base.limits import MAX_JWT_BYTES
+from kvorum.base.limits import MAX_JWT_BYTES, VERIFIED_JWTS
 from kvorum.errors import UNKNOWN, known_error
 from kvorum.state.auth.identity import Identity
 from kvorum.state.auth.tokens import TokenOptionsError
@@ -48,7 +50,7 @@ _CURVES: Final = {"ES256": "secp256r1", "ES384": "secp384r1", "ES512": "secp521r
 
 
 @final
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class JwtKeys:
     """The keys that sign and verify tokens.
 
@@ -171,25 +173,12 @@ class JwtTokens:
 
     def identify(self, token: str, revision: int) -> Identity | None:
         """Return the token's user, with the revision at which the token was issued; None if it is invalid."""
-        if len(token) > MAX_JWT_BYTES:
-            return None
-        keys = self.keys
         try:
-            claims = jwt.decode(token, keys.verifying, [keys.method], options=_VERIFY_BY_HAND)
+            identity, not_before, expires_at = _verify(self.keys, token)
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
             return None
         now = self._wall_clock()
-        expires_at = claims.get("exp", now + 1)
-        not_before, issued_at = claims.get("nbf", now), claims.get("iat", now)
-        username: Any = claims.get("username")
-        given: Any = claims.get("revision")
-        if not all(map(_is_number, (expires_at, not_before, issued_at, given))):
-            return None
-        if not isinstance(username, str) or not 0 <= given < _MAX_REVISION:
-            return None
-        if now >= expires_at or now < not_before:
-            return None
-        return Identity(username, int(given))
+        return None if now >= expires_at or now < not_before else identity
 
     def index_of(self, token: str) -> int:
         """Return 0: signed tokens have no log index."""
@@ -221,6 +210,26 @@ _VERIFY_BY_HAND: Final[Any] = dict.fromkeys(
     ("verify_exp", "verify_nbf", "verify_iat", "verify_aud", "verify_iss"), False
 )
 """``identify`` compares the times itself, with the given clock."""
+
+
+@lru_cache(VERIFIED_JWTS)
+def _verify(keys: JwtKeys, token: str) -> tuple[Identity, float, float]:
+    """Return the user of a token, and the times between which it is valid. Raises if it is not signed so.
+
+    A signature takes longer to verify than the rest of a request, so the result is cached. It depends only on
+    the arguments: each use compares the times with the clock, and new keys are another object.
+    """
+    if len(token) > MAX_JWT_BYTES:
+        raise ValueError("the token is too long")
+    claims = jwt.decode(token, keys.verifying, [keys.method], options=_VERIFY_BY_HAND)
+    not_before, expires_at = claims.get("nbf", -math.inf), claims.get("exp", math.inf)
+    username: Any = claims.get("username")
+    given: Any = claims.get("revision")
+    if not all(map(_is_number, (expires_at, not_before, claims.get("iat", 0), given))):
+        raise ValueError("a claim is not a number")
+    if not isinstance(username, str) or not 0 <= given < _MAX_REVISION:
+        raise ValueError("the token names no user")
+    return Identity(username, int(given)), not_before, expires_at
 
 
 def _is_number(value: object) -> bool:

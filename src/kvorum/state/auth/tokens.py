@@ -17,7 +17,7 @@ from typing import Final, Protocol, final
 
 from kvorum import errors
 from kvorum.base.limits import MAX_SIMPLE_TOKENS
-from kvorum.state.auth.identity import Identity
+from kvorum.state.auth.identity import Identity, identity_of
 
 PREFIX_LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 PREFIX_LENGTH: Final = 16
@@ -95,7 +95,7 @@ class SimpleTokens:
         if expires_at < now:
             return None
         self._tokens[letters] = (username, now + self._ttl_seconds)
-        return Identity(username, revision)
+        return identity_of(username, revision)
 
     def index_of(self, token: str) -> int:
         """Return the index of a token's entry, 0 if it does not have the form of a simple token."""

@@ -95,6 +95,12 @@ def read_range(
     return RangeResult([without_value(kv) for kv in kvs] if keys_only else kvs, count, current)
 
 
+def read_key(store: Store, current: int, key: bytes, revision: int) -> bytes | None:
+    """Return a key's KeyValue at a revision, or at ``current``. Raises as ``main_of_read``."""
+    found = store.index.get_at(key, main_of_read(store, current, revision))
+    return None if found is None else store.record(found)
+
+
 def read_small_range(
     store: Store, current: int, key: bytes, range_end: bytes, limit: int
 ) -> RangeResult | None:
@@ -157,6 +163,11 @@ class ReadView:
         """Older revisions than this cannot be read."""
         return self._store.compact_revision
 
+    @property
+    def database_bytes(self) -> int:
+        """The size of the database at its last commit."""
+        return self._store.backend.size
+
     def get(self, key: bytes) -> bytes | None:
         """Return the serialized KeyValue of a key, None if it does not exist."""
         store = self._check()
@@ -164,6 +175,18 @@ class ReadView:
             return store.get(key)
         found = store.index.get_at(key, self.revision)
         return None if found is None else store.record(found)
+
+    def read_key(self, key: bytes, revision: int) -> bytes | None:
+        """Return what a range of one key finds at a revision, 0 for the view's. Raises as ``range``."""
+        store = self._check()
+        store.ranges += 1
+        if not revision and self.revision == store.revision:
+            return store.get(key)
+        return read_key(store, self.revision, key, revision)
+
+    def state(self, key: bytes) -> bytes | None:
+        """Return a key's state in the index, None if it does not exist. The view must be ``at_head``."""
+        return self._check().index.state(key)
 
     def unchanged_since(self, key: bytes, revision: int) -> int:
         """Return the key's last change up to a revision, or else the revision at which the history begins.
@@ -212,8 +235,4 @@ class ReadView:
         """Read as ``Store.range`` does, at this view's revision."""
         store = self._check()
         store.ranges += 1
-        if not (range_end or revision or count_only or keys_only):
-            # The most frequent request by far.
-            kv = self.get(key)
-            return RangeResult([], 0, self.revision) if kv is None else RangeResult([kv], 1, self.revision)
         return read_range(store, self.revision, key, range_end, limit, revision, count_only, keys_only)

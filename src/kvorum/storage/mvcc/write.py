@@ -14,7 +14,7 @@ from kvorum.storage.mvcc.index import unpack_origin
 from kvorum.storage.mvcc.keyvalue import encode_around, encode_key, is_delete, key_of, varint
 from kvorum.storage.mvcc.revision import pack_revision
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS, Scan, fetch_batch
-from kvorum.storage.mvcc.view import RangeOptions, RangeResult, read_range, read_small_range
+from kvorum.storage.mvcc.view import RangeOptions, RangeResult, read_key, read_range, read_small_range
 
 if TYPE_CHECKING:
     from kvorum.storage.mvcc.store import Store
@@ -176,6 +176,11 @@ class WriteTxn:
             revisions.append(packed)
             changes.append(kv + mod)
         self._index.tombstone(keys, revisions)
+
+    def read_key(self, key: bytes, revision: int) -> bytes | None:
+        """Read as ``ReadView.read_key`` does, with this transaction's own changes."""
+        self.ranges += 1
+        return read_key(self._store, self.revision, key, revision) if revision else self._store.get(key)
 
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
         """Call ``read_small_range`` with this transaction's own changes."""
