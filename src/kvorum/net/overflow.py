@@ -69,8 +69,7 @@ def _without_http2(tls: ServerTls) -> ServerTls:
 
     def load() -> ssl.SSLContext:
         context = server_context(info)
-        for one in (context, context.only_p256):
-            one.set_alpn_protocols(["http/1.1"])
+        context.set_alpn_protocols(["http/1.1"])
         return context
 
     files = (info.cert_file, info.key_file, info.trusted_ca_file)

@@ -38,7 +38,7 @@ from tests.support.waiting import wait_until
 
 __all__ = ["run"]
 
-BOUND: Final = 8
+BOUND: Final = 12
 SECONDS: Final = 1.5
 LARGE: Final = bytes(range(256)) * 8_000
 ASK: Final = b"GET /ok HTTP/1.1\r\nConnection: close\r\n" + HOST + b"\r\n"
@@ -133,21 +133,18 @@ def test_large_and_small_answers(server: Serving, authority: Authority, version:
     assert answers.count(LARGE) == 2
 
 
-def test_a_hello_in_two_records_gets_only_one_curve(server: Serving, authority: Authority) -> None:
-    """The second record could have a key for a group that takes 150 ms."""
-
-    def answer(curve: str, *, is_split: bool) -> int:
+def test_a_hello_in_two_records_may_use_any_curve(server: Serving, authority: Authority) -> None:
+    def answer(curve: str) -> int:
         context = authority.context()
         context.set_ecdh_curve(curve)
         hello = client_hello(context)[0]
-        parts = (hello[5:50], hello[50:]) if is_split else (hello[5:],)
+        parts = (hello[5:50], hello[50:])
         with server.connect() as raw:
             raw.sendall(b"".join(hello[:3] + len(part).to_bytes(2, "big") + part for part in parts))
             return raw.recv(1)[0]
 
-    alert, handshake = 21, 22
-    assert answer("secp384r1", is_split=False) == answer("prime256v1", is_split=True) == handshake
-    assert answer("secp384r1", is_split=True) == alert
+    handshake = 22
+    assert answer("secp384r1") == answer("prime256v1") == handshake
 
 
 def test_a_hello_in_pieces(server: Serving, authority: Authority) -> None:

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from kvorum.net.tls import TlsError, TlsInfo, certificate_policy
 from kvorum.net.tls.certificate import Certificate
 from kvorum.net.tls.certificate_policy import address_refusal, name_refusal
-from kvorum.net.tls.client_hello import ClientHello, NotTlsError, is_elliptic, is_whole, parse
+from kvorum.net.tls.client_hello import ClientHello, NotTlsError, is_whole, parse
 from kvorum.net.tls.contexts import client_context, server_context
 from kvorum.net.tls.names import CIPHER_SUITES, set_cipher_suites
 from kvorum.net.tls.revocation import RevocationList
@@ -43,7 +43,6 @@ def test_a_real_hello(lowest: ssl.TLSVersion) -> None:
     assert [is_whole(hello[:size]) for size in range(len(hello))] == [False] * len(hello)
     assert is_whole(hello)
     assert is_whole(hello + b"more")
-    assert is_elliptic(hello + b"more")
     expected = (0x304,) if lowest == ssl.TLSVersion.TLSv1_3 else (0x304, 0x303)
     assert parse(hello) == ClientHello("etcd.example.org", expected)
     assert parse(hello_of(context, "127.0.0.1")).server_name == ""
@@ -61,7 +60,6 @@ def test_damaged_hellos(at: int, damage: bytes) -> None:
     hello = hello_of(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "etcd.example.org")
     parse(hello[:at] + damage + hello[at + len(damage) :])
     parse(hello[:at])
-    is_elliptic(hello[:at] + damage + hello[at + len(damage) :])
 
 
 def test_cipher_suites() -> None:
@@ -267,44 +265,5 @@ def test_only_the_first_extensions_of_a_hello_are_read() -> None:
     assert (name_after(40), name_after(4000)) == ("a", "")
 
 
-X25519, P256, FFDHE8192 = 29, 23, 260
-
-
 def sized(length_bytes: int, content: bytes) -> bytes:
     return len(content).to_bytes(length_bytes, "big") + content
-
-
-def hello_with_groups(groups: list[int], shares: list[int], paddings: int = 0) -> bytes:
-    """Return a ClientHello of TLS 1.3 without the header of its record."""
-    listed = b"".join(group.to_bytes(2, "big") for group in groups)
-    keys = b"".join(group.to_bytes(2, "big") + sized(2, b"k" * 32) for group in shares)
-    extensions = [(1000 + number, b"") for number in range(paddings)]
-    extensions += [(43, b"\2\3\4"), (10, sized(2, listed)), (51, sized(2, keys))]
-    joined = b"".join(kind.to_bytes(2, "big") + sized(2, content) for kind, content in extensions)
-    return b"\1" + sized(3, b"\3\3" + bytes(33) + sized(2, b"\x13\1") + b"\1\0" + sized(2, joined))
-
-
-def records(*parts: bytes) -> bytes:
-    return b"".join(b"\x16\3\1" + sized(2, part) for part in parts)
-
-
-@pytest.mark.parametrize(
-    ("groups", "shares", "expected"),
-    [
-        ([X25519], [X25519], True),
-        ([X25519, P256, FFDHE8192], [X25519], True),
-        ([FFDHE8192, P256], [], True),
-        ([X25519, FFDHE8192], [X25519], True),
-        ([X25519, P256, FFDHE8192], [X25519, FFDHE8192], False),
-        ([P256, FFDHE8192], [1, 2, FFDHE8192], False),
-        ([FFDHE8192], [], False),
-    ],
-)
-def test_hellos_that_may_lead_to_a_finite_field(groups: list[int], shares: list[int], expected: bool) -> None:
-    assert is_elliptic(records(hello_with_groups(groups, shares))) == expected
-
-
-def test_a_hello_cannot_hide_its_groups() -> None:
-    hello = hello_with_groups([FFDHE8192], [FFDHE8192])
-    assert not any(is_elliptic(records(hello[:at], hello[at:])) for at in range(len(hello)))
-    assert not is_elliptic(records(hello_with_groups([FFDHE8192], [FFDHE8192], paddings=100)))

@@ -15,13 +15,6 @@ _HEADER_BYTES: Final = 5
 _MAX_RECORD_BYTES: Final = 16 * 1024 + 2048
 _MAX_EXTENSIONS: Final = 64
 """Later ones are not read, because refusing a connection must be quick. Browsers send about twenty."""
-_SUPPORTED_GROUPS: Final = 10
-_KEY_SHARE: Final = 51
-_CURVES: Final = frozenset((23, 24, 25, 29))
-"""P-256, P-384, P-521 and X25519."""
-_FINITE_FIELDS: Final = range(256, 512)
-"""The numbers of the groups of RFC 7919."""
-_MAX_GROUPS: Final = 64
 _HTTP: Final = (b"GET /", b"HEAD ", b"POST ", b"PUT /", b"OPTIO", b"DELET", b"PATCH", b"CONNE", b"PRI *")
 HTTP_REFUSAL: Final = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
 """The answer of Go's servers to a client that uses HTTP on an HTTPS port."""
@@ -79,41 +72,8 @@ def parse(data: bytes) -> ClientHello:
     return ClientHello(name, versions)
 
 
-def is_elliptic(data: bytes) -> bool:
-    """Return whether a ClientHello certainly leads to no key exchange in a finite field.
-
-    OpenSSL 3 has such groups, and Go does not. The largest takes 150 ms. OpenSSL chooses one if the client
-    has sent a key for it, or if they have no curve in common.
-    """
-    record = data[: _HEADER_BYTES + int.from_bytes(data[3:5], "big")]
-    if record[0] != _HANDSHAKE or len(record) != _HEADER_BYTES + 4 + int.from_bytes(record[6:9], "big"):
-        return False  # other records have a part of it
-    try:
-        _, extensions = _extensions(record, all_of_them=True)
-        groups = [group for (group,) in struct.iter_unpack(">H", extensions.get(_SUPPORTED_GROUPS, b"")[2:])]
-        if len(groups) > _MAX_GROUPS:
-            return False
-        if not any(group in _FINITE_FIELDS for group in groups):
-            return True
-        shares, at = extensions.get(_KEY_SHARE, b""), 2
-        for _ in groups:
-            if at < len(shares):
-                group, size = struct.unpack_from(">HH", shares, at)
-                if group in _FINITE_FIELDS:
-                    return False
-                at += 4 + size
-    except (struct.error, IndexError, ValueError):
-        return False
-    return at >= len(shares) and not _CURVES.isdisjoint(groups)
-
-
-def _extensions(data: bytes, *, all_of_them: bool = False) -> tuple[int, dict[int, bytes]]:
-    """Return the legacy version and the extensions by kind.
-
-    Raises:
-        struct.error, IndexError: the hello is malformed.
-        ValueError: ``all_of_them`` is set, and there are too many.
-    """
+def _extensions(data: bytes) -> tuple[int, dict[int, bytes]]:
+    """Return the legacy version and the extensions by kind. Raises struct.error or IndexError."""
     body = data[_HEADER_BYTES + 4 :]
     (legacy,) = struct.unpack_from(">H", body)
     at = 2 + 32
@@ -129,6 +89,4 @@ def _extensions(data: bytes, *, all_of_them: bool = False) -> tuple[int, dict[in
         kind, size = struct.unpack_from(">HH", body, at)
         found[kind] = body[at + 4 : at + 4 + size]
         at += 4 + size
-    if all_of_them and at != len(body):
-        raise ValueError("some extensions were not read")
     return legacy, found

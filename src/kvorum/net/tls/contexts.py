@@ -34,20 +34,10 @@ class ServerContext(ssl.SSLContext):
     names_users = False
     ends: list[CertificateEnd]
     """Those of its chain and its authorities. Their uses lack the name of the port."""
-    only_p256: ssl.SSLContext
-    """The same with one group, for clients that might choose a slow one. Python 3.11 cannot set a list."""
 
 
 def server_context(info: TlsInfo) -> ServerContext:
     """Return the context of a listener. Raises TlsError."""
-    context = _server_context(info)
-    context.ends = ends_in("", info.cert_file, info.trusted_ca_file)
-    context.only_p256 = _server_context(info)
-    context.only_p256.set_ecdh_curve("prime256v1")
-    return context
-
-
-def _server_context(info: TlsInfo) -> ServerContext:
     if not info.key_file or not info.cert_file:
         raise TlsError(
             f"KeyFile and CertFile must both be present[key: {info.key_file}, cert: {info.cert_file}]"
@@ -64,6 +54,7 @@ def _server_context(info: TlsInfo) -> ServerContext:
 
         context.options |= ssl.OP_NO_TICKET
         verify_clients(context, _authorities(context, info, ssl.Purpose.CLIENT_AUTH), info)
+    context.ends = ends_in("", info.cert_file, info.trusted_ca_file)
     return context
 
 

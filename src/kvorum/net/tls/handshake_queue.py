@@ -35,7 +35,7 @@ from kvorum.net.tls.certificate_policy import (
     shown_certificates,
 )
 from kvorum.net.tls.channel import Channel
-from kvorum.net.tls.client_hello import NotTlsError, is_elliptic, is_whole, parse
+from kvorum.net.tls.client_hello import NotTlsError, is_whole, parse
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.net.tls.go_error_texts import explain
 from kvorum.net.tls.handshake_threads import handshake_in_thread
@@ -308,8 +308,6 @@ class PendingHandshake(asyncio.Protocol):
         """Begin or continue the TLS handshake."""
         if self._channel is None:
             context = self._queue.tls.context.latest
-            if isinstance(context, ServerContext) and not is_elliptic(self._buffer):
-                context = context.only_p256
             self._channel = Channel(context, server_side=True)
             self._hello = self._buffer
         data, self._buffer = self._buffer, b""
