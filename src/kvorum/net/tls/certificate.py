@@ -1,11 +1,15 @@
 """The parts of a peer's certificate that the rules need."""
 
 from dataclasses import dataclass
-from typing import final
+from functools import lru_cache
+from typing import Final, final
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts
 from kvorum.net.tls.lazy_x509 import load_certificate, x509
+
+CACHED_CERTIFICATES: Final = 64
+"""Parsed certificates that are kept, because a client's connections all show the same. No verdict is kept."""
 
 
 @final
@@ -21,6 +25,7 @@ class Certificate:
     """As ``ipaddress`` formats them."""
 
     @staticmethod
+    @lru_cache(CACHED_CERTIFICATES)
     def parse(der: bytes) -> "Certificate":
         """Parse a DER certificate. Raises ValueError, as ``cryptography`` is stricter than OpenSSL."""
         try:

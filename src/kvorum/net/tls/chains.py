@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final, final
 
 from cryptography import x509
@@ -16,6 +17,7 @@ from cryptography.x509.oid import CertificatePoliciesOID, ExtendedKeyUsageOID, E
 
 from kvorum.base.golang import quote
 from kvorum.net.tls import hosts, name_constraints
+from kvorum.net.tls.certificate import CACHED_CERTIFICATES
 from kvorum.net.tls.chain_link import EXPIRED, LONGEST_RSA_BITS, ChainLink
 
 MAX_SIGNATURE_CHECKS: Final = 100
@@ -25,6 +27,8 @@ WRONG_USAGE: Final = "x509: certificate specifies an incompatible key usage"
 _CODES: Final = {EXPIRED: 10, UNKNOWN_AUTHORITY: 20, WRONG_USAGE: 26}
 """OpenSSL's numbers (``X509_V_ERR_...``)."""
 _ANY_POLICY_DER: Final = bytes.fromhex("0604551d2000")
+_shown_link: Final = lru_cache(CACHED_CERTIFICATES)(ChainLink)
+"""Parses a peer's certificate. Its time of validity and its signature are checked in every handshake."""
 
 
 def refused(reason: str) -> ssl.SSLCertVerificationError:
@@ -63,7 +67,7 @@ class Authorities:
 
     def _verify(self, shown: Sequence[bytes], usage: x509.ObjectIdentifier) -> list[ChainLink]:
         try:
-            leaf, *others = map(ChainLink, shown)
+            leaf, *others = map(_shown_link, shown)
         except ValueError:
             raise refused("x509: malformed certificate") from None
         for link in (leaf, *others):
