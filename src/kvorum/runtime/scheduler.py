@@ -43,6 +43,7 @@ SHARES: Final = {
     "events": Share(0.004, 0.008),
     "input": Share(0.003, 0.005, rest_turns=3),
     "long": Share(0.003, 0.004, step_seconds=0.001, rest_turns=3),
+    "handshakes": Share(0.008, 0.010, step_seconds=0.001, rest_turns=3),
     "maintenance": Share(0.010, 0.012, step_seconds=0.001),
 }
 STEP_SECONDS = 0.002
@@ -166,7 +167,9 @@ class Scheduler:
         self.input: Final = self._lanes["input"]
         """The rest of the bytes, if a client has sent many requests at once."""
         self.long: Final = self._lanes["long"]
-        """Requests over many keys, large JSON, hashes, and TLS handshakes."""
+        """Requests over many keys, large JSON, and hashes."""
+        self.handshakes: Final = self._lanes["handshakes"]
+        """TLS handshakes. Their share is large, because a new client can send nothing until its own ends."""
         self.maintenance: Final = self._lanes["maintenance"]
         """Compaction and defragmentation. Their share is large, because they must gain on the writes."""
 

@@ -390,7 +390,7 @@ def test_few_handshakes_begin_in_one_turn(server: Serving, authority: Authority)
 
     server.thread.call(block)
     server.wait_until(lambda: begun[0] == BOUND)
-    assert max(map(most.count, most)) <= most_steps("long") < BOUND
+    assert max(map(most.count, most)) <= most_steps("handshakes") < BOUND
     for client in clients:
         client.close()
 

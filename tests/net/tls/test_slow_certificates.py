@@ -1,4 +1,4 @@
-"""Certificates whose keys take long to decode delay neither the event loop nor other handshakes."""
+"""Slow certificates of a server delay neither the event loop nor other handshakes."""
 
 import asyncio
 import socket
@@ -15,8 +15,8 @@ from kvorum.net.tls import ServerTls, TlsInfo
 from kvorum.net.tls.contexts import client_context
 from kvorum.net.tls.dial import ClientTls, HandshakeError
 from kvorum.telemetry.logging import Logger
-from tests.net.http1.serving import read_all, serving
-from tests.net.tls.test_connections import ASK, client_hello, routes, secure
+from tests.net.http1.serving import serving
+from tests.net.tls.test_connections import routes
 from tests.net.tls.test_parts import sized
 from tests.support.certificates import Authority
 
@@ -52,26 +52,6 @@ def slow_certificates() -> bytes:
     signed = der(48, integer(1), algorithm, der(48), der(48, date, date), der(48), key)
     certificate = der(48, signed, algorithm, der(3, b"\0"))
     return b"\x16\3\3" + sized(2, b"\x0b" + sized(3, sized(3, sized(3, certificate) * 5)))
-
-
-def test_from_a_client(tmp_path: Path) -> None:
-    authority = Authority(tmp_path)
-    pair = authority.issue("server")
-    info = TlsInfo(cert_file=str(pair.cert), key_file=str(pair.key), trusted_ca_file=str(authority.path))
-    honest, hostile = authority.context(authority.issue("client")), authority.context()
-    hostile.maximum_version = ssl.TLSVersion.TLSv1_2
-    options = {"tls": ServerTls.load(info, Logger([]))}
-    with (
-        serving(routes, url="https://127.0.0.1:0", listener_options=options) as server,
-        server.connect() as raw,
-    ):
-        before = server.thread.call(time.thread_time)
-        raw.sendall(client_hello(hostile)[0] + slow_certificates())
-        with secure(server, honest) as client:
-            client.sendall(ASK)
-            assert read_all(client).endswith(b"ok")
-        read_all(raw)
-        assert server.thread.call(time.thread_time) - before < LOOP_SECONDS
 
 
 def slow_answer() -> bytes:

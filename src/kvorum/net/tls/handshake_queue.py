@@ -5,8 +5,7 @@ A new connection passes three stages before the protocol above TLS sees it:
 1. *Hello*: the bytes are buffered until the ClientHello is complete (``client_hello.py``). No TLS state
    exists yet.
 2. *Handshake*: a few handshakes begin or continue in each turn of the event loop, in the order in which their
-   bytes arrived. So a flood of handshakes does not hold up requests. If the listener asks for certificates,
-   these steps run in threads (``handshake_threads.py``).
+   bytes arrived. So requests continue while thousands of clients reconnect.
 3. *Check*: the names, addresses and revocation of the verified certificate are checked.
 
 One time limit covers all three stages, and the number of connections in them is bounded. If there are too
@@ -21,7 +20,6 @@ import asyncio
 import ssl
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from itertools import islice
 from typing import Final, cast, final
 
@@ -38,7 +36,6 @@ from kvorum.net.tls.channel import Channel
 from kvorum.net.tls.client_hello import NotTlsError, is_whole, parse
 from kvorum.net.tls.contexts import ServerContext, check_pairs, server_context
 from kvorum.net.tls.go_error_texts import explain
-from kvorum.net.tls.handshake_threads import handshake_in_thread
 from kvorum.net.tls.identity import CERTIFICATE_NAME, EXTRA_INFO
 from kvorum.net.tls.info import TlsInfo
 from kvorum.net.tls.revocation import RevocationList
@@ -47,10 +44,6 @@ from kvorum.runtime.system.changing_files import FileSource
 from kvorum.runtime.tasks import lanes
 from kvorum.telemetry.logging import Logger
 
-_BYTES_PER_MILLISECOND: Final = 4096
-"""Reading the certificates of a client takes a millisecond for so many bytes."""
-_THREADS: Final = 4
-"""Steps that run in threads at the same time. With one, a slow handshake would delay all others."""
 _TIMEOUTS_AT_ONCE: Final = 32
 """Refusing so many connections takes a few milliseconds, with their lines in the log."""
 
@@ -132,7 +125,6 @@ class HandshakeQueue:
         self._bound: Final = bound
         self._seconds: Final = seconds
         self._ready: Final[deque[PendingHandshake]] = deque()
-        self._busy_threads = 0
         self._is_reloading = False
         self._sweeper: asyncio.TimerHandle | None = None
         self._tasks: Final[set[asyncio.Task[None]]] = set()
@@ -161,20 +153,6 @@ class HandshakeQueue:
         self._ready.append(handshake)
         self._proceed_soon()
 
-    def step_in_thread(
-        self, channel: Channel, data: bytes, done: Callable[[Callable[[], bool]], None]
-    ) -> None:
-        """Continue a handshake in a thread. ``done`` gets a function that returns or raises the result."""
-
-        def ended(step: "asyncio.Future[bool]") -> None:
-            self._busy_threads -= 1
-            if self._ready:
-                self._proceed_soon()
-            done(step.result)
-
-        self._busy_threads += 1
-        handshake_in_thread(channel, data).add_done_callback(ended)
-
     def spawn(self, task: "asyncio.Task[None]") -> None:
         """Keep a reference to a task until it is done."""
         self._tasks.add(task)
@@ -182,7 +160,7 @@ class HandshakeQueue:
 
     def _proceed_soon(self) -> None:
         if not self._is_reloading:
-            lanes().long.later(self, self._proceed)
+            lanes().handshakes.later(self, self._proceed)
 
     def _proceed(self) -> bool:
         """Proceed with one handshake. If the certificate files are due for a check, do that first."""
@@ -190,10 +168,9 @@ class HandshakeQueue:
             self._is_reloading = True
             self.spawn(asyncio.get_running_loop().create_task(self._reload_files()))
             return False
-        while self._ready and self._busy_threads < _THREADS:
+        while self._ready:
             handshake = self._ready.popleft()
             if handshake in self.pending:
-                lanes().long.spend(handshake.received_bytes // _BYTES_PER_MILLISECOND / 1000)
                 handshake.proceed()
                 return bool(self._ready)
         return False
@@ -222,7 +199,7 @@ class PendingHandshake(asyncio.Protocol):
     __slots__ = (
         "_address", "_address_check", "_allow_plain", "_buffer", "_certificates", "_channel",
         "_hello", "_hello_complete", "_queue", "_transport", "_transport_ready",
-        "received_bytes", "setting_up", "since",
+        "setting_up", "since",
     )  # fmt: skip
 
     def __init__(
@@ -245,7 +222,6 @@ class PendingHandshake(asyncio.Protocol):
         self.setting_up: asyncio.Task[None] | None = None
         """The listener's task that creates the transport."""
         self.since = 0.0
-        self.received_bytes = 0
         self._transport: asyncio.Transport | None = None
         self._address = ""
         self._buffer = b""
@@ -269,7 +245,6 @@ class PendingHandshake(asyncio.Protocol):
         """Buffer the ClientHello, or continue the handshake."""
         if self not in self._queue.pending:
             return
-        self.received_bytes += len(data)
         self._buffer += data
         if self._channel is not None:
             self._wait_for_turn()
@@ -305,18 +280,30 @@ class PendingHandshake(asyncio.Protocol):
     # --- what the queue calls -------------------------------------------------------------------------
 
     def proceed(self) -> None:
-        """Begin or continue the TLS handshake."""
-        if self._channel is None:
-            context = self._queue.tls.context.latest
-            self._channel = Channel(context, server_side=True)
-            self._hello = self._buffer
-        data, self._buffer = self._buffer, b""
-        if self._transport is None or self._transport.is_closing():
+        """Begin or continue the TLS handshake, send its output, and read on."""
+        transport = self._transport
+        if transport is None or transport.is_closing():
             return
-        if self._channel.context.verify_mode == ssl.CERT_NONE:
-            self._finish_step(partial(self._channel.handshake, data))
-        else:
-            self._queue.step_in_thread(self._channel, data, self._finish_step)
+        if self._channel is None:
+            self._channel = Channel(self._queue.tls.context.latest, server_side=True)
+            self._hello = self._buffer
+        channel, data, self._buffer = self._channel, self._buffer, b""
+        transport.resume_reading()
+        try:
+            is_done = channel.handshake(data)
+        except ssl.SSLError as error:
+            if isinstance(error, NameRefusedError):
+                self._certificates = (error.certificate,)
+            self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
+            return
+        except OSError as error:
+            self.refuse(str(error))
+            return
+        output = channel.take_output()
+        if output:
+            transport.write(output)
+        if is_done and not transport.is_closing():  # the write may have failed
+            self._check_certificate(channel, transport)
 
     def refuse(self, reason: str, answer: bytes = b"") -> None:
         """Refuse and log the connection. ``answer`` is sent to the client first."""
@@ -363,30 +350,6 @@ class PendingHandshake(asyncio.Protocol):
         if self._address_check is not None:
             self._address_check.cancel()
         return True
-
-    def _finish_step(self, result: Callable[[], bool]) -> None:
-        """Send the output of a step, and read on. ``result`` returns whether the handshake is complete."""
-        channel, transport = self._channel, self._transport
-        assert channel is not None
-        if transport is None or transport.is_closing():
-            channel.leave_cache()
-            return
-        transport.resume_reading()
-        try:
-            is_done = result()
-        except ssl.SSLError as error:
-            if isinstance(error, NameRefusedError):
-                self._certificates = (error.certificate,)
-            self.refuse(explain(error, server_side=True, hello=parse(self._hello)), channel.take_output())
-            return
-        except OSError as error:
-            self.refuse(str(error))
-            return
-        output = channel.take_output()
-        if output:
-            transport.write(output)
-        if is_done and not transport.is_closing():  # the write may have failed
-            self._check_certificate(channel, transport)
 
     def _check_certificate(self, channel: Channel, transport: asyncio.Transport) -> None:
         """Check the client's certificate. A check that needs DNS runs as a task."""

@@ -1,8 +1,8 @@
-"""Runs the steps of handshakes that may read certificates, outside the event loop.
+"""Runs the steps of a client's handshake, which may read certificates, outside the event loop.
 
 OpenSSL decodes the keys of all certificates before it checks any. One made-up key can take 0.2 s, and a
-handshake has space for dozens. OpenSSL releases the interpreter's lock meanwhile. The callers limit the
-number of threads: a listener has four, and the connections to one other member have one.
+server may send any number. OpenSSL releases the interpreter's lock meanwhile. The connections to one other
+member have one thread (``dial.py``).
 """
 
 import asyncio
