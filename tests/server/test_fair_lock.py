@@ -20,7 +20,7 @@ def test_clients_take_turns_and_cancelled_tasks_leave_at_once() -> None:
             for name in ("a2", "c1"):
                 tasks[name].cancel()
             await asyncio.wait((tasks["a2"], tasks["c1"]))
-            assert [len(queue) for queue in lock._waiting.queues.values()] == [2, 1]
+            assert [len(queue) for queue in lock.waiting.queues.values()] == [2, 1]
         await asyncio.wait(tasks.values())
 
     asyncio.run(run())

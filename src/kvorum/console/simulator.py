@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import re
-import sys
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import AsyncGenerator
 from contextlib import suppress
@@ -15,6 +14,7 @@ from kvorum.console import limits
 from kvorum.console.calls import Answer, ConsoleError
 from kvorum.console.clusters import PageCall
 from kvorum.runtime.system import kept_files
+from kvorum.runtime.system.priority import lower_priority
 
 _LARGEST_SEED: Final = 2**53 - 1
 """JavaScript has no larger exact number."""
@@ -74,7 +74,7 @@ async def _run(arguments: list[str], lines: asyncio.Queue[bytes]) -> None:
                 limit=limits.SIMULATOR_LINE_BYTES,
             )
             try:
-                _lower_priority(child)
+                lower_priority(limits.SIMULATOR_NICENESS, child.pid)
                 await _read(child, lines)
             finally:
                 await _end(child)
@@ -82,12 +82,6 @@ async def _run(arguments: list[str], lines: asyncio.Queue[bytes]) -> None:
         raise ConsoleError("simulator", problem) from None
     except OSError as error:
         raise ConsoleError("simulator", f"the simulator cannot start: {error.strerror}") from None
-
-
-def _lower_priority(child: Process) -> None:
-    if sys.platform != "win32":
-        niceness = os.getpriority(os.PRIO_PROCESS, 0) + limits.SIMULATOR_NICENESS
-        os.setpriority(os.PRIO_PROCESS, child.pid, niceness)
 
 
 async def _read(child: Process, lines: asyncio.Queue[bytes]) -> None:

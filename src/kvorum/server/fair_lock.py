@@ -17,7 +17,7 @@ class FairLock:
 
     def __init__(self, places: int = 1) -> None:
         self._free = places
-        self._waiting: Final[RoundRobin[asyncio.Future[None]]] = RoundRobin()
+        self.waiting: Final[RoundRobin[asyncio.Future[None]]] = RoundRobin()
 
     @asynccontextmanager
     async def held_for(self, client: object) -> AsyncIterator[None]:
@@ -26,13 +26,13 @@ class FairLock:
             self._free -= 1
         else:
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiting.add(client, turn)
+            self.waiting.add(client, turn)
             try:
                 await turn
             except asyncio.CancelledError:
                 if not turn.cancelled():  # the task got the lock just before it was cancelled
                     self._pass_on()
-                self._waiting.remove(client, turn)
+                self.waiting.remove(client, turn)
                 raise
         try:
             yield
@@ -41,8 +41,8 @@ class FairLock:
 
     def _pass_on(self) -> None:
         """Give the place to the next task that still waits, or free it."""
-        while self._waiting.queues:
-            _, turn = self._waiting.pop()
+        while self.waiting.queues:
+            _, turn = self.waiting.pop()
             if not turn.done():
                 turn.set_result(None)
                 return

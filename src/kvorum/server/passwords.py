@@ -1,21 +1,22 @@
-"""Password hashing with bcrypt, in low-priority threads and with a fair queue.
+"""Password hashing with bcrypt, in low-priority threads.
 
 By design, one check takes about 60 ms of CPU time. Checks run in threads, because bcrypt releases the
-interpreter lock. The threads yield to other work that needs the processor. ``state/auth/fair_queue.py``
-decides whose password is next. Successful pairs of password and hash are cached as keyed hashes, which are
-only valid in this process. So a client that logs in repeatedly costs one check. A new password has a new hash
-in the store, and therefore forms a new pair. Source of behaviour: etcd ``server/auth/store.go``
+interpreter lock. Connections take turns, so a client that retries a wrong password delays others by a check.
+Successful pairs of password and hash are cached as keyed hashes, which are only valid in this process. So a
+client that logs in repeatedly costs one check, and so do many clients with the same password. A new password
+has a new hash in the store, and therefore forms a new pair.
+
+Source of behaviour: etcd ``server/auth/store.go``
 (CheckPassword), Go's ``golang.org/x/crypto/bcrypt``.
 """
 
 import asyncio
-import os
 import secrets
 import sys
-import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager
+from functools import partial
 from hashlib import blake2b
 from typing import Final, TypeVar, final
 
@@ -24,7 +25,8 @@ import bcrypt
 from kvorum.base import limits
 from kvorum.base.steps import Steps
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS
-from kvorum.state.auth.fair_queue import FairQueue
+from kvorum.runtime.system.priority import lower_priority
+from kvorum.server.fair_lock import FairLock
 from kvorum.telemetry.logging import Logger
 
 PASSWORD_THREADS: Final = 1
@@ -88,23 +90,6 @@ def matches_now(password: bytes, hashed: bytes) -> bool:
         return False  # the stored value is not a hash
 
 
-def _lower_priority() -> None:
-    """Lower the priority of the current thread. Only Linux has one for each thread."""
-    if sys.platform == "linux":
-        with suppress(OSError):  # not permitted: the thread keeps the normal priority
-            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _NICENESS)
-
-
-class _Waiting:
-    """A call whose password is queued."""
-
-    __slots__ = ("answer", "work")
-
-    def __init__(self, work: Callable[[], object], answer: "asyncio.Future[object]") -> None:
-        self.work: Final = work
-        self.answer: Final = answer
-
-
 @final
 class PasswordHasher:
     """Hashes and checks passwords in threads.
@@ -115,26 +100,24 @@ class PasswordHasher:
 
     def __init__(self, cost: int = DEFAULT_COST) -> None:
         self._cost: Final = cost
-        self._threads: Final = ThreadPoolExecutor(
-            PASSWORD_THREADS, "kvorum-bcrypt", initializer=_lower_priority
-        )
-        self._queue: Final[FairQueue[_Waiting]] = FairQueue(
-            limits.MAX_PASSWORDS_WAITING, limits.MAX_PASSWORDS_WAITING_PER_CONNECTION
-        )
-        self._busy = 0
+        # Only Linux has a priority for each thread.
+        begin = partial(lower_priority, _NICENESS) if sys.platform == "linux" else None
+        self._threads: Final = ThreadPoolExecutor(PASSWORD_THREADS, "kvorum-bcrypt", initializer=begin)
+        self._turns: Final = FairLock(PASSWORD_THREADS)
         self._closed = False
         self._secret: Final = secrets.token_bytes(32)
         self._matched: Final[dict[bytes, None]] = {}
 
-    async def hashed(self, password: bytes, user: str, connection: Hashable) -> bytes:
+    async def hashed(self, password: bytes, connection: Hashable) -> bytes:
         """Return the hash to store for a password.
 
         Raises:
             EtcdError: ERR_REQUEST_TOO_MANY_REQUESTS.
         """
-        return await self._take_turn(lambda: hash_now(password, self._cost), user, connection)
+        async with self._turn_of(connection):
+            return await self._in_thread(partial(hash_now, password, self._cost))
 
-    async def match(self, password: bytes, hashed: bytes, user: str, connection: Hashable) -> bool:
+    async def match(self, password: bytes, hashed: bytes, connection: Hashable) -> bool:
         """Return whether a password matches a hash.
 
         Raises:
@@ -144,51 +127,31 @@ class PasswordHasher:
         pair = blake2b(len(hashed).to_bytes(4, "big") + hashed + raw, key=self._secret).digest()
         if pair in self._matched:
             return True
-        if not await self._take_turn(lambda: matches_now(raw, hashed), user, connection):
-            return False
-        if len(self._matched) >= PASSWORDS_REMEMBERED:
-            del self._matched[next(iter(self._matched))]
-        self._matched[pair] = None
-        return True
+        async with self._turn_of(connection):
+            if pair in self._matched:  # a call before this one had the same password
+                return True
+            if not await self._in_thread(partial(matches_now, raw, hashed)):
+                return False
+            if len(self._matched) >= PASSWORDS_REMEMBERED:
+                del self._matched[next(iter(self._matched))]
+            self._matched[pair] = None
+            return True
 
-    async def _take_turn(self, work: Callable[[], R], user: str, connection: Hashable) -> R:
-        answer: asyncio.Future[R] = asyncio.get_running_loop().create_future()
-        waiting = _Waiting(work, answer)  # type: ignore[arg-type]
+    def _turn_of(self, connection: Hashable) -> AbstractAsyncContextManager[None]:
+        waiting = self._turns.waiting.queues
+        if (
+            len(waiting.get(connection, ())) >= limits.MAX_PASSWORDS_WAITING_PER_CONNECTION
+            or sum(map(len, waiting.values())) >= limits.MAX_PASSWORDS_WAITING
+        ):
+            raise ERR_REQUEST_TOO_MANY_REQUESTS
+        return self._turns.held_for(connection)
+
+    def _in_thread(self, work: Callable[[], R]) -> asyncio.Future[R]:
         if self._closed:
             raise ERR_REQUEST_TOO_MANY_REQUESTS
-        dropped = self._queue.put(user, connection, waiting)
-        if dropped is not None and not dropped.answer.done():
-            dropped.answer.set_exception(ERR_REQUEST_TOO_MANY_REQUESTS)
-        self._start_next()
-        try:
-            return await answer
-        except asyncio.CancelledError:
-            self._queue.discard(user, connection, waiting)
-            raise
-
-    def _start_next(self) -> None:
-        """Start the next checks in free threads, skipping cancelled calls."""
-        while self._busy < PASSWORD_THREADS and not self._closed:
-            waiting = self._queue.take()
-            if waiting is None:
-                return
-            if waiting.answer.cancelled():
-                continue
-            self._busy += 1
-            working = asyncio.get_running_loop().run_in_executor(self._threads, waiting.work)
-            working.add_done_callback(lambda done, waiting=waiting: self._done(waiting, done))  # type: ignore[misc]
-
-    def _done(self, waiting: _Waiting, working: "asyncio.Future[object]") -> None:
-        self._busy -= 1
-        if not waiting.answer.done() and not working.cancelled():
-            error = working.exception()
-            if error is None:
-                waiting.answer.set_result(working.result())
-            else:
-                waiting.answer.set_exception(error)
-        self._start_next()
+        return asyncio.get_running_loop().run_in_executor(self._threads, work)
 
     def close(self) -> None:
-        """Stop. Queued calls are cancelled together with their tasks."""
+        """Stop. The calls that still wait are refused."""
         self._closed = True
         self._threads.shutdown(wait=False, cancel_futures=True)

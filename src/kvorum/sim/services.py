@@ -121,11 +121,11 @@ class Call(UnaryCall):
 class PlainPasswords:
     """Passwords that are stored as they are (``server/passwords.py`` without bcrypt)."""
 
-    async def hashed(self, password: bytes, _user: str, _connection: Hashable) -> bytes:
+    async def hashed(self, password: bytes, _connection: Hashable) -> bytes:
         """Return the stored form of a password."""
         return password
 
-    async def match(self, password: bytes, hashed: bytes, _user: str, _connection: Hashable) -> bool:
+    async def match(self, password: bytes, hashed: bytes, _connection: Hashable) -> bool:
         """Return whether the password is correct."""
         return password == hashed
 

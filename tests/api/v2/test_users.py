@@ -128,15 +128,15 @@ def test_passwords() -> None:
     async def run() -> None:
         hasher = PasswordHasher()
         passwords = V2Passwords(hasher)
-        hashed = await passwords.hashed("secret", "u")
+        hashed = await passwords.hashed("secret")
         assert hashed.startswith("$2a$10$")
-        assert not await passwords.match("wrong", hashed, "u", 1)
+        assert not await passwords.match("wrong", hashed, 1)
         for _ in range(2):  # the second result comes from the cache
-            assert await passwords.match("secret", hashed, "u", 1)
-        assert not await passwords.match("secret", "", "u", 1)
-        assert not await passwords.match("secret", "no hash", "u", 1)
+            assert await passwords.match("secret", hashed, 1)
+        assert not await passwords.match("secret", "", 1)
+        assert not await passwords.match("secret", "no hash", 1)
         # A hash that etcd wrote (golang.org/x/crypto/bcrypt).
-        assert await passwords.match("x" * 100, await passwords.hashed("x" * 72 + "y", "u"), "u", 1)
+        assert await passwords.match("x" * 100, await passwords.hashed("x" * 72 + "y"), 1)
         hasher.close()
 
     asyncio.run(run())

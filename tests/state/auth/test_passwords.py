@@ -1,4 +1,4 @@
-"""The fair queue, and password hashes: Go's format, computed in threads, cached."""
+"""Password hashes: Go's format, computed in threads for which connections take turns, and cached."""
 
 import asyncio
 import threading
@@ -6,80 +6,11 @@ from collections import Counter
 from typing import Any, Final
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from kvorum.base import limits
 from kvorum.base.steps import finish
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, EtcdError
 from kvorum.server.passwords import PASSWORD_THREADS, PasswordHasher, hash_in_steps, hash_now, matches_now
-from kvorum.state.auth.fair_queue import FairQueue
-
-# --- the queue --------------------------------------------------------------------------------------------
-
-ITEMS: Final = st.lists(
-    st.one_of(st.none(), st.tuples(st.sampled_from("uvw"), st.integers(0, 3))), max_size=60
-)
-
-
-@given(ITEMS)
-def test_items_are_taken_once_and_in_turns(items: list[tuple[str, int] | None]) -> None:
-    queue: FairQueue[tuple[str, int, int]] = FairQueue(20, 7)
-    waiting: list[tuple[str, int, int]] = []
-    for number, item in enumerate(items):
-        if item is None:
-            taken = queue.take()
-            assert (taken is None) == (not waiting)
-            if taken is not None:
-                # Items of one user and connection are taken in order.
-                assert taken == next(each for each in waiting if each[:2] == taken[:2])
-                waiting.remove(taken)
-        else:
-            user, connection = item
-            held = sum(each[1] == connection for each in waiting)
-            new = (user, connection, number)
-            out = queue.put(user, connection, new)
-            if len(waiting) < 20 and held < 7:
-                assert out is None
-            elif held >= 7:
-                assert out == new
-            waiting.append(new)
-            if out is not None:
-                # The user who lost an item had the most.
-                counts = Counter(each[0] for each in waiting)
-                assert out == new or counts[out[0]] == max(counts.values())
-                waiting.remove(out)
-        queue.check_invariants()
-        assert len(queue) == len(waiting)
-
-
-def test_a_flood_for_one_user_delays_another_by_one_turn() -> None:
-    queue: FairQueue[str] = FairQueue(1000, 1000)
-    for connection in range(100):
-        queue.put("alice", connection, "flood")
-    queue.put("bob", 100, "bob")
-    assert "bob" in [queue.take() for _ in range(2)]
-
-
-def test_a_full_queue_evicts_from_the_busiest_user() -> None:
-    queue: FairQueue[str] = FairQueue(10, 10)
-    for connection in range(10):
-        assert queue.put("alice", connection, f"alice {connection}") is None
-    assert queue.put("alice", 1, "more") == "more"
-    assert queue.put("bob", 11, "bob") == "alice 0"
-    assert queue.put("bob", 11, "bob again") == "alice 1"
-    assert queue.take() == "alice 2"
-    assert queue.take() == "bob"
-
-
-def test_connections_of_one_user_take_turns() -> None:
-    queue: FairQueue[int] = FairQueue(1000, 1000)
-    for connection in (1, 1, 1, 1, 2, 3, 3):
-        queue.put("alice", connection, connection)
-    assert Counter(queue.take() for _ in range(3)) == {1: 1, 2: 1, 3: 1}
-
-
-# --- passwords --------------------------------------------------------------------------------------------
 
 GO_HASH: Final = b"$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga"
 """The hash of ``allmine`` by golang.org/x/crypto/bcrypt (its own test vector)."""
@@ -121,13 +52,13 @@ def test_only_the_first_72_bytes_count_as_in_go() -> None:
 def test_correct_passwords_are_cached_and_wrong_ones_are_not() -> None:
     async def scenario() -> None:
         passwords = PasswordHasher(4)
-        hashed = await passwords.hashed(b"secret", "u", 1)
-        assert await passwords.match(b"secret", hashed, "u", 1)
-        assert not await passwords.match(b"wrong", hashed, "u", 1)
+        hashed = await passwords.hashed(b"secret", 1)
+        assert await passwords.match(b"secret", hashed, 1)
+        assert not await passwords.match(b"wrong", hashed, 1)
         passwords.close()
-        assert await passwords.match(b"secret", hashed, "u", 1), "remembered, so no thread is needed"
+        assert await passwords.match(b"secret", hashed, 1), "remembered, so no thread is needed"
         with pytest.raises(EtcdError):
-            await passwords.match(b"wrong", hashed, "u", 1)
+            await passwords.match(b"wrong", hashed, 1)
 
     asyncio.run(scenario())
 
@@ -139,7 +70,7 @@ def test_a_flood_is_limited_and_other_logins_succeed() -> None:
 
         async def attempt(connection: Any, password: bytes) -> object:
             try:
-                return await passwords.match(password, hashed, "u", connection)
+                return await passwords.match(password, hashed, connection)
             except EtcdError as refused:
                 return refused
 
@@ -156,17 +87,33 @@ def test_a_flood_is_limited_and_other_logins_succeed() -> None:
     asyncio.run(scenario())
 
 
+def test_many_clients_with_one_password_wait_for_one_check() -> None:
+    """The pods of a deployment log in at once. Those that find the queue full retry."""
+
+    async def scenario() -> None:
+        passwords, hashed = PasswordHasher(4), hash_now(b"right", 4)
+        logins = [asyncio.ensure_future(passwords.match(b"right", hashed, pod)) for pod in range(1000)]
+        await logins[0]
+        passwords.close()  # no further check is possible
+        answers = Counter(await asyncio.gather(*logins, return_exceptions=True))
+        assert answers[True] == limits.MAX_PASSWORDS_WAITING + PASSWORD_THREADS
+        assert answers[ERR_REQUEST_TOO_MANY_REQUESTS()] == 1000 - answers[True]
+        assert await passwords.match(b"right", hashed, 999)
+
+    asyncio.run(scenario())
+
+
 def test_cancelled_logins_are_not_checked() -> None:
     async def scenario() -> None:
         passwords = PasswordHasher(4)
         hashed = hash_now(b"right", 6)
-        first = asyncio.ensure_future(passwords.match(b"a", hashed, "u", 1))
-        gone = [asyncio.ensure_future(passwords.match(b"b", hashed, "u", 1)) for _ in range(20)]
+        first = asyncio.ensure_future(passwords.match(b"a", hashed, 1))
+        gone = [asyncio.ensure_future(passwords.match(b"b", hashed, 1)) for _ in range(20)]
         await asyncio.sleep(0)
         for one in gone:
             one.cancel()
         assert await first is False
-        assert await passwords.match(b"right", hashed, "u", 1)
+        assert await passwords.match(b"right", hashed, 1)
         passwords.close()
 
     asyncio.run(scenario())
@@ -179,12 +126,12 @@ def test_cancelled_logins_free_their_places_at_once() -> None:
         passwords = PasswordHasher(4)
         slow, fast = hash_now(b"right", 10), hash_now(b"right", 4)
         connections = range(limits.MAX_PASSWORDS_WAITING + PASSWORD_THREADS)
-        gone = [asyncio.ensure_future(passwords.match(b"wrong", slow, "u", one)) for one in connections]
+        gone = [asyncio.ensure_future(passwords.match(b"wrong", slow, one)) for one in connections]
         await asyncio.sleep(0)
         for one in gone:
             one.cancel()
         await asyncio.wait(gone)
-        assert await passwords.match(b"right", fast, "u", "other")
+        assert await passwords.match(b"right", fast, "other")
         passwords.close()
 
     asyncio.run(scenario())

@@ -51,7 +51,7 @@ class V3Users:
             raise ERR_AUTH_FAILED
         user = Identity(name, users.revision)
         raw = password.encode("utf-8", "surrogateescape")
-        if not await self._passwords.match(raw, stored.password, name, peer):
+        if not await self._passwords.match(raw, stored.password, peer):
             raise ERR_AUTH_FAILED
         self._gate.check_current(user)  # the password may have changed while it was checked
         return user

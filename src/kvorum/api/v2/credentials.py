@@ -58,15 +58,13 @@ class V2Passwords:
     def __init__(self, passwords: PasswordHasher) -> None:
         self._passwords: Final = passwords
 
-    async def hashed(self, password: str, user: str) -> str:
+    async def hashed(self, password: str) -> str:
         """Return the hash to store."""
-        return (await self._passwords.hashed(_bytes_of(password), user, None)).decode()
+        return (await self._passwords.hashed(_bytes_of(password), None)).decode()
 
-    async def match(self, password: str, hashed: str, user: str, connection: Hashable) -> bool:
+    async def match(self, password: str, hashed: str, connection: Hashable) -> bool:
         """Return whether the hash belongs to the password. ``connection`` identifies the waiting client."""
-        return await self._passwords.match(
-            _bytes_of(password), hashed.encode("utf-8", "replace"), user, connection
-        )
+        return await self._passwords.match(_bytes_of(password), hashed.encode("utf-8", "replace"), connection)
 
 
 def _bytes_of(password: str) -> bytes:
@@ -159,7 +157,7 @@ class Credentials:
         user = user.as_stored()
         if not user.password:
             raise auth_error(400, f"Cannot create user {user.name} with an empty password")
-        hashed = await self.passwords.hashed(user.password, user.name)
+        hashed = await self.passwords.hashed(user.password)
         await confirm()
         user = User(user.name, hashed, user.roles, user.grant, user.revoke)
         try:
@@ -175,7 +173,7 @@ class Credentials:
         self.user(change.name)  # an unknown user is refused before the hash is computed
         hashed = ""
         if change.password:
-            hashed = await self.passwords.hashed(change.password, change.name)
+            hashed = await self.passwords.hashed(change.password)
             await confirm()
 
         async def update() -> User:
@@ -484,7 +482,7 @@ class V2Access:
             return None
         passwords = self._credentials.passwords
         try:
-            if await passwords.match(password, user.password, name, request.peer):
+            if await passwords.match(password, user.password, request.peer):
                 current = self._user_or_none(name)  # the check may have waited for seconds
                 return current if current is not None and current.password == user.password else None
         except EtcdError as auth_error:

@@ -151,7 +151,7 @@ class AuthService(V3Service):
         request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest,
         password: str,
     ) -> bytes:
-        hashed = await self._passwords.hashed(password.encode(), request.name, call.connection)
+        hashed = await self._passwords.hashed(password.encode(), call.connection)
         request.hashedPassword = b64encode(hashed).decode()
         request.password = self._password_for_log(password)
         body, user = known_fields(request), self.gate.log_identity(call)
@@ -190,7 +190,7 @@ class AuthService(V3Service):
         while True:
             hashed = self._password_of(name)
             revision = self.users.revision
-            if not await self._passwords.match(password, hashed, name, call.connection):
+            if not await self._passwords.match(password, hashed, call.connection):
                 self._log.info("invalid password", user_name=name)
                 raise errors.ERR_AUTH_FAILED
             entry = InternalAuthenticateRequest(name=name, simple_token=self.node.auth.new_token_prefix())

@@ -7,7 +7,6 @@ Only ``apply`` changes this state.
 - ``search_tree``, ``go_sort``: where etcd's decisions depend on the order of permissions
 - ``identity``: the user of a request
 - ``tokens``, ``jwt_tokens``: simple tokens and JSON Web Tokens
-- ``fair_queue``: the order in which passwords are checked
 
 May import only the leaves that all packages may import. Password hashing is in ``server/passwords.py``, key
 files are in ``member/tokens.py``, and the permissions that each call needs are in ``api/gate.py``.

@@ -10,21 +10,18 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
+from kvorum.runtime.system.priority import lower_priority
+
 DATABASE_REPLACED: Final = 3
 """The exit code of a process that was to read the member's database, but has found another file."""
 STANDARD_INPUT: Final = "-"
 """The name of a file that the member writes to the process's standard input."""
-_NICENESS: Final = 10
-
-
-def lower_priority() -> None:
-    """Lower this process's priority."""
-    os.nice(_NICENESS)
+NICENESS: Final = 10
 
 
 def end_with_member(clean_up: Callable[[], None] = lambda: None) -> None:
     """Lower this process's priority. When the member ends, call ``clean_up`` and exit."""
-    lower_priority()
+    lower_priority(NICENESS)
     threading.Thread(target=_exit_at_end_of_input, args=(clean_up,), daemon=True).start()
 
 

@@ -11,8 +11,9 @@ import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
 
+from kvorum.runtime.system.priority import lower_priority
 from kvorum.storage.mvcc.lmdb_files import CommittedReader
-from kvorum.storage.snapshot.child import STANDARD_INPUT, end_with_member, lower_priority
+from kvorum.storage.snapshot.child import NICENESS, STANDARD_INPUT, end_with_member
 from kvorum.storage.snapshot.import_bbolt import ImportResult, run_import, write_database
 from kvorum.storage.snapshot.record_stream import RecordReader
 from kvorum.storage.snapshot.schema import SnapshotPosition
@@ -32,7 +33,7 @@ def main(argv: Sequence[str]) -> int:
 
 if __name__ == "__main__":
     if sys.argv[1] == STANDARD_INPUT:
-        lower_priority()
+        lower_priority(NICENESS)
     else:
         end_with_member()
     sys.exit(main(sys.argv[1:]))
