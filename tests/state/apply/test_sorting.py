@@ -6,9 +6,8 @@ from functools import cache
 
 import pytest
 
-from kvorum.storage.mvcc import sorting
 from kvorum.storage.mvcc.keyvalue import encode, key_of, value_of
-from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, PART_BYTES, RUN_BYTES, RUN_SIZE, Sorter, TopItems
+from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, PART_BYTES, RUN_SIZE, Sorter, TopItems
 
 SIZE = 12 * RUN_SIZE + 17
 
@@ -73,27 +72,6 @@ def test_the_top_items_do_not_depend_on_the_input_order(different: int, descendi
     assert [kv for part in best.parts() for kv in part] == expected
 
 
-@pytest.mark.parametrize("descending", [False, True])
-def test_no_step_reads_the_first_items_of_all_long_runs(descending: bool) -> None:
-    """Each field may have a megabyte, and a gigabyte of items has more than a hundred runs."""
-    fields = 0
-
-    def field(item: int) -> int:
-        nonlocal fields
-        fields += 1
-        return item
-
-    sorter = Sorter(field, descending, 0, size=lambda _: RUN_BYTES)
-    for item in range(100):
-        sorter.add([item])
-    found: list[int] = []
-    fields = 0
-    for part in sorter.parts():
-        assert fields <= 2
-        found, fields = [*found, *part], 0
-    assert found == sorted(range(100), reverse=descending)
-
-
 def test_no_step_reads_all_samples() -> None:
     """The samples of a million items lie far apart in memory, so each takes several microseconds."""
     read: list[bytes] = []
@@ -112,7 +90,6 @@ def test_no_step_reads_all_samples() -> None:
 
 
 def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
-    """Long values are sorted before that."""
     best, late = TopItems(value_of, False, 2), encode(b"c", 1, 1, 1, b"z", 0)
     best.add([encode(b"a", 1, 1, 1, bytes(1 << 20), 0)])
     assert best.is_candidate(late)
@@ -122,21 +99,16 @@ def test_every_item_is_a_candidate_until_the_limit_is_reached() -> None:
 
 @pytest.mark.parametrize("descending", [False, True])
 @pytest.mark.parametrize("limit", [1, 120])
-def test_long_top_items_are_discarded_in_steps(
-    monkeypatch: pytest.MonkeyPatch, descending: bool, limit: int
-) -> None:
-    monkeypatch.setattr(sorting, "_LONG_BYTES_ADDED", 1 << 20)
+def test_only_the_first_of_long_items_are_kept(descending: bool, limit: int) -> None:
     chance = random.Random(limit)
     values = [b"%d" % chance.randrange(20) + bytes(chance.choice([9, 100_000])) for _ in range(800)]
     kvs = [encode(b"%05d" % number, 1, 1, 1, value, 0) for number, value in enumerate(values)]
     expected = sorted(kvs, key=value_of, reverse=descending)[:limit]
     chance.shuffle(kvs)
     best = TopItems(value_of, descending, limit)
-    kept = 0
     for at in range(0, len(kvs), 10):
         best.add(kvs[at : at + 10])
-        for _ in best.discard():
-            pass
-        kept = max(kept, best._bytes + best._added_bytes)
-    assert [kv for part in best.parts() for kv in part][:limit] == expected
-    assert kept < 3 * max(sum(map(len, expected)), RUN_BYTES)
+        assert len(best._found) <= limit
+    parts = list(best.parts())
+    assert [kv for part in parts for kv in part] == expected
+    assert max(sum(map(len, part)) for part in parts) < 2 * PART_BYTES

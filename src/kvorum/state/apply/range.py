@@ -254,8 +254,6 @@ def _read_by_value(scan: Scan, r: RangeOp, limit: int, wanted: int, page: _Page)
             kvs = scan.read(min(wanted, STEP_KEYS))
         wanted -= len(kvs)
         sorter.add(_within_bounds(kvs, r, mod_revision_of, create_revision_of) if r.is_bounded else kvs)
-        if isinstance(sorter, TopItems):
-            yield from sorter.discard()
         if not wanted or scan.done:
             break
         yield

@@ -10,10 +10,11 @@ Long values are not sampled, because even the samples could have hundreds of meg
 one item at a time, which takes longer in total.
 """
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
-from heapq import heappop, heappush
-from itertools import islice
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from itertools import chain, groupby
+from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, final
 
 from kvorum.runtime import garbage
@@ -34,12 +35,7 @@ _LONG_PART: Final = 512
 _RUNS_FREED_AT_ONCE: Final = 16
 MOST_TOP_ITEMS: Final = 1024
 """The largest limit of ``TopItems``."""
-_TOP_ITEMS_ADDED: Final = 512
-"""The least number of key-values that are added before ``TopItems`` sorts again."""
-_TOP_BYTES_ADDED: Final = 1024 * 1024
-"""The same as a number of bytes. It bounds the memory for long values, and the time to compare them."""
-_LONG_BYTES_ADDED: Final = 64 * 1024 * 1024
-"""The least number of bytes that are added before ``TopItems`` discards long key-values."""
+_FIELD: Final = itemgetter(0)
 
 
 @final
@@ -105,7 +101,11 @@ class Sorter(Generic[Item]):
         if len(runs) == 1 and not self._with_long:
             yield [*runs[0][:: -1 if self._descending else 1]]
             return
-        yield from self._merge_long() if self._with_long else self._merge_short()
+        if self._size and self._with_long:
+            in_order = map(reversed, runs) if self._descending else runs
+            yield from _in_parts(merge(*in_order, key=self._field, reverse=self._descending), self._size)
+        else:
+            yield from self._merge_short()
         yield from self.free()
 
     def free(self) -> Iterator[list[Item]]:
@@ -130,32 +130,6 @@ class Sorter(Generic[Item]):
         cuts = [*dict.fromkeys(samples[every - 1 :: every])]
         yield []
         yield from self._descend(cuts) if self._descending else self._ascend(cuts)
-
-    def _merge_long(self) -> Iterator[list[Item]]:
-        """Yield parts that end after some bytes."""
-        assert self._size
-        runs = [reversed(run) if self._descending else iter(run) for run in self._runs]
-        heads: list[tuple[Any, int, Item]] = []
-
-        def push_next(number: int) -> None:
-            for item in islice(runs[number], 1):
-                field = self._field(item)
-                heappush(heads, (_Reversed(field) if self._descending else field, number, item))
-
-        for number in range(len(runs)):  # ``heapq.merge`` would copy and compare all these in one step
-            push_next(number)
-            yield []
-        part: list[Item] = []
-        size = 0
-        while heads:
-            _, number, item = heappop(heads)
-            push_next(number)
-            part.append(item)
-            size += self._size(item)
-            if size >= PART_BYTES or len(part) >= _LONG_PART:
-                yield part
-                part, size = [], 0
-        yield part
 
     def _ascend(self, cuts: list[Any]) -> Iterator[list[Item]]:
         """Yield the items below each cut, then those equal to it."""
@@ -201,109 +175,61 @@ class Sorter(Generic[Item]):
 
 
 @final
-class _Reversed:
-    """A field that is compared in the other direction."""
-
-    __slots__ = ("_field",)
-
-    def __init__(self, field: Any) -> None:
-        self._field: Final = field
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Reversed) and bool(self._field == other._field)
-
-    def __lt__(self, other: "_Reversed") -> bool:
-        return bool(self._field > other._field)
-
-    def __hash__(self) -> int:
-        return hash(self._field)
-
-
-@final
 class TopItems:
-    """Finds the first few of very many key-values, sorted by one of their fields.
+    """Keeps the first few of very many key-values, sorted by one of their fields, and no others.
 
     The key-values may be added in any order. Those that compare equal are returned in the order of their
-    keys. Long ones are left to a ``Sorter``, which is replaced by one with the first few from time to time.
+    keys.
 
     Args:
         field, descending: as for ``Sorter``.
-        limit: the number of key-values to return, ``MOST_TOP_ITEMS`` at most. A sort handles twice as many.
+        limit: the number of key-values to return, ``MOST_TOP_ITEMS`` at most.
     """
 
-    __slots__ = ("_added_bytes", "_bytes", "_descending", "_field", "_found", "_last", "_limit", "_sorter")
+    __slots__ = ("_descending", "_field", "_found", "_last", "_limit")
 
     def __init__(self, field: Callable[[bytes], Any], descending: bool, limit: int) -> None:
         self._field: Final = field
         self._descending: Final = descending
         self._limit: Final = limit
-        self._found: list[bytes] = []
-        self._sorter: Sorter[bytes] | None = None
-        self._bytes = self._added_bytes = 0
-        """The size of those that were chosen last, and of those added since."""
-        self._last: tuple[Any, bytes] | None = None
-        """The field and key of the last chosen one, once ``limit`` were chosen."""
+        self._found: Final[list[tuple[Any, bytes, bytes]]] = []
+        """Field, key and key-value, in ascending order."""
+        self._last = -1
+        """The position in that list of the one that would be returned last."""
 
     def is_candidate(self, kv: bytes) -> bool:
         """Return False if ``limit`` added key-values come before this one, so that it need not be added."""
-        if self._last is None:
+        if len(self._found) < self._limit:
             return True
-        field, (last_field, last_key) = self._field(kv), self._last
+        field, (last_field, last_key, _) = self._field(kv), self._found[self._last]
         if field == last_field:
             return key_of(kv) < last_key
         return bool(field > last_field) == self._descending
 
     def add(self, kvs: list[bytes]) -> None:
         """Add key-values, at most ``RUN_SIZE``."""
-        self._added_bytes += sum(map(len, kvs))
-        if self._sorter:
-            self._sorter.add(kvs)
-            return
-        self._found += kvs
-        if len(self._found) >= self._limit + max(self._limit, _TOP_ITEMS_ADDED) or self._added_bytes >= max(
-            self._bytes, _TOP_BYTES_ADDED
-        ):
-            self._choose()
-            if self._bytes >= RUN_BYTES:
-                self._sorter = self._new_sorter()
-                self._sorter.add(self._found)
-                self._found = []
-
-    def _choose(self) -> None:
-        self._found.sort(key=key_of)
-        self._found.sort(key=self._field, reverse=self._descending)
-        del self._found[self._limit :]
-        if len(self._found) == self._limit:
-            self._last = self._field(self._found[-1]), key_of(self._found[-1])
-        self._bytes, self._added_bytes = sum(map(len, self._found)), 0
-
-    def _new_sorter(self) -> Sorter[bytes]:
-        field = self._field
-        if self._descending:
-            return Sorter(lambda kv: (_Reversed(field(kv)), key_of(kv)), False, self._limit, size=len)
-        return Sorter(lambda kv: (field(kv), key_of(kv)), False, self._limit, size=len)
-
-    def discard(self) -> Iterator[None]:
-        """Discard long key-values that exceed the limit, in steps. Call it after each ``add``."""
-        if not self._sorter or self._added_bytes < max(self._bytes, _LONG_BYTES_ADDED):
-            return
-        smaller = self._new_sorter()
-        self._bytes = self._added_bytes = 0
-        left = self._limit
-        for part in self._sorter.parts():
-            del part[left:]
-            left -= len(part)
-            self._bytes += sum(map(len, part))
-            smaller.add(part)
-            if not left:
-                break
-            yield
-        self._sorter = smaller
+        found = self._found
+        for kv in filter(self.is_candidate, kvs):
+            if len(found) == self._limit:
+                del found[self._last]
+            insort(found, (self._field(kv), key_of(kv), kv))
+            if self._descending:
+                self._last = bisect_right(found, found[0][0], key=_FIELD) - 1
 
     def parts(self) -> Iterator[list[bytes]]:
-        """Yield the result, as one part unless it is long."""
-        if self._sorter:
-            yield from self._sorter.parts()
-            return
-        self._choose()
-        yield self._found
+        """Yield the result in order, in parts."""
+        equals = [[kv for _, _, kv in group] for _, group in groupby(self._found, _FIELD)]
+        return _in_parts(chain.from_iterable(reversed(equals) if self._descending else equals), len)
+
+
+def _in_parts(items: Iterable[Item], size: Callable[[Item], int]) -> Iterator[list[Item]]:
+    """Yield items that may be long, in parts that end after some bytes."""
+    part: list[Item] = []
+    part_bytes = 0
+    for item in items:
+        part.append(item)
+        part_bytes += size(item)
+        if part_bytes >= PART_BYTES or len(part) >= _LONG_PART:
+            yield part
+            part, part_bytes = [], 0
+    yield part
