@@ -21,6 +21,7 @@ from kvorum.archive.catalogue import ArchivedHistory, Target, choose
 from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.stores import open_store
+from kvorum.base.utc import time_text
 from kvorum.proto.raft_internal_pb2 import InternalRaftRequest
 from kvorum.proto.rpc_pb2 import PutRequest
 from kvorum.raft.types import Entry
@@ -67,7 +68,7 @@ def a_later_moment():
     """Return a time that is after all that has happened, once it has passed."""
     moment = time.time_ns() // 1_000_000 + 1
     wait_until(lambda: time.time_ns() // 1_000_000 > moment)
-    return names.time_text(moment)
+    return time_text(moment)
 
 
 def wait_recorded(endpoint):
@@ -181,7 +182,7 @@ def test_a_clock_that_is_wrong_at_the_start_and_corrected_while_idle_leaves_cand
     member.restart()
     wait_archived(folder, client.put(b"other", b"").header.revision)
 
-    moment = names.time_text(int(1000 * (time.time() - HOUR / 2)))
+    moment = time_text(int(1000 * (time.time() - HOUR / 2)))
     refused = kvorumutl("archive", "restore", folder, "--data-dir", tmp_path / "new", "--to-time", moment)
     assert "one from revision 2 to 3" in refused.stderr
     refused = kvorumctl("--endpoints", member.endpoint, "revert", "key", "--to-time", moment, "--yes")

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvorum.archive.catalogue import read_histories
-from kvorum.archive.names import time_text
+from kvorum.base.utc import time_text
 from kvorum.client import Client as UserClient
 from tests.archive.support import archiving, contents, restore_member, restored_hash, wait_archived
 from tests.support import peers, process

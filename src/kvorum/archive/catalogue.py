@@ -13,6 +13,7 @@ from kvorum.archive.errors import ArchiveError
 from kvorum.archive.files import HistoryFiles
 from kvorum.archive.names import ChangesFile, FullSnapshot, Position
 from kvorum.archive.stores import RetryingStore, open_store
+from kvorum.base.utc import time_text
 
 
 class Target(NamedTuple):
@@ -26,7 +27,7 @@ class Target(NamedTuple):
     def __str__(self) -> str:
         if self.revision:
             return f"revision {self.revision}"
-        return names.time_text(self.time_ms) if self.time_ms else "the last change"
+        return time_text(self.time_ms) if self.time_ms else "the last change"
 
     def compare(self, position: Position) -> int:
         """Return a number above 0 if the target is after a position, below 0 if it is before, or else 0."""

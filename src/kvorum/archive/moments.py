@@ -13,9 +13,10 @@ from typing import Final, NamedTuple, final
 from kvorum.archive.batches import batches_in
 from kvorum.archive.catalogue import ArchivedHistory, Span, Target
 from kvorum.archive.errors import ArchiveError, DamagedError
-from kvorum.archive.names import ChangesFile, clock_steps_in, time_text
+from kvorum.archive.names import ChangesFile, clock_steps_in
 from kvorum.archive.replay import read_ahead
 from kvorum.base.time_search import candidates_at
+from kvorum.base.utc import time_text
 from kvorum.raft.types import ENTRY_NORMAL, Entry
 from kvorum.server import requests
 from kvorum.storage.v2.request import V2Request

@@ -19,8 +19,9 @@ If a clock has gone back, a member raises the time in a name to a millisecond af
 
 import hashlib
 import re
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
+
+from kvorum.base.utc import time_text, utc_time
 
 BLOCKS: Final = "blocks"
 CHANGES: Final = "changes"
@@ -28,8 +29,6 @@ SNAPSHOTS: Final = "snapshots"
 NO_DIGEST: Final = "0" * 16
 """The digest before the first changes of a history, and before those that follow a gap."""
 
-_LAST_SECOND: Final = 253_402_300_799
-"""The end of the year 9999."""
 _HISTORY: Final = re.compile(r"\d{8}T\d{6}Z-([0-9a-f]{1,16})-[0-9a-f]{4}")
 _MARK: Final = r"(\d+)-([0-9a-f]{16})"
 _POSITION: Final = rf"(\d{{13}})-r(\d+)-{_MARK}"
@@ -138,7 +137,7 @@ def mark_of(index: int, request: bytes) -> Mark:
 
 def changes_from(time_ms: int) -> str:
     """Return the beginning of the names of changes at a time. A folder for each hour keeps listings short."""
-    return f"{CHANGES}/{_utc(time_ms):%Y-%m-%dT%H}/{time_ms:013}"
+    return f"{CHANGES}/{utc_time(time_ms):%Y-%m-%dT%H}/{time_ms:013}"
 
 
 def changes_in(names: list[str]) -> list[ChangesFile]:
@@ -179,7 +178,7 @@ def _position(found: re.Match[str]) -> Position:
 
 def new_history(cluster_id: int, time_ms: int, tag: str) -> str:
     """Return the name of a history that begins now. ``tag`` has four random hexadecimal digits."""
-    return f"{_utc(time_ms):%Y%m%dT%H%M%SZ}-{cluster_id:x}-{tag}"
+    return f"{utc_time(time_ms):%Y%m%dT%H%M%SZ}-{cluster_id:x}-{tag}"
 
 
 def cluster_of(history: str) -> int | None:
@@ -190,13 +189,4 @@ def cluster_of(history: str) -> int | None:
 
 def has_begun(history: str, time_ms: int) -> bool:
     """Return whether a history had begun at a time, by its name."""
-    return history.partition("-")[0] <= f"{_utc(time_ms):%Y%m%dT%H%M%SZ}"
-
-
-def time_text(time_ms: int) -> str:
-    """Return a time as ``--to-time`` takes it."""
-    return f"{_utc(time_ms):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03}Z"
-
-
-def _utc(time_ms: int) -> datetime:
-    return datetime.fromtimestamp(min(time_ms // 1000, _LAST_SECOND), UTC)
+    return history.partition("-")[0] <= f"{utc_time(time_ms):%Y%m%dT%H%M%SZ}"

@@ -6,18 +6,15 @@ All members are asked, because one of them may have been down or behind at that 
 import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
-from typing import Final, NamedTuple, final
+from typing import NamedTuple, final
 
 from kvorum.base.golang import MAX_INT64
 from kvorum.base.limits import TIMED_REVISIONS
+from kvorum.base.utc import time_text
 from kvorum.client import AsyncClient, EtcdError
 from kvorum.diagnosis import inspect, limits
 from kvorum.proto.inspect_pb2 import RevisionAtRequest, RevisionAtResponse
 from kvorum.proto.timing_pb2 import RevisionTimesRequest, RevisionTimesResponse
-
-_LAST_MS: Final = 253_402_300_799_000
-"""The end of the year 9999."""
 
 
 @final
@@ -35,15 +32,10 @@ class TimeRange(NamedTuple):
 
     def __str__(self) -> str:
         if self.time_ms:
-            return time_text(self.time_ms)
+            return time_text(self.time_ms, "seconds")
         if self.earliest_ms:
-            return f"{time_text(self.earliest_ms)}..{time_text(self.latest_ms + 999)}"
+            return f"{time_text(self.earliest_ms, 'seconds')}..{time_text(self.latest_ms + 999, 'seconds')}"
         return "unknown"
-
-
-def time_text(time_ms: int) -> str:
-    """Return a time in UTC, with whole seconds."""
-    return f"{datetime.fromtimestamp(min(max(time_ms, 0), _LAST_MS) // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 async def spans_of(

@@ -3,21 +3,16 @@
 import queue
 import threading
 import time
-from datetime import UTC, datetime
 from typing import Final, final
 
 from kvorum.base.limits import AUDIT_FLUSH_SECONDS, AUDIT_QUEUE_BYTES
+from kvorum.base.utc import time_text
 from kvorum.runtime.timers import Timers
 from kvorum.telemetry.log_outputs import RotatingFileOutput
 from kvorum.telemetry.logging import Logger
 
 _BATCH_CHARACTERS: Final = 1024 * 1024
 _WARNING_SECONDS: Final = 10.0
-
-
-def time_text(time_ms: int) -> str:
-    """Return a time as the lines have it. Such texts sort by time."""
-    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%S}.{time_ms % 1000:03d}Z"
 
 
 @final

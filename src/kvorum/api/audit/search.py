@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, final
 
-from kvorum.api.audit.file import time_text
 from kvorum.api.audit.lines import DELETE, PLAIN
 from kvorum.api.audit.routes import V2_LINE
 from kvorum.base import limits
 from kvorum.base.key_range import prefix_end
+from kvorum.base.utc import time_text
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 from kvorum.telemetry.log_outputs import blocks_from_end
 
@@ -24,8 +24,6 @@ _BLOCK_BYTES: Final = 32 * 1024
 _LONGEST_LINE_BYTES: Final = 8 * limits.AUDIT_KEYS_BYTES
 _LINE_START: Final = b'{"time":"'
 _TIME: Final = slice(len(_LINE_START), len(_LINE_START) + len(time_text(0)))
-_LATEST_MS: Final = 253_402_300_799_999
-"""The end of the year 9999."""
 
 
 @final
@@ -38,7 +36,7 @@ class AuditSearch:
         self._start: Final = key
         self._end: Final = prefix_end(key) if request.prefix or not key else key + b"\0"
         self._only_deletions: Final = request.only_deletions
-        self._since: Final = time_text(min(max(request.since_ms, 0), _LATEST_MS)).encode()
+        self._since: Final = time_text(request.since_ms).encode()
         self._limit: Final = min(request.limit or limits.AUDIT_SEARCH_LINES, limits.AUDIT_SEARCH_LINES)
         self._with_v2: Final = with_v2
         plain = PLAIN.match(key)

@@ -7,7 +7,6 @@ log line has the form of etcd's traces. Source: etcd ``pkg/traceutil``, ``etcdse
 import time
 from collections import deque
 from contextlib import suppress
-from datetime import UTC, datetime
 from typing import Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
@@ -16,6 +15,7 @@ from kvorum.api.caller import Callers
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
+from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.elements import has_more_elements
@@ -184,8 +184,8 @@ class SlowCalls:
             {
                 "detail": "{" + "".join(f"{k}:{v}; " for k, v in detail.items() if v != '""') + "}",
                 "duration": _duration(seconds),
-                "start": _time_text(call.time_ms / 1000),
-                "end": _time_text(call.time_ms / 1000 + seconds),
+                "start": time_text(call.time_ms),
+                "end": time_text(call.time_ms + int(1000 * seconds)),
                 "steps": [
                     f"{name} '{step}'  (duration: {_duration(spent)})"
                     for step, spent in zip(STEPS, call.steps, strict=True)
@@ -232,7 +232,3 @@ def _short(text: str) -> str:
 
 def _duration(seconds: float) -> Duration:
     return Duration(round(round(seconds, 6) * SECOND))
-
-
-def _time_text(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -3,9 +3,9 @@
 from base64 import b64encode
 
 from kvorum.base.golang import json_text, quote
+from kvorum.base.utc import time_text
 from kvorum.config.flags import INT, Flag
 from kvorum.diagnosis.slow import STEPS, SlowRequest, SlowRequests, slow_requests
-from kvorum.diagnosis.times import time_text
 from kvorum.tools.cli.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CtlError
 from kvorum.tools.ctl.keys import Params, Words
 from kvorum.tools.ctl.session import Session
@@ -55,7 +55,7 @@ def _row(request: SlowRequest) -> list[str]:
     name = request.user or request.certificate
     keys = [quote(key) for key in (request.key, request.range_end) if key]
     return [
-        time_text(request.time_ms),
+        time_text(request.time_ms, "seconds"),
         _text(request.member),
         _text(request.method),
         *map(_milliseconds, (request.seconds, *request.steps.values())),

@@ -15,11 +15,12 @@ from kvorum.archive import moments, replay
 from kvorum.archive.catalogue import ArchivedHistory, Target, choose, parse_time, read_histories
 from kvorum.archive.encryption import Identities
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.names import Position, cluster_of, time_text
+from kvorum.archive.names import Position, cluster_of
 from kvorum.archive.state_hash import hash_state
 from kvorum.archive.verify import Verified, verify
 from kvorum.base.limits import INITIAL_MAP_BYTES
 from kvorum.base.steps import finish
+from kvorum.base.utc import time_text
 from kvorum.member.migrate import old_members
 from kvorum.proto.kv_pb2 import KeyValue
 from kvorum.runtime.system.file_sync import sync_file, sync_path

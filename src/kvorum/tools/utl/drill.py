@@ -5,8 +5,8 @@ from typing import NamedTuple
 from kvorum.archive.catalogue import ArchivedHistory
 from kvorum.archive.drill import Comparison, Drill, drill
 from kvorum.archive.errors import ArchiveError
-from kvorum.archive.names import time_text
 from kvorum.archive.state_hash import V2_KEYS
+from kvorum.base.utc import time_text
 from kvorum.tools.cli.terminal import ProgressLine
 from kvorum.tools.utl.backup import warn
 
