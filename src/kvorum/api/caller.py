@@ -8,40 +8,13 @@ from typing import Any, Final, final
 
 from kvorum.api.gate import COMMON_NAME, Gate, token_of
 from kvorum.api.http.access_control import AccessController, TransportInfo
+from kvorum.net.calls import Call, Caller
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.net.http1.types import HttpRequest
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 
 FORWARDED_FOR: Final = "x-forwarded-for"
 """The browser's address, in the calls of the member's console. It counts only on the console's socket."""
-
-
-@final
-class Caller:
-    """The identity of a client. The calls of one connection with one token share one object.
-
-    ``user`` is "" while authentication is off, and without valid credentials. ``certificate`` is the common
-    name in the client's verified certificate, or "". ``address`` is ``host:port``, or ``@`` for a Unix
-    socket; ``host`` lacks the port. With ``is_console``, the address is the browser's.
-    """
-
-    __slots__ = ("address", "audit_fields", "certificate", "host", "is_console", "user")
-
-    def __init__(self, user: str, certificate: str, address: str, is_console: bool = False) -> None:
-        self.user: Final = user
-        self.certificate: Final = certificate
-        self.address: Final = address
-        self.host: Final = (address.rpartition(":")[0] or address).strip("[]")
-        self.is_console: Final = is_console
-        self.audit_fields = ""  # the audit log formats a caller once
-
-    @property
-    def name(self) -> str:
-        """The user, or else the certificate's name, or else ""."""
-        return self.user or self.certificate
-
-    def __repr__(self) -> str:
-        return f"Caller({self.user!r}, {self.certificate!r}, {self.address!r}, {self.is_console})"
 
 
 @final
@@ -68,11 +41,18 @@ class Callers:
         self._users: Final = gate.users
         self._access: Final = access
 
-    def of_call(self, call: UnaryCall | StreamCall) -> Caller:
-        """Return the caller of a gRPC call, also of one through the JSON gateway or WebSocket.
+    def of(self, call: Call) -> Caller:
+        """Return the caller, and record it in the call. A call that has no user yet may get one later."""
+        caller = call.caller
+        if isinstance(call, HttpRequest):
+            caller = self._of_request(call) if caller is None else _as_user(caller, call.user)
+        elif caller is None or not caller.user:
+            assert isinstance(call, (UnaryCall, StreamCall)), "the kinds of gRPC calls"
+            caller = self._of_call(call)
+        call.caller = caller
+        return caller
 
-        Ask while the call runs: a cancelled call has lost its token.
-        """
+    def _of_call(self, call: UnaryCall | StreamCall) -> Caller:
         known: Any = call.connection.client
         client: _Client = self._meet(call) if known is None else known
         plain = client.plain
@@ -86,7 +66,7 @@ class Callers:
                     return Caller(caller.user, "", value, True)
         return caller
 
-    def of_request(self, request: HttpRequest) -> Caller:
+    def _of_request(self, request: HttpRequest) -> Caller:
         """Return the caller of an HTTP request. It has a user once ``V2Access`` has checked it."""
         is_console = self._is_console(request)
         address = (request.header(FORWARDED_FOR) if is_console else None) or request.peer
@@ -121,3 +101,9 @@ class Callers:
     def _is_console(self, connection: TransportInfo) -> bool:
         private = self._access.private_socket
         return bool(private) and connection.extra_info("sockname") == private
+
+
+def _as_user(caller: Caller, user: str) -> Caller:
+    return (
+        caller if user == caller.user else Caller(user, caller.certificate, caller.address, caller.is_console)
+    )

@@ -219,7 +219,6 @@ class Gate:
         "_position",
         "_quiet_until",
         "_timers",
-        "on_refused_watch",
         "users",
     )
 
@@ -244,7 +243,6 @@ class Gate:
         self._log: Final = log
         self._by_certificate: Final = by_certificate
         self._quiet_until = 0.0
-        self.on_refused_watch: Callable[[StreamCall, bytes, bytes, EtcdError], None] | None = None
 
     # --- identity -----------------------------------------------------------------------------------------
 
@@ -369,8 +367,8 @@ class Gate:
         if user.revision and user.revision != self.users.revision and self.users.enabled:
             raise errors.ERR_AUTH_OLD_REVISION
 
-    def watch_refusal(self, call: StreamCall, key: bytes, range_end: bytes) -> str | None:
-        """Return the reason for refusing a watch, as its response carries it. Returns None if it is allowed.
+    def watch_refusal(self, call: StreamCall, key: bytes, range_end: bytes) -> EtcdError | None:
+        """Return the reason for refusing a watch, as its response names it. Returns None if it is allowed.
 
         The range is checked as the client sent it. etcd converted an open-ended range before the check, so
         that it looked like a single key (GHSA-xg4h-6gfc-h4m8).
@@ -381,10 +379,7 @@ class Gate:
             refused = invalid.with_traceback(None)
         if refused is None:
             return None
-        shown = refused if isinstance(refused, _WATCH_REASONS) else errors.ERR_PERMISSION_DENIED()
-        if self.on_refused_watch is not None:
-            self.on_refused_watch(call, key, range_end, shown)
-        return shown.go_text()
+        return refused if isinstance(refused, _WATCH_REASONS) else errors.ERR_PERMISSION_DENIED()
 
     def check_renewal(self, call: StreamCall, lease_ids: list[int]) -> EtcdError | None:
         """Refuse to renew a lease if the user may not write all of its keys.

@@ -14,9 +14,8 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import ETCD_VERSION
-from kvorum.api.audit.calls import write_rate_limited
 from kvorum.api.audit.file import AuditFile
-from kvorum.api.audit.service import AuditService, observe_all
+from kvorum.api.audit.service import AuditService
 from kvorum.api.caller import Callers
 from kvorum.api.gate import Gate
 from kvorum.api.http.debug import PATH as PPROF_PATH
@@ -24,16 +23,14 @@ from kvorum.api.http.debug import Profiles, install_vars
 from kvorum.api.http.health import HealthHandlers
 from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
+from kvorum.api.interceptors import MemberInterceptors
 from kvorum.api.json.handlers import JsonGateway
 from kvorum.api.load.limit_file import Rules, read_rules
 from kvorum.api.load.service import LoadService
 from kvorum.api.v2.install import V2Api, discovery_service
-from kvorum.api.v3.call_reports import CallReports
 from kvorum.api.v3.inspect import InspectService
 from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.request_checks import CheckedMethods
-from kvorum.api.v3.slow_calls import SlowCalls
 from kvorum.api.v3.timing import TimingService
 from kvorum.api.v3.tracing import Traces, open_traces
 from kvorum.archive.archiver import Archiver
@@ -120,7 +117,7 @@ class Member:
         self._auto_compaction: AutoCompaction | None = None
         self._archiver: Archiver | None = None
         self._audit: AuditFile | None = None
-        self._reports: CallReports | None = None
+        self._interceptors: MemberInterceptors | None = None
         self._recent: RecentPast | None = None
         self._load: LoadService | None = None
         self._job_checks: JobChecks | None = None
@@ -355,27 +352,42 @@ class Member:
             audit=self._audit,
             active_since=self._transport.connections.active_since,
             ignores_v3_auth=lambda: v2 is not None and v2.access.ignores_v3_auth(),
-        ).register(CheckedMethods(grpc, node.position, node.cluster, gate))
+        ).register(grpc)
 
-    def _install_load(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None) -> None:
-        """Count and limit the clients. The routes of the v2 API must be registered."""
+    def _intercept(self, gate: Gate) -> MemberInterceptors:
+        """Give the servers their interceptors, before any method or route is registered."""
+        ports = self._ports
+        interceptors = self._interceptors = MemberInterceptors(
+            config=self.config,
+            node=self.node,
+            gate=gate,
+            callers=Callers(gate, ports.access),
+            counters=ports.grpc.call_counters,
+            audit_file=self._audit,
+            traces=self._traces,
+            log=self.log,
+        )
+        ports.grpc.methods.intercept(interceptors.ordered)
+        ports.http.router.interceptors = ports.peer_http.router.interceptors = interceptors.ordered
+        interceptors.slow_calls.start()
+        return interceptors
+
+    def _install_load(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None, of: MemberInterceptors) -> None:
+        """Report and limit the load of clients."""
         node, by_cert = self.node, bool(self.config.value("client-cert-auth"))
-        load = LoadService(grpc, self._ports.http, self._callers, node.watch_hub, by_certificate=by_cert)
+        load = LoadService(grpc, self._ports.http, of.load, of.meter, node.watch_hub, by_certificate=by_cert)
         self._load = load
-        if self._audit is not None:
-            load.observer.on_refused = partial(write_rate_limited, self._audit)
-        methods = CheckedMethods(grpc, node.position, node.cluster, gate)
-        load.register(methods, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
+        load.register(grpc, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
         if self.config.rate_limits:
             load.limit(self.config.rate_limits, self._rate_limits, self.log, node.problems)
 
-    def _install_console(self, grpc: GrpcServer, gate: Gate) -> None:
+    def _install_console(self, grpc: GrpcServer) -> None:
         if self.config.console:
-            self._install_inspect(grpc, gate)
+            self._install_inspect(grpc)
             self._console = MemberConsole(self.config, self._ports, self._security, self.log)
             self._console.install()
 
-    def _install_inspect(self, grpc: GrpcServer, gate: Gate) -> None:
+    def _install_inspect(self, grpc: GrpcServer) -> None:
         """Serve ``kvorumpb.Inspect``, for the console."""
         assert self._parts is not None, "opened before"
         node = self.node
@@ -384,7 +396,7 @@ class Member:
         assert self._streams is not None, "installed before"
         tracer = RaftTracer(self._parts.raft, node.ready, node.timers, self.log)
         service = InspectService(self._recent, self._revision_clock, tracer, self._streams)
-        service.register(CheckedMethods(grpc, node.position, node.cluster, gate))
+        service.register(grpc)
 
     async def _defragment_if_asked(self) -> None:
         """Defragment the database if ``--bootstrap-defrag-threshold-megabytes`` can be freed."""
@@ -443,7 +455,7 @@ class Member:
         gate = Gate(
             node.auth, node.position, node.cluster, node.lessor, node.timers, self.log, by_certificate=by_cert
         )
-        self._callers = Callers(gate, self._ports.access)
+        interceptors = self._intercept(gate)
         v2 = self._install_v2(gate) if config.enable_v2 else None
         self._streams = install_services(
             grpc,
@@ -460,13 +472,12 @@ class Member:
         )
         self._install_health(grpc)
         self._install_checkup(grpc, gate, v2)
-        self._install_load(grpc, gate, v2)
-        self._install_console(grpc, gate)
+        self._install_load(grpc, gate, v2, interceptors)
+        self._install_console(grpc)
         audit = AuditService(self._audit, lambda: gate.users.enabled or v2 is None or not v2.access.enabled)
-        audit.register(CheckedMethods(grpc, node.position, node.cluster, gate))
-        slow_calls = self._install_timing(grpc, gate)
+        audit.register(grpc)
+        TimingService(interceptors.slow_calls, self._revision_clock).register(grpc)
         ReflectionService(grpc).install()
-        reports = self._report_calls(grpc, slow_calls)
         health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
         for server in (http, self._ports.peer_http):
             install_version(server, node.cluster)
@@ -477,7 +488,7 @@ class Member:
         if config.enable_pprof:
             self.log.info("pprof is enabled", path=PPROF_PATH)
             Profiles().install(http)
-        metrics = self._bind_metrics(health, reports)
+        metrics = self._bind_metrics(health, interceptors)
         if config.enable_grpc_gateway:
             JsonGateway(grpc, self._gate_of_gateway, config.max_request_bytes).install(http)
         if config.enable_discovery_service:
@@ -487,17 +498,8 @@ class Member:
         for server in self._ports.probed:
             health.install(server)
             install_metrics(server, metrics.render)
-        self._audit_all(gate, metrics)
 
-    def _audit_all(self, gate: Gate, metrics: Metrics) -> None:
-        """Begin to write the audit log, if there is one. All methods and routes must be registered."""
-        audit, ports = self._audit, self._ports
-        if audit is not None:
-            servers = [ports.http, ports.peer_http]
-            observe_all(audit, self._callers, self.node, gate, ports.grpc, servers, self.config.max_txn_ops)
-        metrics.bind("kvorum_audit_lost_lines_total", lambda: 0 if audit is None else audit.lost_total)
-
-    def _bind_metrics(self, health: HealthHandlers, reports: CallReports) -> Metrics:
+    def _bind_metrics(self, health: HealthHandlers, interceptors: MemberInterceptors) -> Metrics:
         assert self._parts is not None, "opened before"
         metrics = bind_metrics(
             self.driver,
@@ -507,9 +509,11 @@ class Member:
             quota_bytes=self.config.quota_bytes,
             features=self.config.features,
         )
-        if reports.durations is not None:
-            durations = reports.durations.by_labels
+        if interceptors.durations is not None:
+            durations = interceptors.durations.by_labels
             metrics.bind("grpc_server_handling_seconds", lambda: durations)
+        audit = self._audit
+        metrics.bind("kvorum_audit_lost_lines_total", lambda: 0 if audit is None else audit.lost_total)
         self._transport.connections.metrics.bind(metrics)
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
@@ -526,30 +530,6 @@ class Member:
         v2 = V2Api(node, self.log, config.name, peers, self._passwords, gate, is_explicit=explicit)
         v2.install(self._ports.http, config.max_request_bytes)
         return v2
-
-    def _install_timing(self, grpc: GrpcServer, gate: Gate) -> SlowCalls:
-        """Serve ``kvorumpb.Timing``."""
-        node, config = self.node, self.config
-        threshold = min(config.warning_apply_duration.seconds, config.warning_unary_request_duration.seconds)
-        slow_calls = SlowCalls(node, self._callers, self.log, threshold)
-        service = TimingService(slow_calls, self._revision_clock)
-        service.register(CheckedMethods(grpc, node.position, node.cluster, gate))
-        return slow_calls
-
-    def _report_calls(self, grpc: GrpcServer, slow_calls: SlowCalls) -> CallReports:
-        """Begin to log slow calls. All methods must be registered."""
-        self._reports = CallReports(
-            grpc.call_counters,
-            self.node.times.apply,
-            self.node.timers,
-            self.log,
-            self.config.warning_unary_request_duration.seconds,
-            slow_calls,
-            extensive=self.config.metrics == "extensive",
-            traces=self._traces,
-        )
-        self._reports.start()
-        return self._reports
 
     def _gate_of_gateway(self, request: HttpRequest) -> HttpResponse | None:
         """Refuse a client whose certificate names a user, because the gateway does not use certificates."""
@@ -608,8 +588,8 @@ class Member:
         self._ports.grpc.drain()
         if self._streams is not None:
             self._streams.stop()
-        if self._reports is not None:
-            self._reports.stop()
+        if self._interceptors is not None:
+            self._interceptors.slow_calls.stop()
         if self._recent is not None:
             self._recent.stop()
         if self._load is not None:

@@ -1,16 +1,16 @@
-"""Chooses the requests that ``api/load`` looks at. Any other request costs three comparisons.
+"""Chooses the calls that all interceptors see (``calls.py``): a sample for the load, and the slow ones.
 
-A request that is looked at has a weight: the number of requests that it stands for.
+A sampled request has a weight: the number of requests that it stands for.
 
 * The first requests of a connection in each period have the weight 1, so that a quiet client is seen.
 * So has each large message, because a sample would miss the few that make most of the bytes.
 * Of the others, some hundred a second are chosen, at random distances. The distance is the weight.
 
-While rate limits are in force, all requests are looked at. Those that are not chosen have the weight 0.
+While rate limits are in force, no call is ordinary. Those that are not chosen have the weight 0.
 """
 
 from random import Random
-from typing import Any, Final, Protocol, final
+from typing import Final, final
 
 LARGE_BYTES: Final = 64 * 1024
 """Messages of this size are always counted."""
@@ -23,37 +23,6 @@ _EXACT_OF_ALL: Final = 500
 """First requests in a period, which the connections share. Each has at least one."""
 _EXACT_OF_ONE: Final = 15
 _NO_PERIOD: Final = -1
-
-
-class Observer(Protocol):
-    """Counts and limits requests. The methods that return a value return whether to serve the request."""
-
-    def called(self, call: Any, message: bytes, weight: int) -> bool:
-        """Note the request of a unary call."""
-
-    def answered(self, call: Any, size: int) -> None:
-        """Note the answer to a unary call that has an ``entry``, or a large answer."""
-
-    def opened(self, call: Any) -> bool:
-        """Note a new stream."""
-
-    def received(self, call: Any, message: bytes, weight: int) -> None:
-        """Note a request on a stream."""
-
-    def watched(self, call: Any, key: bytes) -> bool:
-        """Note a new watch of a stream."""
-
-    def sent(self, call: Any, size: int, weight: int) -> None:
-        """Note answers on a stream."""
-
-    def requested(self, request: Any, weight: int) -> Any:
-        """Note an HTTP request. Returns the response that refuses it, or None."""
-
-    def identified(self, request: Any) -> Any:
-        """Note that the user of an HTTP request is known. Returns as ``requested``."""
-
-    def responded(self, request: Any, size: int) -> None:
-        """Note a piece of the response to an HTTP request that has an ``entry``, or a large response."""
 
 
 @final
@@ -103,7 +72,11 @@ class LoadSampler:
 
 @final
 class Meter:
-    """The samplers of one member. ``period`` equals no ``Tally.sampled_in`` while ``sees_all`` is set."""
+    """The samplers of one member. ``period`` equals no ``Tally.sampled_in`` while ``sees_all`` is set.
+
+    A call that began before ``slow_before`` may be slow when it ends. A timer moves that time, so that a fast
+    call needs no reading of the clock.
+    """
 
     __slots__ = (
         "_connections",
@@ -111,14 +84,14 @@ class Meter:
         "_period",
         "_seconds",
         "answers",
-        "observer",
         "period",
         "requests",
         "sees_all",
+        "slow_before",
     )
 
     def __init__(self) -> None:
-        self.observer: Observer | None = None
+        self.slow_before = float("-inf")
         self.requests: Final = LoadSampler()
         self.answers: Final = LoadSampler()
         """For the messages of streams."""
@@ -144,7 +117,7 @@ class Meter:
         return 1
 
     def see_all(self, wanted: bool) -> None:
-        """Set whether the observer also gets the requests with the weight 0."""
+        """Set whether all interceptors also see the calls with the weight 0."""
         self.sees_all = wanted
         self.period = _NO_PERIOD if wanted else self._period
 

@@ -9,16 +9,26 @@ from typing import Final, cast, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3.install import install_services
+from kvorum.api.v3.request_checks import RequestChecks
 from kvorum.base import limits
 from kvorum.base.pieces import Piece, joined
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
-from kvorum.net.grpc.call_counters import BIDI_STREAM, RpcCounters
-from kvorum.net.grpc.connection import CANCELLED, RUNNING, CallConnection, StreamHandler, UnaryHandler
-from kvorum.net.grpc.server import GrpcServer, UnaryCall
+from kvorum.net.calls import Interceptors
+from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, RpcCounters
+from kvorum.net.grpc.connection import (
+    CANCELLED,
+    RUNNING,
+    CallConnection,
+    StreamHandler,
+    UnaryHandler,
+)
+from kvorum.net.grpc.methods import MethodTable
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.requests import NO_CONTENT_LENGTH, Request
 from kvorum.net.http2.streams import ResponseTemplate
+from kvorum.net.metering import Meter
 from kvorum.proto.wire import read_varint
 from kvorum.runtime.callbacks import ERR_CALLBACK_FAILED
 from kvorum.server.node import Node
@@ -70,7 +80,7 @@ class Call(UnaryCall):
         self, method: str, token: str, connection: CallConnection, answer: Answer, operation: int = 0
     ) -> None:
         """``operation`` is the number of the request in the oracle, or 0 for an unchecked request."""
-        fields = [("authorization", token)] if token else []
+        fields = [("content-type", "application/grpc"), *([("authorization", token)] if token else [])]
         super().__init__(1, Request("POST", "http", method, None, fields, NO_CONTENT_LENGTH), 0, connection)
         self.phase = RUNNING
         self.operation: Final = operation
@@ -136,11 +146,13 @@ class Services:
 
     def __init__(self, node: Node, ids: ObservedIds, log: Logger, max_request_bytes: int) -> None:
         self._ids: Final = ids
-        self._methods: Final[dict[str, UnaryHandler]] = {}
+        gate = Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, log)
+        self._methods: Final = MethodTable(RpcCounters(int))
+        self._methods.intercept(Interceptors(Meter(), [RequestChecks(node.position, node.cluster, gate)]))
         self._streams: Final = install_services(
-            cast("GrpcServer", self),
+            self,
             node,
-            Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, log),
+            gate,
             cast("PasswordHasher", PlainPasswords()),
             log,
             max_txn_ops=limits.MAX_TXN_OPS,
@@ -150,7 +162,7 @@ class Services:
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
         """Register a method."""
-        self._methods[path] = handler
+        self._methods.add(path, handler, None, UNARY)
 
     def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
         """Ignore a streaming method."""
@@ -158,7 +170,14 @@ class Services:
     def call(self, call: Call, body: bytes) -> None:
         """Call a method with the request's bytes."""
         call.ids = self._ids
-        call.run_deferred(lambda: self._methods[call.method](call, body))
+        plan = call.request.plan = self._methods.plan(call.request)
+
+        def run() -> None:
+            assert plan.unary_handler is not None, call.method
+            if all(interceptor.begin(call, body) for interceptor in plan.chain.all):
+                plan.unary_handler(call, body)
+
+        call.run_deferred(run)
 
     def stop(self) -> None:
         """End all long-lived streams, because the member stops."""

@@ -94,16 +94,15 @@ def test_every_route_of_every_port_has_a_rule(inside: Inside) -> None:
 
 def test_a_method_without_a_rule_cannot_be_added(inside: Inside) -> None:
     from kvorum.api.gate import Gate
-    from kvorum.api.v3.request_checks import CheckedMethods
+    from kvorum.api.v3.request_checks import RequestChecks
+    from kvorum.net.calls import Interceptors
     from kvorum.net.grpc.server import GrpcServer
+    from kvorum.net.metering import Meter
 
     node = inside.node
-    admission = CheckedMethods(
-        GrpcServer(),
-        node.position,
-        node.cluster,
-        Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, inside.member.log),
-    )
+    gate = Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, inside.member.log)
+    admission = GrpcServer()
+    admission.methods.intercept(Interceptors(Meter(), [RequestChecks(node.position, node.cluster, gate)]))
     with pytest.raises(KeyError):
         admission.unary("/etcdserverpb.KV/Forgotten", lambda _call, _body: None)
     with pytest.raises(KeyError):

@@ -6,8 +6,8 @@ from base64 import b64encode
 from collections.abc import Iterable
 from typing import Final
 
-from kvorum.api.caller import Caller
 from kvorum.base.limits import AUDIT_KEY_BYTES, AUDIT_KEYS_BYTES
+from kvorum.net.calls import Caller
 
 PUT: Final = "put"
 DELETE: Final = "delete"
@@ -31,8 +31,11 @@ def text_field(name: str, text: str) -> str:
 
 def caller_fields(caller: Caller) -> str:
     """Return the fields that name a caller."""
-    fields = text_field("user", caller.user) + text_field("certificate", caller.certificate)
-    return fields + text_field("address", caller.address) + (',"via":"console"' if caller.is_console else "")
+    if not caller.audit_fields:
+        names = text_field("user", caller.user) + text_field("certificate", caller.certificate)
+        via = ',"via":"console"' if caller.is_console else ""
+        caller.audit_fields = names + text_field("address", caller.address) + via
+    return caller.audit_fields
 
 
 def lease_field(lease_id: int) -> str:
@@ -57,10 +60,20 @@ def key_field(name: str, key: bytes) -> str:
     return f',"{name}_base64":"{b64encode(start).decode()}"{length}'
 
 
+def range_fields(key: bytes, end: bytes) -> str:
+    """Return the fields for a key, or for a range with etcd's ``range_end``."""
+    return key_field("key", key) + key_field("end", end) if end else key_field("key", key)
+
+
 def key_object(operation: str, key: bytes, end: bytes = b"", deleted: int = -1) -> str:
-    """Return an element of ``keys``. ``end`` is etcd's ``range_end``; ``deleted`` is -1 if it is unknown."""
-    more = (key_field("end", end) if end else "") + (f',"deleted":{deleted}' if deleted >= 0 else "")
-    return f'{{"op":"{operation}"{key_field("key", key)}{more}}}'
+    """Return an element of ``keys``. ``deleted`` is -1 if it is unknown."""
+    return range_object(operation, range_fields(key, end), deleted)
+
+
+def range_object(operation: str, fields: str, deleted: int) -> str:
+    """Return the same for the result of ``range_fields``."""
+    count = f',"deleted":{deleted}' if deleted >= 0 else ""
+    return f'{{"op":"{operation}"{fields}{count}}}'
 
 
 def keys_field(objects: Iterable[str], count: int) -> str:

@@ -1,18 +1,16 @@
 """Writes the audit lines of HTTP requests that are not gRPC calls."""
 
-from collections.abc import Coroutine
-from functools import partial
 from http import HTTPStatus
-from typing import Any, Final, final
+from typing import ClassVar, Final, final
 
 from kvorum.api.audit import lines
 from kvorum.api.audit.file import AuditFile
-from kvorum.api.caller import Caller, Callers
+from kvorum.api.caller import Callers
 from kvorum.api.http.v3_users import basic_auth
 from kvorum.api.v2.key_request import STORE_PREFIX, store_path
 from kvorum.errors import EtcdError
-from kvorum.net.http1.router import Handler
-from kvorum.net.http1.types import HttpRequest, HttpResponse
+from kvorum.net.calls import Call, Interceptor
+from kvorum.net.http1.types import HttpRequest
 from kvorum.storage.v2.errors import V2Error
 from kvorum.storage.v2.event import V2Event
 
@@ -35,39 +33,44 @@ _REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 
 @final
-class AuditedRoutes:
-    """Wraps the handlers of one member."""
+class AuditedRoute(Interceptor):
+    """The interceptor of one of ``ROUTES``. The ``subject`` of a request is the name in its login."""
 
-    def __init__(self, file: AuditFile, callers: Callers) -> None:
+    sees_every_begin: ClassVar[bool] = True
+    sees_every_end: ClassVar[bool] = True
+
+    def __init__(self, file: AuditFile, callers: Callers, route: str) -> None:
         self._file: Final = file
         self._callers: Final = callers
+        self._route: Final = route
 
-    def route(self, path: str, handler: Handler) -> Handler:
-        """Return a handler that has each request observed, if the route can change something."""
-        route = path.rstrip("/")
-        return partial(self._begin, route, handler) if route in ROUTES else handler
+    def begin(self, call: Call, message: bytes) -> bool:
+        """Record the caller and the login, because the handler frees the headers."""
+        assert isinstance(call, HttpRequest)
+        self._callers.of(call)
+        call.subject = (basic_auth(call.header("authorization") or "") or ("", ""))[0]
+        return True
 
-    def _begin(
-        self, route: str, handler: Handler, request: HttpRequest
-    ) -> Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None:
-        shown = request.header("authorization") or ""  # the handler frees the headers
-        login = (basic_auth(shown) or ("", ""))[0]
-        request.observer = partial(self._ended, route, self._callers.of_request(request), login)
-        return handler(request)
+    def end(self, call: Call) -> None:
+        """Write the line for a response, or with the status 0 for a client that has left."""
+        if isinstance(call, HttpRequest) and call.subject is not None:
+            self._write(call, call.subject, is_late=False)
 
-    def _ended(
-        self, route: str, caller: Caller, login: str, request: HttpRequest, response: HttpResponse | None
-    ) -> None:
-        """Write the line for an answer, or without one for a client that has left."""
-        name, status = ROUTES[route], 0 if response is None else response.status
+    def end_late(self, call: Call) -> None:
+        """Write a second line if the request has taken effect after all."""
+        if isinstance(call, HttpRequest) and call.subject is not None:
+            self._write(call, call.subject, is_late=True)
+
+    def _write(self, request: HttpRequest, login: str, *, is_late: bool) -> None:
+        route, status = self._route, request.code
+        name = ROUTES[route]
         if request.method in _READS and route != "/new" and status not in _REFUSALS:
             return
         succeeded = HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES
-        is_late = request.cancelled and response is not None
         if (is_late and not succeeded) or (name == _DISCOVERY and status == HTTPStatus.NOT_FOUND):
             return
-        known = Caller(request.user, caller.certificate, caller.address, caller.is_console)
-        fields = lines.caller_fields(known) + lines.text_field("call", f"{name} {request.method}")
+        fields = lines.caller_fields(self._callers.of(request))
+        fields += lines.text_field("call", f"{name} {request.method}")
         if not request.user and status in _REFUSALS:
             fields += lines.text_field("login", login)
         if name == _KEYS:

@@ -1,4 +1,4 @@
-"""The service ``kvorumpb.Audit``, and the assembly of a member's audit log."""
+"""The service ``kvorumpb.Audit``, which searches the audit log."""
 
 import asyncio
 import threading
@@ -7,38 +7,15 @@ from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.api.audit.calls import AuditedCalls
 from kvorum.api.audit.file import AuditFile
-from kvorum.api.audit.routes import AuditedRoutes
 from kvorum.api.audit.search import AuditSearch
-from kvorum.api.caller import Callers
-from kvorum.api.gate import OWN_SERVICES, Gate
+from kvorum.api.gate import OWN_SERVICES
 from kvorum.api.v3.service import Methods
 from kvorum.base import limits
-from kvorum.net.grpc.server import GrpcServer, UnaryCall
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.net.grpc.small_requests import parse_small
-from kvorum.net.http1.server import HttpServer
 from kvorum.proto.audit_pb2 import AuditSearchRequest, AuditSearchResponse
 from kvorum.runtime.system.own_thread import in_own_thread
-from kvorum.server.node import Node
-
-
-def observe_all(
-    file: AuditFile,
-    callers: Callers,
-    node: Node,
-    gate: Gate,
-    grpc: GrpcServer,
-    servers: list[HttpServer],
-    max_txn_ops: int,
-) -> None:
-    """Let all methods and routes write their lines. They must be registered, and not served yet."""
-    calls = AuditedCalls(file, callers, node, max_txn_ops)
-    grpc.methods.wrap(calls.unary, calls.stream)
-    gate.on_refused_watch = calls.refused_watch
-    node.leases.observe_expiry = calls.expiry
-    for server in servers:
-        server.router.wrap(AuditedRoutes(file, callers).route)
 
 
 @final

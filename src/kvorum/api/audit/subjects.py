@@ -8,7 +8,17 @@ from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
-from kvorum.api.audit.lines import DELETE, PUT, READ, key_object, keys_field, lease_field, one_key, text_field
+from kvorum.api.audit.lines import (
+    DELETE,
+    PUT,
+    READ,
+    key_object,
+    keys_field,
+    lease_field,
+    one_key,
+    range_fields,
+    text_field,
+)
 from kvorum.api.v3.queues import queue_key
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto import v3election_pb2 as election
@@ -70,7 +80,7 @@ def _downgrade(request: Any) -> str:
 
 RECORDED: Final[dict[str, Subject]] = {
     "KV/Put": (pb.PutRequest, lambda put: lease_field(put.lease) + one_key(PUT, put.key)),
-    "KV/DeleteRange": (pb.DeleteRangeRequest, lambda keys: one_key(DELETE, keys.key, keys.range_end)),
+    "KV/DeleteRange": (pb.DeleteRangeRequest, lambda keys: range_fields(keys.key, keys.range_end)),
     "KV/Txn": (pb.TxnRequest, _nothing),  # its keys depend on the answer
     "KV/Compact": (pb.CompactionRequest, lambda compaction: f',"compact_revision":{compaction.revision}'),
     "Lease/LeaseGrant": (pb.LeaseGrantRequest, lambda grant: f',"ttl":{grant.TTL}'),

@@ -1,5 +1,5 @@
 """The load of clients, and its limits: ``kvorumctl top`` and ``--rate-limits``.
 
-``net/metering.py`` chooses requests, ``observer.py`` counts them in a ``table.py`` and asks ``budgets.py``.
-``service.py`` reports the tables. Each member counts and limits only its own clients.
+``net/metering.py`` chooses requests, ``interceptor.py`` counts them in a ``table.py`` and asks
+``budgets.py``. ``service.py`` reports the tables. Each member counts and limits only its own clients.
 """

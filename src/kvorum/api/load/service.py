@@ -5,20 +5,21 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Final, cast, final
+from typing import Final, final
 
-from kvorum.api.caller import Callers
 from kvorum.api.gate import LOAD
-from kvorum.api.load.budgets import Budgets, follow_file
+from kvorum.api.load.budgets import follow_file
+from kvorum.api.load.interceptor import V2, Load, v2_prefix
 from kvorum.api.load.limit_file import Rules
-from kvorum.api.load.observer import WATCH, CountedCall, LoadObserver, is_of_console, key_of, v2_prefix
 from kvorum.api.load.prefixes import prefix_of
 from kvorum.api.load.table import Counts, LoadTable, RowKey
 from kvorum.api.v3.service import Methods
 from kvorum.base.limits import LOAD_ROWS, LOAD_SECONDS
+from kvorum.net.calls import Call
 from kvorum.net.grpc.server import GrpcServer, StreamCall
 from kvorum.net.http1.connection import HttpConnection
 from kvorum.net.http1.server import HttpServer
+from kvorum.net.metering import Meter
 from kvorum.net.tls.identity import CERTIFICATE_NAME
 from kvorum.proto import load_pb2 as pb
 from kvorum.runtime.tasks import checkpoint, lanes
@@ -30,7 +31,6 @@ from kvorum.telemetry.problems import Problems
 
 _WATCHES_SEEN: Final = 32
 """Watches of a stream whose keys are looked at. They stand for the others."""
-_V2: Final = "/v2/"
 
 
 @final
@@ -38,30 +38,34 @@ class LoadService:
     """Counts and limits the clients of a member, from its creation until ``stop``."""
 
     def __init__(
-        self, grpc: GrpcServer, http: HttpServer, callers: Callers, hub: WatchHub, *, by_certificate: bool
+        self,
+        grpc: GrpcServer,
+        http: HttpServer,
+        load: Load,
+        meter: Meter,
+        hub: WatchHub,
+        *,
+        by_certificate: bool,
     ) -> None:
         self._grpc: Final = grpc
         self._http: Final = http
-        self._callers: Final = callers
+        self._load: Final = load
         self._hub: Final = hub
         self._by_certificate: Final = by_certificate
         self._loop: Final = asyncio.get_running_loop()
-        self._budgets: Final = Budgets(self._loop.time)
-        self.observer: Final = LoadObserver(callers, self._budgets)
-        self._meter: Final = grpc.call_counters.meter
-        self._meter.observer = self.observer
+        self._budgets: Final = load.budgets
+        self._meter: Final = meter
         self._begun: Final = deque([self._loop.time()], LOAD_SECONDS + 1)
-        """When each of the observer's tables began."""
+        """When each of the tables began."""
         self._timer = self._loop.call_later(1, self._next_second)
         self._following: asyncio.Task[None] | None = None
 
     def register(self, methods: Methods, hides_v2: Callable[[], bool]) -> None:
-        """Register the handler, and count the routes of the v2 API, which must be registered.
+        """Register the handler.
 
         ``hides_v2`` returns whether only the v2 API has users. Then every client may call the handler.
         """
         methods.stream(LOAD + "Top", partial(self._top, hides_v2), "server_stream")
-        self._http.router.set_meter(_V2, self._meter)
 
     def bind(self, metrics: Metrics) -> None:
         """Connect the metric to its source."""
@@ -86,7 +90,7 @@ class LoadService:
 
     def _next_second(self) -> None:
         self._meter.next_second()
-        self.observer.next_second()
+        self._load.next_second()
         self._begun.append(self._loop.time())
         self._timer = self._loop.call_later(1, self._next_second)
 
@@ -119,39 +123,31 @@ class LoadService:
 
     def _rows(self) -> Iterator[tuple[RowKey, Counts]]:
         """Yield the counts of the recent seconds, then the open watches. Both may change meanwhile."""
-        for table in list(self.observer.tables):
+        for table in list(self._load.tables):
             yield from list(table.rows.items())
         for stream in list(self._hub.streams):
-            if stream.caller is not None and stream.live_watchers:
-                yield from _watches_of(stream)
+            if isinstance(stream.caller, StreamCall) and stream.live_watchers:
+                yield from self._watches_of(stream.caller, stream)
         for connection in list(self._http.connections):
             request = connection.current if isinstance(connection, HttpConnection) else None
-            if request is not None and request.waits and request.path.startswith(_V2):
-                caller = self._callers.of_request(request)
-                key = key_of(caller, "v2 GET", is_of_console(request), v2_prefix(request))
-                yield key, _watching(caller.address, 1, False)
+            if request is not None and request.waits and request.path.startswith(V2):
+                yield self._watching(request, v2_prefix(request), 1, False)
 
+    def _watches_of(self, call: StreamCall, stream: WatchStream) -> list[tuple[RowKey, Counts]]:
+        count = stream.live_watchers
+        seen = Counter(prefix_of(one.key) for one in islice(stream.watchers.values(), _WATCHES_SEEN))
+        shares = {prefix: count * number // seen.total() for prefix, number in seen.most_common()}
+        for first in islice(shares, 1):
+            shares[first] += count - sum(shares.values())
+        return [
+            self._watching(call, prefix, share, count > _WATCHES_SEEN) for prefix, share in shares.items()
+        ]
 
-def _watches_of(stream: WatchStream) -> list[tuple[RowKey, Counts]]:
-    entry = cast("CountedCall", stream.caller)
-    caller, count = entry.caller, stream.live_watchers
-    seen = Counter(prefix_of(one.key) for one in islice(stream.watchers.values(), _WATCHES_SEEN))
-    shares = {prefix: count * number // seen.total() for prefix, number in seen.most_common()}
-    for first in islice(shares, 1):
-        shares[first] += count - sum(shares.values())
-    return [
-        (
-            key_of(caller, WATCH, entry.is_console, prefix),
-            _watching(caller.address, share, count > _WATCHES_SEEN),
-        )
-        for prefix, share in shares.items()
-    ]
-
-
-def _watching(address: str, watches: int, is_estimate: bool) -> Counts:
-    row = Counts()
-    row.address, row.watches, row.is_estimate = address, watches, is_estimate
-    return row
+    def _watching(self, call: Call, prefix: bytes, watches: int, is_estimate: bool) -> tuple[RowKey, Counts]:
+        row = Counts()
+        key, row.address = self._load.key_of(call, prefix)
+        row.watches, row.is_estimate = watches, is_estimate
+        return key, row
 
 
 def _bytes_of(text: str) -> bytes:

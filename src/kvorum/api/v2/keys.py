@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias, final
 from kvorum.api.v2.credentials import UpToDate, V2Access
 from kvorum.api.v2.key_request import PREFIX, parse_key_request
 from kvorum.api.v2.long_polls import LongPolls
-from kvorum.api.v2.responses import KEYS, V2Responses
+from kvorum.api.v2.responses import KEYS, V2Responses, too_many_requests
 from kvorum.errors import ERR_REQUEST_TOO_LARGE, EtcdError
 from kvorum.net.http1.types import HttpRequest, HttpResponse
 from kvorum.server.v2.store import Done, V2Server
@@ -112,6 +112,7 @@ class KeysHandler:
         except V2Error as error:
             return self._responses.outcome(request, error)
         if parsed.quorum and parsed.method == "GET":
+            request.is_linearizable = True
             return self._after_quorum(request, parsed)
         return self._run(request, parsed, no_value)
 
@@ -138,9 +139,7 @@ class KeysHandler:
         is_allowed = await self._access.check_of_key(request, key, recursive=parsed.recursive)
         if not is_allowed():
             return self._responses.outcome(request, V2Error(UNAUTHORIZED, self._access.refusal))
-        if request.entry is not None:
-            refusal: HttpResponse | None = request.route.meter.observer.identified(request)
-            if refusal is not None:
-                return refusal
+        if request.chain is not None and not request.chain.authorized(request, b"", b"", None):
+            return too_many_requests()
         answer = self._keys.run(request, parsed, no_value, is_allowed)
         return await answer if isinstance(answer, Coroutine) else answer

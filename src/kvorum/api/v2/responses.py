@@ -39,7 +39,7 @@ class V2Responses:
 
     def outcome(self, request: HttpRequest, outcome: Outcome, no_value: bool = False) -> HttpResponse:
         """Return the response to a request for a key. ``no_value`` is ``noValueOnSuccess``."""
-        if request.observer is not None:
+        if request.chain is not None:
             request.outcome = outcome
         if isinstance(outcome, V2Event):
             self._add_index_headers(request, outcome.etcd_index)

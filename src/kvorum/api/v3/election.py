@@ -204,8 +204,7 @@ class ElectionService(V3Service):
             try:
                 await self._send_leaders(call, prefix, leadership, subscription, woken)
             except EtcdError as error:  # the stream ends without it, as in etcd; the client observes again
-                if call.observer is not None:
-                    call.observer.ended(call, error.code, error.message, [])
+                call.chain.authorized(call, prefix, b"", error)
             finally:
                 subscription.close()
                 leadership.close()

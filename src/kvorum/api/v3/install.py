@@ -12,13 +12,12 @@ from kvorum.api.v3.lock import LockService
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.maintenance import MaintenanceService
 from kvorum.api.v3.queues import Queues
-from kvorum.api.v3.request_checks import CheckedMethods
+from kvorum.api.v3.service import Methods
 from kvorum.api.v3.space import SpaceService
 from kvorum.api.v3.versions import VersionsService
 from kvorum.api.v3.watch import WatchService
 from kvorum.cluster.leader_transfer import LeaderTransfer
 from kvorum.cluster.reconfigure import Reconfigure
-from kvorum.net.grpc.server import GrpcServer
 from kvorum.server.node import Node
 from kvorum.server.passwords import PasswordHasher
 from kvorum.server.snapshots.transfer import SnapshotSource
@@ -26,7 +25,7 @@ from kvorum.telemetry.logging import Logger
 
 
 def install_services(
-    server: GrpcServer,
+    methods: Methods,
     node: Node,
     gate: Gate,
     passwords: PasswordHasher,
@@ -40,7 +39,6 @@ def install_services(
     check_member_change: CheckChange | None = None,
 ) -> LongLivedStreams:
     """Register the services. Returns the open streams, which must be stopped with the member."""
-    methods = CheckedMethods(server, node.position, node.cluster, gate)
     streams = LongLivedStreams(
         node.position, node.timers, node.options.election_seconds, node.stalls.stalled_seconds
     )

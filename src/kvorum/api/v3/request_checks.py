@@ -1,4 +1,4 @@
-"""Checks that run before every handler: learner support, a leader if the client requires one, permissions.
+"""The checks before every handler: learner support, a leader if the client requires one, permissions.
 
 A learner may lag without bound, so it answers only requests that don't need the newest state. A client can
 refuse to be served by a partitioned member: it sets "hasleader" in its metadata. ``long_lived_streams.py``
@@ -10,21 +10,25 @@ Source: etcd ``api/v3rpc/interceptor.go`` (newUnaryInterceptor, newStreamInterce
 
 import asyncio
 from functools import partial
-from typing import Final, final
+from typing import ClassVar, Final, final
 
-from kvorum.api.gate import INNER_KEYS, OWN_SERVICES, RPC_RULES, STREAM_KEYS, Gate, TokenNotAppliedError
+from kvorum.api.gate import (
+    INNER_KEYS,
+    OPEN,
+    OWN_SERVICES,
+    ROOT,
+    RPC_RULES,
+    STREAM_KEYS,
+    Gate,
+    TokenNotAppliedError,
+)
 from kvorum.api.v3.blocking_calls import without_code
 from kvorum.api.v3.long_lived_streams import requires_leader
 from kvorum.api.v3.service import parse
 from kvorum.cluster.membership import Cluster
-from kvorum.errors import (
-    ERR_NO_LEADER,
-    ERR_NOT_SUPPORTED_FOR_LEARNER,
-    EtcdError,
-)
-from kvorum.net.grpc.call_counters import BIDI_STREAM
-from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
-from kvorum.net.grpc.server import GrpcServer, StreamCall, UnaryCall
+from kvorum.errors import ERR_NO_LEADER, ERR_NOT_SUPPORTED_FOR_LEARNER, EtcdError
+from kvorum.net.calls import Call, Interceptor
+from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.server.position import MemberPosition
 
@@ -34,79 +38,65 @@ SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
 
 
 @final
-class CheckedMethods:
-    """Registers methods with a server, each behind the checks and its permission rule (``RPC_RULES``)."""
+class RequestChecks(Interceptor):
+    """Applies the checks. A method without a permission rule (``RPC_RULES``) cannot be registered.
 
-    def __init__(self, server: GrpcServer, member: MemberPosition, cluster: Cluster, gate: Gate) -> None:
-        self._server: Final = server
+    This is the last interceptor that sees the beginning of a call, because it may run the handler later.
+    """
+
+    sees_every_begin: ClassVar[bool] = True
+
+    def __init__(self, member: MemberPosition, cluster: Cluster, gate: Gate, rule: str = ROOT) -> None:
         self._member: Final = member
         self._cluster: Final = cluster
         self._gate: Final = gate
+        self._users: Final = gate.users
+        self._rule: Final = rule
 
-    def unary(self, path: str, handler: UnaryHandler) -> None:
-        """Register a unary method."""
-        member, cluster, users, rule = self._member, self._cluster, self._gate.users, RPC_RULES[path]
+    def for_method(self, path: str, is_stream: bool) -> Interceptor | None:
+        """Return the checks with the method's rule. Every member answers gRPC's standard services."""
+        rule = RPC_RULES[path]
+        if rule == OPEN and path.startswith("/grpc."):
+            return None
+        return RequestChecks(self._member, self._cluster, self._gate, rule)
 
-        def checked(call: UnaryCall, body: bytes) -> None:
-            if not member.leader or cluster.is_learner:
-                refusal = self._refusal(call, body)
-                if refusal is not None:
-                    call.fail(refusal.code, refusal.message)
-                    return
-            if users.enabled and not self._may_run_now(rule, handler, call, body):
-                return
-            handler(call, body)
-
-        self._server.unary(path, checked)
-
-    def stream(self, path: str, handler: StreamHandler, kind: str = BIDI_STREAM) -> None:
-        """Register a streaming method."""
-        member, cluster, users, rule = self._member, self._cluster, self._gate.users, RPC_RULES[path]
-
-        async def checked(call: StreamCall) -> None:
-            if cluster.is_learner and path != SNAPSHOT and not path.startswith(OWN_SERVICES):
-                raise ERR_NOT_SUPPORTED_FOR_LEARNER
-            if not member.leader and requires_leader(call):
-                raise ERR_NO_LEADER
-            if users.enabled:
-                await self._check_stream(rule, call)
-            await handler(call)
-
-        self._server.stream(path, checked, kind)
-
-    def _refusal(self, call: UnaryCall, body: bytes) -> EtcdError | None:
-        if self._cluster.is_learner and not is_answered_by_learners(call.method, body):
-            return ERR_NOT_SUPPORTED_FOR_LEARNER()
-        return ERR_NO_LEADER() if not self._member.leader and requires_leader(call) else None
-
-    # --- permissions --------------------------------------------------------------------------------------
-
-    def _may_run_now(self, rule: str, handler: UnaryHandler, call: UnaryCall, body: bytes) -> bool:
-        """Return whether to call the handler now.
-
-        A token may come from a log entry that this member has not applied yet. Then the handler runs after
-        that entry is applied.
-
-        Raises:
-            EtcdError: the user lacks permission.
-        """
-        try:
-            self._check(rule, call)
-        except TokenNotAppliedError as early:
-            again = partial(self._check_again, rule, handler, call, body)
-            self._gate.when_applied(early.index, partial(call.run_deferred, again), len(body))
+    def begin(self, call: Call, message: bytes) -> bool:
+        """Check a unary call now, and a stream in its task."""
+        if isinstance(call, StreamCall):
+            call.start(self._run_stream)
             return False
+        assert isinstance(call, UnaryCall), "routes have no such checks"
+        if self._cluster.is_learner and not is_answered_by_learners(call.method, message):
+            raise ERR_NOT_SUPPORTED_FOR_LEARNER
+        if not self._member.leader and requires_leader(call):
+            raise ERR_NO_LEADER
+        if self._users.enabled:
+            try:
+                self._check(call, False)
+            except TokenNotAppliedError as early:  # the handler runs after the token's entry is applied
+                again = partial(self._check_again, call, message)
+                self._gate.when_applied(early.index, partial(call.run_deferred, again), len(message))
+                return False
         return True
 
-    def _check_again(self, rule: str, handler: UnaryHandler, call: UnaryCall, body: bytes) -> None:
-        self._check(rule, call, final=True)
-        handler(call, body)
+    def _check_again(self, call: UnaryCall, message: bytes) -> None:
+        self._check(call, True)
+        call.request.plan.unary_handler(call, message)
 
-    def _check(self, rule: str, call: UnaryCall, *, final: bool = False) -> None:
+    def _check(self, call: UnaryCall, is_final: bool) -> None:
         try:
-            self._gate.check(rule, call, final=final)
+            self._gate.check(self._rule, call, final=is_final)
         except EtcdError as refused:
-            raise (without_code(refused) if rule == INNER_KEYS else refused) from None
+            raise (without_code(refused) if self._rule == INNER_KEYS else refused) from None
+
+    async def _run_stream(self, call: StreamCall) -> None:
+        if self._cluster.is_learner and call.method != SNAPSHOT and not call.method.startswith(OWN_SERVICES):
+            raise ERR_NOT_SUPPORTED_FOR_LEARNER
+        if not self._member.leader and requires_leader(call):
+            raise ERR_NO_LEADER
+        if self._users.enabled:
+            await self._check_stream(self._rule, call)
+        await call.request.plan.stream_handler(call)
 
     async def _check_stream(self, rule: str, call: StreamCall) -> None:
         """Return once the client's user is known, if the method's rule requires one.

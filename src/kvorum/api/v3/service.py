@@ -28,7 +28,7 @@ Propose = Callable[[int, bytes, Done, object, bytes], None]
 
 
 class Methods(Protocol):
-    """A method table: the server's own, or ``CheckedMethods`` in front of it (``request_checks.py``)."""
+    """Where services register their methods: a ``GrpcServer``, or the simulator's table."""
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
         """Register a synchronous handler for "/service/method"."""
@@ -129,7 +129,8 @@ class Reply:
             service.reply_in_pieces(call, result.revision, [result.body, *result.rest])
         else:
             node = service.node
-            call.reply(node.header.encode(result.revision or node.revision, node.position.term) + result.body)
+            call.revision = revision = result.revision or node.revision
+            call.reply(node.header.encode(revision, node.position.term) + result.body)
 
 
 def _run_deferred(call: UnaryCall, read: Read, error: EtcdError | None) -> None:

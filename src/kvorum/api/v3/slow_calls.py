@@ -1,41 +1,51 @@
 """The recent slow calls of a member, each with its caller and its steps, and their lines in the log.
 
-``call_reports.py`` passes on the calls that were slow, and those whose answers could not be sent at once. The
-log line has the form of etcd's traces. Source: etcd ``pkg/traceutil``, ``etcdserver/v3_server.go``.
+A fast call costs nothing here, not even a reading of the clock: a timer moves ``Meter.slow_before``, and only
+calls that began before that time, or whose response has to wait for the client, are seen. The log line has
+the form of etcd's traces. Source: etcd ``pkg/traceutil``, ``etcdserver/v3_server.go``.
 """
 
 import time
 from collections import deque
 from contextlib import suppress
+from http import HTTPStatus
+from math import inf
 from typing import Final, NamedTuple, final
 
 from google.protobuf.message import DecodeError, Message
 
 from kvorum.api.caller import Callers
+from kvorum.api.v2.key_request import PREFIX as V2_KEYS
 from kvorum.base import limits
 from kvorum.base.duration import SECOND, Duration
 from kvorum.base.golang import quote
 from kvorum.base.utc import time_text
 from kvorum.errors import CODE_NAMES, OK
+from kvorum.net.calls import Call, Interceptor
 from kvorum.net.grpc.server import UnaryCall
+from kvorum.net.http1.types import HttpRequest
+from kvorum.net.metering import Meter
 from kvorum.proto.elements import has_more_elements
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from kvorum.proto.timing_pb2 import SlowCall, SlowResponse
+from kvorum.runtime.timers import Timers
 from kvorum.server import requests
-from kvorum.server.node import Node
 from kvorum.server.observe import steps
 from kvorum.server.observe.request_text import LOGGED_KEY_BYTES
 from kvorum.server.observe.steps import APPLY, CONSENSUS, QUEUE, SENDING, STEPS
+from kvorum.server.observe.timeline import Timeline
+from kvorum.server.position import MemberPosition
+from kvorum.server.propose import Proposals
 from kvorum.telemetry.logging import Logger
 
 _OPERATIONS: Final = {
-    "/etcdserverpb.KV/Range": "range",
-    "/etcdserverpb.KV/Put": "put",
-    "/etcdserverpb.KV/DeleteRange": "delete_range",
-    "/etcdserverpb.KV/Txn": "transaction",
-    "/etcdserverpb.KV/Compact": "compact",
-    "/etcdserverpb.Lease/LeaseGrant": "lease_grant",
-    "/etcdserverpb.Lease/LeaseRevoke": "lease_revoke",
+    "Range": "range",
+    "Put": "put",
+    "DeleteRange": "delete_range",
+    "Txn": "transaction",
+    "Compact": "compact",
+    "LeaseGrant": "lease_grant",
+    "LeaseRevoke": "lease_revoke",
 }
 """The methods that have steps, with their names in the log. Others, such as Lock, may wait on purpose."""
 _REQUESTS: Final[dict[str, type[Message]]] = {
@@ -46,6 +56,10 @@ _REQUESTS: Final[dict[str, type[Message]]] = {
 }
 _MOST_ELEMENTS: Final = 2000
 """Fields of a request that is parsed for its key."""
+_TICK_SECONDS: Final = 0.025
+"""Longest time between two ticks. The end of sending is found with this precision."""
+_LEAST_PERIOD_SECONDS: Final = 0.01
+"""Shortest time between two ticks. With a threshold that would need a shorter one, each call is timed."""
 _LATE_SECONDS: Final = 0.01
 """A timer that is later than this shows that the event loop was busy."""
 _UNREAD_OF_CONNECTION: Final = 4
@@ -60,11 +74,26 @@ class _Unread(NamedTuple):
 
 
 @final
-class SlowCalls:
-    """Keeps and logs the calls that take longer than ``threshold_seconds``."""
+class SlowCalls(Interceptor):
+    """Keeps and logs the calls that take longer than ``threshold_seconds``, from ``start`` to ``stop``."""
 
-    def __init__(self, node: Node, callers: Callers, log: Logger, threshold_seconds: float) -> None:
-        self._node: Final = node
+    def __init__(
+        self,
+        *,
+        meter: Meter,
+        callers: Callers,
+        timeline: Timeline,
+        proposals: Proposals,
+        position: MemberPosition,
+        timers: Timers,
+        log: Logger,
+        threshold_seconds: float,
+    ) -> None:
+        self._meter: Final = meter
+        self._timeline: Final = timeline
+        self._proposals: Final = proposals
+        self._position: Final = position
+        self._timers: Final = timers
         self._callers: Final = callers
         self._log: Final = log
         self._threshold_seconds: Final = threshold_seconds
@@ -74,33 +103,66 @@ class SlowCalls:
         self._second = -1
         self._in_second = 0
         self._slowest_in_second = 0.0
-        self._due = float("inf")
-        """When the next ``tick`` is expected."""
+        self._due = inf
+        """When the next tick is expected."""
+        self._period_seconds: Final = threshold_seconds / 4
+        self._stopped = False
 
-    def tick(self, now: float, period_seconds: float) -> None:
-        """Notice a late event loop, and answers that have left. The next call follows after the period."""
+    def for_method(self, path: str, is_stream: bool) -> Interceptor | None:
+        """Choose the methods that have steps."""
+        return self if path.rpartition("/")[2] in _OPERATIONS else None
+
+    def for_route(self, path: str) -> Interceptor | None:
+        """Choose the keys of the v2 API."""
+        return self if path.startswith(V2_KEYS) else None
+
+    def start(self) -> None:
+        """Start the timer."""
+        self._tick()
+
+    def stop(self) -> None:
+        """Stop the timer."""
+        self._stopped = True
+
+    def move(self) -> None:
+        """Let all interceptors see the calls that will have taken too long before the next tick."""
+        before = self._timers.time() - self._threshold_seconds + self._period_seconds
+        self._meter.slow_before = before if self._period_seconds >= _LEAST_PERIOD_SECONDS else inf
+
+    def _tick(self) -> None:
+        """Notice slow calls, a late event loop, and responses that have left."""
+        if self._stopped:
+            return
+        self.move()
+        now, period = self._timers.time(), self._period_seconds
+        seconds = period if _LEAST_PERIOD_SECONDS <= period < _TICK_SECONDS else _TICK_SECONDS
+        self._timers.call_later(seconds, self._tick)
         self._note_stall(now)
-        self._due = now + period_seconds
+        self._due = now + seconds
         if self._unread:
             sent = [one for one in self._unread if one.call.outgoing is None]
             self._unread = [one for one in self._unread if one.call.outgoing is not None]
             for call, described, answered in sent:
                 described.steps[SENDING] += now - answered
                 if self._admits(now - call.started, now):
-                    self._keep(call.method, described)
+                    self._keep(described)
 
-    def ended(self, call: UnaryCall, code: int, response_bytes: int, now: float) -> None:
-        """Handle a call that has its answer, or was cancelled."""
-        if call.method not in _OPERATIONS:
+    def end(self, call: Call) -> None:
+        """Keep a call if it was slow, or follow its response. A long poll waits on purpose."""
+        now = self._timers.time()
+        if isinstance(call, HttpRequest):
+            if not call.waits and self._admits(now - call.started, now):
+                self._keep(self._describe_v2(call, now))
             return
-        if code == OK and call.outgoing is not None and self._can_follow(call):
-            self._unread.append(_Unread(call, self._describe(call, code, response_bytes, now), now))
+        assert isinstance(call, UnaryCall)
+        if call.outgoing is not None and call.code == OK and self._can_follow(call):
+            self._unread.append(_Unread(call, self._describe_v3(call, now), now))
         elif self._admits(now - call.started, now):
-            self._keep(call.method, self._describe(call, code, response_bytes, now))
+            self._keep(self._describe_v3(call, now))
 
     def response(self) -> bytes:
         """Return the SlowResponse."""
-        now = self._node.timers.time()
+        now = self._timers.time()
         rest = SlowResponse(threshold_seconds=self._threshold_seconds, total=self._total)
         for call, described, answered in self._unread:
             if now - call.started > self._threshold_seconds:
@@ -112,7 +174,7 @@ class SlowCalls:
 
     def _note_stall(self, now: float) -> None:
         if now - self._due > _LATE_SECONDS:
-            self._node.timeline.stalls.add(self._due, now)
+            self._timeline.stalls.add(self._due, now)
 
     def _can_follow(self, call: UnaryCall) -> bool:
         same = sum(one.call.connection is call.connection for one in self._unread)
@@ -131,43 +193,60 @@ class SlowCalls:
         self._slowest_in_second = max(self._slowest_in_second, seconds)
         return True
 
-    def _describe(self, call: UnaryCall, code: int, response_bytes: int, now: float) -> SlowCall:
-        self._note_stall(now)
-        method, caller = call.method.rpartition("/")[2], self._callers.of_call(call)
-        entry = self._node.proposals.answering
-        request = _parsed(method, call.message if entry is None else requests.decode(entry[3])[2])
-        key, range_end = _keys_of(request)
+    def _describe(self, call: Call, now: float, method: str, result: str, periods: steps.Periods) -> SlowCall:
+        caller = self._callers.of(call)
         return SlowCall(
             time_ms=round(1000 * (time.time() - (now - call.started))),
             method=method,
-            key=key[:LOGGED_KEY_BYTES],
-            range_end=range_end[:LOGGED_KEY_BYTES],
             user=_short(caller.user),
             certificate=_short(caller.certificate),
             address=_short(caller.address),
-            result=CODE_NAMES[code],
-            response_bytes=response_bytes,
-            steps=steps.seconds_of(self._periods(call, code, request, now)),
+            result=result,
+            response_bytes=call.response_bytes,
+            steps=steps.seconds_of(periods),
         )
 
-    def _periods(self, call: UnaryCall, code: int, request: Message | None, now: float) -> steps.Periods:
-        node, began, connection = self._node, call.started, call.connection
-        entry, reads = node.proposals.answering, _reads_of(request)
-        blockable: tuple[int, ...] = (QUEUE, CONSENSUS, APPLY)
-        if entry is not None:
-            periods = steps.of_write(node.timeline, began, entry[4].began, now, node.applied_index)
-            blockable = (QUEUE,)
-        elif reads and all(read.serializable for read in reads):
-            periods = [(began, now, APPLY)]
-        elif reads is not None or call.method.endswith("/Range"):
-            periods = steps.of_read(node.timeline, began, now)
-        else:  # a write without a result waits for the oldest entry that is not applied
-            index = steps.next_index(node.timeline, began) if code == OK else node.applied_index + 1
-            periods, blockable = steps.of_write(node.timeline, began, began, now, index), ()
+    def _describe_v3(self, call: UnaryCall, now: float) -> SlowCall:
+        method, entry, connection = call.method.rpartition("/")[2], self._proposals.answering, call.connection
+        request = _parsed(method, call.message if entry is None else requests.decode(entry[3])[2])
+        reads = _reads_of(request)
+        is_read = entry is None and (reads is not None or method == "Range")
+        is_local = is_read and bool(reads) and all(read.serializable for read in reads or ())
+        periods = self._periods(
+            call.started, now, is_read=is_read, is_local=is_local, is_done=call.code == OK
+        )
+        blockable = (QUEUE, CONSENSUS, APPLY) if is_read else () if entry is None else (QUEUE,)
         until = now if call in connection.waiting else connection.blocked_until
-        return steps.overlaid(periods, connection.blocked_since, until, blockable, SENDING)
+        periods = steps.overlaid(periods, connection.blocked_since, until, blockable, SENDING)
+        described = self._describe(call, now, method, CODE_NAMES[call.code], periods)
+        described.key, described.range_end = (key[:LOGGED_KEY_BYTES] for key in _keys_of(request))
+        return described
 
-    def _keep(self, path: str, call: SlowCall) -> None:
+    def _describe_v2(self, request: HttpRequest, now: float) -> SlowCall:
+        is_read, status = request.method in ("GET", "HEAD"), request.code
+        is_done = HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES
+        is_local = is_read and not request.is_linearizable
+        periods = self._periods(request.started, now, is_read=is_read, is_local=is_local, is_done=is_done)
+        result = "OK" if is_done else HTTPStatus(status).phrase.replace(" ", "") if status else "Canceled"
+        described = self._describe(request, now, f"v2 {request.method}", result, periods)
+        key = request.path[len(V2_KEYS) :] or "/"
+        described.key = key.encode("utf-8", "surrogateescape")[:LOGGED_KEY_BYTES]
+        return described
+
+    def _periods(
+        self, began: float, now: float, *, is_read: bool, is_local: bool, is_done: bool
+    ) -> steps.Periods:
+        self._note_stall(now)
+        timeline, entry, applied = self._timeline, self._proposals.answering, self._position.applied_index
+        if is_read:
+            return [(began, now, APPLY)] if is_local else steps.of_read(timeline, began, now)
+        if entry is not None:
+            return steps.of_write(timeline, began, entry[4].began, now, applied)
+        # A write without a result waits for the oldest entry that is not applied.
+        index = steps.next_index(timeline, began) if is_done else applied + 1
+        return steps.of_write(timeline, began, began, now, index)
+
+    def _keep(self, call: SlowCall) -> None:
         self._kept.append(SlowResponse(calls=[call]).SerializeToString())
         name, seconds = f"trace[{self._total}]", sum(call.steps)
         detail = {
@@ -180,7 +259,7 @@ class SlowCalls:
             "response_size": call.response_bytes,
         }
         self._log.info(
-            f"{name} {_OPERATIONS[path]}",
+            f"{name} {_OPERATIONS.get(call.method, call.method)}",
             {
                 "detail": "{" + "".join(f"{k}:{v}; " for k, v in detail.items() if v != '""') + "}",
                 "duration": _duration(seconds),

@@ -10,11 +10,12 @@ needs neither them nor the time to load them. Source: etcd ``server/embed/config
 ``server/etcdserver/tracing.go``, ``v3_server.go``.
 """
 
+import asyncio
 import threading
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -28,7 +29,9 @@ from kvorum.errors import (
     UNIMPLEMENTED,
     UNKNOWN,
 )
-from kvorum.net.grpc.server import StreamCall, UnaryCall
+from kvorum.net.calls import Call, Interceptor
+from kvorum.net.grpc.connection import GrpcCall
+from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -109,12 +112,14 @@ def open_traces(address: str, service_name: str, instance_id: str, sampled_share
 
 
 @final
-class Traces:
+class Traces(Interceptor):
     """The traces of one member.
 
     Args:
         traces_others: whether calls may be traced that belong to no client's trace.
     """
+
+    sees_every_end: ClassVar[bool] = True
 
     def __init__(self, provider: "TracerProvider", *, traces_others: bool) -> None:
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
@@ -124,10 +129,11 @@ class Traces:
         self._tracer: Final[Tracer] = provider.get_tracer("kvorum")
         self._parent_of: Final = TraceContextTextMapPropagator().extract
 
-    def record(self, call: UnaryCall | StreamCall, code: int, seconds: float) -> None:
-        """Create the spans of a call that has ended after ``seconds``, unless it is not traced."""
+    def end(self, call: Call) -> None:
+        """Create the spans of a call, unless it is not traced."""
         from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
 
+        assert isinstance(call, GrpcCall)
         fields = {
             name: value
             for name, value in call.request.fields
@@ -136,7 +142,7 @@ class Traces:
         if not fields and not self._traces_others:
             return
         end = time.time_ns()
-        start = end - round(seconds * SECOND)
+        start = end - round((asyncio.get_running_loop().time() - call.started) * SECOND)
         name = call.method.removeprefix("/")
         span = self._tracer.start_span(name, self._parent_of(fields), SpanKind.SERVER, start_time=start)
         if span.is_recording():
@@ -144,11 +150,11 @@ class Traces:
                 {
                     "rpc.method": name,
                     "rpc.system.name": "grpc",
-                    "rpc.response.status_code": GRPC_NAMES[code],
+                    "rpc.response.status_code": GRPC_NAMES[call.code],
                     **_address(call.connection.extra_info("sockname")),
                 }
             )
-            if code in _SERVER_ERRORS:
+            if call.code in _SERVER_ERRORS:
                 span.set_status(StatusCode.ERROR)
             kind = _REQUESTS.get(call.method)
             if kind is not None and isinstance(call, UnaryCall) and call.message:

@@ -96,7 +96,7 @@ class WatchService(V3Service):
         """
         with self._streams.track(call):
             stream = self._hub.open_stream(self.node.timers.time(), call.connection)
-            stream.caller = call.entry
+            stream.caller = call
             feed = self._feeds[stream] = _Feed(call, stream)
             try:
                 await self._read(feed)
@@ -139,16 +139,15 @@ class WatchService(V3Service):
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
             asked = request.create_request
-            reason = None
+            refusal = None
             if self.users.enabled and asked.start_revision >= 0:  # the hub refuses a negative one, like etcd
-                reason = self.gate.watch_refusal(call, asked.key, asked.range_end)
-            observer = call.connection.call_counters.meter.observer
-            if reason is None and observer is not None and not observer.watched(call, asked.key):
-                reason = ERR_REQUEST_TOO_MANY_REQUESTS.message
-            if reason is None:
-                stream.create(asked, self.node.timers.time())
+                refusal = self.gate.watch_refusal(call, asked.key, asked.range_end)
+            if not call.chain.authorized(call, asked.key, asked.range_end, refusal):
+                stream.refuse(ERR_REQUEST_TOO_MANY_REQUESTS.message)
+            elif refusal is not None:
+                stream.refuse(refusal.go_text())
             else:
-                stream.refuse(reason)
+                stream.create(asked, self.node.timers.time())
         elif kind == "cancel_request":
             stream.cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":

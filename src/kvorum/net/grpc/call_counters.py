@@ -5,12 +5,10 @@ metrics of ``/metrics`` (``facts/metrics.csv``: ``grpc_server_*``, ``etcd_networ
 """
 
 import time
-from collections.abc import Callable, Sequence
-from typing import Any, Final, final
+from collections.abc import Callable
+from typing import Final, final
 
-from kvorum.base.pieces import Piece
 from kvorum.errors import CODE_NAMES
-from kvorum.net.metering import Meter
 
 CLIENT_VERSION_LABELS: Final = 32
 """Versions of the API with a metrics label of their own. Clients choose the text; all further ones share one
@@ -64,10 +62,6 @@ class ClientCounters:
         self.stream = 0
 
 
-def _ignore(_call: object, _code: int, _response: Sequence[Piece]) -> None:
-    """Do nothing: the default of ``RpcCounters.report``."""
-
-
 @final
 class RpcCounters:
     """The counters of all methods, and those that belong to no method.
@@ -75,10 +69,6 @@ class RpcCounters:
     ``received_bytes`` and ``sent_bytes`` count messages as etcd's codec does, without framing. ``failed``
     counts, by status code, the calls that never reached a handler. ``connections`` counts all connections
     since the start. ``clients`` has a counter for each version of the API that clients name.
-
-    ``report`` is called at the end of every call that began before ``reported_before``, with the call, its
-    status code and the pieces of its answer. So calls that end soon cost no reading of the ``clock``. It is
-    also called if a part of the answer has to wait for the client.
     """
 
     __slots__ = (
@@ -87,25 +77,19 @@ class RpcCounters:
         "clock",
         "connections",
         "failed",
-        "meter",
         "methods",
         "received_bytes",
-        "report",
-        "reported_before",
         "sent_bytes",
     )
 
     def __init__(self, active_streams: Callable[[], int]) -> None:
         self._active = active_streams
         self.methods: Final[dict[str, MethodCounters]] = {}
-        self.meter: Final = Meter()
         self.received_bytes = 0
         self.sent_bytes = 0
         self.connections = 0
         self.clients: Final[dict[str, ClientCounters]] = {}
         self.clock: Callable[[], float] = time.monotonic
-        self.reported_before = float("-inf")
-        self.report: Callable[[Any, int, Sequence[Piece]], None] = _ignore
         self.failed: Final = [0] * len(CODE_NAMES)
 
     @property

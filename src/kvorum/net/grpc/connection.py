@@ -1,22 +1,29 @@
-"""What both kinds of call share: buffer accounting, the plan of a request, and messages in several frames."""
+"""What both kinds of call share: their base class, buffer accounting, plans, and partial messages."""
 
 import asyncio
 import functools
 from collections import OrderedDict
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from time import thread_time
 from typing import TYPE_CHECKING, Any, Final, final
 
 from kvorum.base import limits
 from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import OK
+from kvorum.net.calls import Chain
 from kvorum.net.grpc.call_counters import ClientCounters, MethodCounters, RpcCounters
-from kvorum.net.grpc.messages import PREFIX_BYTES, check_prefix, decompress, encode_status_message
+from kvorum.net.grpc.messages import (
+    PREFIX_BYTES,
+    check_prefix,
+    decompress,
+    encode_status_message,
+    metadata_of,
+)
 from kvorum.net.grpc.windows import RequestWindows
 from kvorum.net.http2.control_frames import ConnectionControl
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.streams import OPEN, Stream
-from kvorum.net.metering import Tally
+from kvorum.net.metering import Meter, Tally
 
 if TYPE_CHECKING:
     from kvorum.net.grpc.stream_call import StreamCall
@@ -58,13 +65,14 @@ def status_block(code: int, message: str, with_headers: bool, http_status: int =
 
 @final
 class CallPlan:
-    """How to handle a request: handler, deadline and encoding. Calls with equal headers share one plan.
+    """How to handle a request: handler, interceptors and encoding. Calls with equal headers share a plan.
 
     ``timeout`` is in seconds, or NO_DEADLINE. ``refusal`` is the complete answer for a request without a
     handler, and ``refusal_code`` its status. ``origin`` is the field that browsers send.
     """
 
     __slots__ = (
+        "chain",
         "client",
         "counters",
         "encoding",
@@ -79,6 +87,7 @@ class CallPlan:
     def __init__(self) -> None:
         self.unary_handler: UnaryHandler | None = None
         self.stream_handler: StreamHandler | None = None
+        self.chain: Chain = _NO_INTERCEPTORS
         self.counters: MethodCounters = _NOT_COUNTED
         self.client: ClientCounters = _NO_CLIENT
         self.timeout = NO_DEADLINE
@@ -88,21 +97,45 @@ class CallPlan:
         self.refusal_code = OK
 
 
+_NO_INTERCEPTORS: Final = Chain(Meter(), ())
 _NOT_COUNTED: Final = MethodCounters("", "")
 _NO_CLIENT: Final = ClientCounters()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class CallObserver:
-    """Learns how a call ends, if a handler sets it as the call's ``observer``. It must not raise."""
+class GrpcCall(Stream):
+    """The base class of unary and streaming calls. ``deadline`` is in the loop's seconds, or None."""
 
-    __slots__ = ()
+    __slots__ = ("connection", "deadline", "on_cancel", "phase")
 
-    def ended(self, call: Any, code: int, text: str, answer: list[bytes]) -> None:
-        """Take the handler's first answer, also one that comes after ``abandoned``."""
+    connection: "CallConnection"
+    deadline: float | None
+    on_cancel: Callable[[], None] | None
+    phase: int
 
-    def abandoned(self) -> None:
-        """Take note that the client no longer waits."""
+    @property
+    def method(self) -> str:
+        """The path, "/service/method"."""
+        return self.request.path
+
+    @property
+    def peer(self) -> str:
+        """The client's address as text."""
+        return self.connection.peer
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the client no longer waits for the answer."""
+        return self.phase == CANCELLED
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether the client has too many unread answers on its connection."""
+        return self.connection.engine.congested
+
+    def metadata(self) -> Mapping[str, list[str]]:
+        """Return the request's metadata by lower-case name. Values of "-bin" names are base64, as sent."""
+        return metadata_of(self.request.fields, self.request.authority)
 
 
 _SAME_WAIT_SECONDS: Final = 0.01

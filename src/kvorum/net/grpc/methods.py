@@ -1,12 +1,12 @@
 """The method table, and what a request asks for."""
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.golang import quote
 from kvorum.errors import DEADLINE_EXCEEDED, INTERNAL, INVALID_ARGUMENT
+from kvorum.net.calls import Chain, Interceptors
 from kvorum.net.grpc.call_counters import RpcCounters
 from kvorum.net.grpc.connection import CallPlan, StreamHandler, UnaryHandler, status_block
 from kvorum.net.grpc.messages import (
@@ -21,6 +21,7 @@ from kvorum.net.grpc.messages import (
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import encode_fields
 from kvorum.net.http2.requests import Request
+from kvorum.net.metering import Meter
 
 HANDSHAKE_SECONDS: Final = 20.0
 """Longest wait for the connection preface and the first SETTINGS frame (grpc-go: 120 s)."""
@@ -58,13 +59,20 @@ class GrpcOptions:
 
 @final
 class MethodTable:
-    """Handlers by path."""
+    """Handlers and their interceptors, by path."""
 
     def __init__(self, call_counters: RpcCounters) -> None:
         self._call_counters = call_counters
         self._unary: dict[str, UnaryHandler] = {}
         self._streams: dict[str, StreamHandler] = {}
+        self._chains: dict[str, Chain] = {}
+        self._interceptors = Interceptors(Meter(), ())
         self.services: set[str] = set()
+
+    def intercept(self, interceptors: Interceptors) -> None:
+        """Set the interceptors of all methods."""
+        assert not self._chains, "a method that is registered already would lack them"
+        self._interceptors = interceptors
 
     def add(self, path: str, unary: UnaryHandler | None, stream: StreamHandler | None, kind: str) -> None:
         """Register "/service/method" with one of the two handlers."""
@@ -72,27 +80,19 @@ class MethodTable:
         assert path.startswith("/"), path
         assert slash, path
         assert method, path
-        assert path not in {*self._unary, *self._streams}, f"{path} twice"
+        assert path not in self._chains, f"{path} twice"
+        self._call_counters.method(path, kind)
+        self._chains[path] = self._interceptors.of_method(path, stream is not None)
         if unary is not None:
             self._unary[path] = unary
         if stream is not None:
             self._streams[path] = stream
         self.services.add(service)
-        self._call_counters.method(path, kind)
-
-    def wrap(
-        self,
-        unary: Callable[[str, UnaryHandler], UnaryHandler],
-        stream: Callable[[str, StreamHandler], StreamHandler],
-    ) -> None:
-        """Replace each handler by what a function returns for its path and it, before the first call."""
-        self._unary = {path: unary(path, handler) for path, handler in self._unary.items()}
-        self._streams = {path: stream(path, handler) for path, handler in self._streams.items()}
 
     @property
     def paths(self) -> list[str]:
         """All methods, sorted."""
-        return sorted({*self._unary, *self._streams})
+        return sorted(self._chains)
 
     def plan(self, request: Request) -> CallPlan:
         """Return what a request header section asks for. Without a handler, the plan contains a refusal."""
@@ -148,6 +148,7 @@ class MethodTable:
             plan.stream_handler = self._streams.get(request.path)
             if plan.stream_handler is None:
                 raise unknown_method(request.path, self.services)
+        plan.chain = self._chains[request.path]
         plan.counters = self._call_counters.methods[request.path]
         plan.client = self._call_counters.client(version)
 

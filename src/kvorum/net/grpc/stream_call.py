@@ -6,23 +6,23 @@ client's window. While the client does not read, the handler's writes wait.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, final
+from typing import Final, final
 
 from kvorum.base import limits
 from kvorum.base.pieces import Piece
 from kvorum.errors import CANCELLED as CODE_CANCELLED
 from kvorum.errors import (
     DEADLINE_EXCEEDED,
-    ERR_REQUEST_TOO_MANY_REQUESTS,
     INTERNAL,
     OK,
     RESOURCE_EXHAUSTED,
     EtcdError,
     drop_frames,
 )
+from kvorum.net.calls import NO_RESPONSE, Chain
 from kvorum.net.grpc.connection import (
     ANSWERED,
     CANCELLED,
@@ -32,16 +32,15 @@ from kvorum.net.grpc.connection import (
     RUNNING,
     TOO_MANY_WAITING,
     CallConnection,
-    CallObserver,
     CallPlan,
+    GrpcCall,
     IncompleteMessage,
     StreamHandler,
     status_block,
 )
-from kvorum.net.grpc.messages import StatusError, metadata_of
+from kvorum.net.grpc.messages import StatusError
 from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
-from kvorum.net.http2.streams import Stream
 from kvorum.net.metering import LARGE_BYTES
 from kvorum.runtime.callbacks import settle
 from kvorum.runtime.scheduler import Lane
@@ -49,7 +48,7 @@ from kvorum.runtime.tasks import checkpoint
 
 
 @final
-class StreamCall(Stream):
+class StreamCall(GrpcCall):
     """A streaming call; its handler is a coroutine that runs as a task.
 
     When the coroutine returns, the call ends with OK, or with the status given to ``fail``. When the call is
@@ -65,14 +64,9 @@ class StreamCall(Stream):
         "_reader",
         "_started",
         "_writers",
-        "connection",
-        "deadline",
-        "entry",
+        "chain",
+        "has_watches",
         "incomplete",
-        "observer",
-        "on_cancel",
-        "phase",
-        "started",
         "task",
     )
 
@@ -81,15 +75,15 @@ class StreamCall(Stream):
     ) -> None:
         super().__init__(stream_id, request, send_window)
         self.connection = connection
-        self.deadline: float | None = None
-        self.on_cancel: Callable[[], None] | None = None
-        self.observer: CallObserver | None = None
-        self.phase: int = RECEIVING
+        self.deadline = None
+        self.on_cancel = None
+        self.phase = RECEIVING
+        self.chain: Final[Chain] = request.plan.chain
+        self.has_watches = False
         self.incomplete = IncompleteMessage()
         self.task: asyncio.Task[None] | None = None
         self.started = connection.engine.now
         self._messages: deque[tuple[bytes, int]] = deque()
-        self.entry: Any = None  # what ``api/load`` knows of this call
         self._has_received = False
         self._ended = False
         self._started = False
@@ -97,25 +91,6 @@ class StreamCall(Stream):
         self._reader: asyncio.Future[None] | None = None
         self._writers: list[asyncio.Future[None]] = []
         self._on_writable: Callable[[], None] | None = None
-
-    @property
-    def method(self) -> str:
-        """The path, "/service/method"."""
-        return self.request.path
-
-    @property
-    def peer(self) -> str:
-        """The client's address as text."""
-        return self.connection.peer
-
-    @property
-    def cancelled(self) -> bool:
-        """Whether the client no longer receives what is written."""
-        return self.phase == CANCELLED
-
-    def metadata(self) -> Mapping[str, list[str]]:
-        """Return the request's metadata by lower-case name. Values of "-bin" names are base64, as sent."""
-        return metadata_of(self.request.fields, self.request.authority)
 
     async def read(self) -> bytes | None:
         """Return the next message, or None once the client has half-closed.
@@ -227,11 +202,13 @@ class StreamCall(Stream):
             connection.engine.stream_credit -= size + MESSAGE_OVERHEAD * messages
         self.request.plan.counters.sent += messages
         connection.call_counters.sent_bytes += size
-        meter = connection.call_counters.meter
+        meter = self.chain.meter
         if meter.answers.skipped and size < LARGE_BYTES and not meter.sees_all:
             meter.answers.skipped -= 1
-        elif meter.observer is not None:
-            meter.observer.sent(self, size, 1 if size >= LARGE_BYTES else meter.answers.weight())
+        else:
+            weight = 1 if size >= LARGE_BYTES else meter.answers.weight()
+            for interceptor in self.chain.all:
+                interceptor.sent(self, size, weight)
         if not connection.flush_pending:
             connection.flush_soon()
 
@@ -241,11 +218,6 @@ class StreamCall(Stream):
         self._writers.append(waiter)
         self.connection.writers[self] = None
         await waiter
-
-    @property
-    def is_congested(self) -> bool:
-        """Whether the client has too many unread answers on its connection."""
-        return self.connection.engine.congested
 
     async def caught_up(self) -> None:
         """Wait until the client has read its earlier answers, so that it may get another large one."""
@@ -308,17 +280,18 @@ class StreamCall(Stream):
     # -- from the engine -----------------------------------------------------------------------------------
 
     def opened(self) -> None:
-        """Start the handler."""
+        """Run the interceptors, and start the handler."""
         plan: CallPlan = self.request.plan
         assert plan.stream_handler is not None
         self.phase = RUNNING
         plan.counters.started += 1
         plan.client.stream += 1
-        observer = self.connection.call_counters.meter.observer
-        if observer is not None and not observer.opened(self):
-            self.finish(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
-            return
-        self.task = self.connection.start(self, self._run(plan.stream_handler))
+        if all(interceptor.begin(self, b"") for interceptor in self.chain.all):
+            self.start(plan.stream_handler)
+
+    def start(self, handler: StreamHandler) -> None:
+        """Run a handler as the task of this call."""
+        self.task = self.connection.start(self, self._run(handler))
 
     def data(self, buffer: bytes, start: int, stop: int, ended: bool) -> None:
         """Handle content: queue the messages that are complete. An invalid message ends the call."""
@@ -391,12 +364,8 @@ class StreamCall(Stream):
     # -- inside --------------------------------------------------------------------------------------------
 
     def _count_end(self, code: int, message: str) -> None:
-        if self.observer is not None:
-            self.observer.ended(self, code, message, [])
         self.request.plan.counters.handled[code] += 1
-        counters = self.connection.call_counters
-        if self.started < counters.reported_before:
-            counters.report(self, code, [])
+        self.pass_end(self.chain.all, code, message, NO_RESPONSE, 0)
 
     async def _run(self, handler: StreamHandler) -> None:
         try:
@@ -448,11 +417,11 @@ class StreamCall(Stream):
                     raise StatusError(RESOURCE_EXHAUSTED, text)
 
     def _count_request(self, message: bytes) -> None:
-        meter = self.connection.call_counters.meter
-        weight = meter.weight(self.connection.tally, len(message)) if self._has_received else 1
+        weight = self.chain.meter.weight(self.connection.tally, len(message)) if self._has_received else 1
         self._has_received = True
-        if weight and meter.observer is not None:
-            meter.observer.received(self, message, weight)
+        if weight:
+            for interceptor in self.chain.all:
+                interceptor.received(self, message, weight)
 
     def _release_unread(self) -> None:
         """Free the buffers of unread messages."""

@@ -10,8 +10,8 @@ Only a RUNNING call can be answered. A second answer, or one that comes too late
 """
 
 import functools
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Final
 
 from kvorum.base import limits
 from kvorum.base.pieces import Piece, in_memory, joined
@@ -26,6 +26,7 @@ from kvorum.errors import (
     EtcdError,
     drop_frames,
 )
+from kvorum.net.calls import NO_RESPONSE
 from kvorum.net.grpc.connection import (
     ANSWERED,
     CANCELLED,
@@ -34,16 +35,16 @@ from kvorum.net.grpc.connection import (
     RUNNING,
     TOO_MANY_WAITING,
     CallConnection,
-    CallObserver,
     CallPlan,
+    GrpcCall,
     IncompleteMessage,
     status_block,
 )
-from kvorum.net.grpc.messages import StatusError, metadata_of
+from kvorum.net.grpc.messages import StatusError
 from kvorum.net.http2.frames import DEFAULT_MAX_FRAME_SIZE, DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
-from kvorum.net.http2.streams import OPEN, Stream
-from kvorum.net.metering import LARGE_BYTES, Meter
+from kvorum.net.http2.streams import OPEN
+from kvorum.net.metering import LARGE_BYTES
 
 REPORTED_REQUEST_BYTES: Final = 16 * 1024
 """Longest request that is kept until its call ends, to describe it in the log if the call is slow."""
@@ -55,34 +56,22 @@ _CONGESTED: Final = limits.CONGESTED_BYTES
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # for the simulator
-class UnaryCall(Stream):
+class UnaryCall(GrpcCall):
     """A call with one request message and one answer.
 
     The handler is called synchronously with the complete, decompressed message. It answers exactly once, then
-    or later, with ``reply`` or ``fail``. ``deadline`` is in the loop's seconds, or None, and so is
-    ``started``, the time at which the request arrived. ``message`` is the request, unless it is long.
+    or later, with ``reply`` or ``fail``. ``message`` is the request, unless it is long.
 
     When the call is cancelled (reset, disconnect, deadline), ``cancelled`` becomes true and ``on_cancel`` is
     called. Answers have no effect afterwards.
     """
 
-    __slots__ = (
-        "connection",
-        "deadline",
-        "entry",
-        "incomplete",
-        "message",
-        "observer",
-        "on_cancel",
-        "parsed",
-        "phase",
-        "started",
-    )
+    __slots__ = ("incomplete", "message", "parsed")
 
     def __init__(
         self, stream_id: int, request: Request, send_window: int, connection: CallConnection
     ) -> None:
-        # Stream.__init__ is inlined: this constructor takes a tenth of a call's time.
+        # The constructors of the base classes are inlined: this one takes a tenth of a call's time.
         self.id = stream_id
         self.request = request
         self.state = OPEN
@@ -90,52 +79,37 @@ class UnaryCall(Stream):
         self.incoming = None
         self.outgoing = None
         self.connection = connection
-        self.deadline: float | None = None
-        self.on_cancel: Callable[[], None] | None = None
-        self.observer: CallObserver | None = None
-        self.phase: int = RECEIVING
+        self.deadline = None
+        self.on_cancel = None
+        self.phase = RECEIVING
         self.parsed: object = None  # the typed request of a KV call (``api/v3/kv_requests.py``)
-        self.entry: Any = None  # if ``api/load`` counts this call
         self.incomplete: IncompleteMessage | None = None
         self.started = connection.engine.now
-
-    @property
-    def method(self) -> str:
-        """The path, "/service/method"."""
-        return self.request.path
-
-    @property
-    def peer(self) -> str:
-        """The client's address as text."""
-        return self.connection.peer
-
-    @property
-    def cancelled(self) -> bool:
-        """Whether the client no longer waits for the answer."""
-        return self.phase == CANCELLED
-
-    def metadata(self) -> Mapping[str, list[str]]:
-        """Return the request's metadata by lower-case name. Values of "-bin" names are base64, as sent."""
-        return metadata_of(self.request.fields, self.request.authority)
+        self.caller = None
+        self.weight = self.revision = 0
+        self.prefix = b""
+        self.is_charged = False
+        self.subject = None
 
     def reply(self, message: bytes) -> None:
         """Answer with a serialized message and status OK."""
-        if self.observer is not None:
-            self._tell(self.observer, OK, "", [message])
         if self.phase != RUNNING:
+            self._drop_answer(OK, "", [message])
             return
         self.phase = ANSWERED
         connection = self.connection
         plan: CallPlan = self.request.plan
         handled = plan.counters.handled
         handled[OK] = handled[OK] + 1  # mypyc has no native ``+=`` for an item
-        counters = connection.call_counters
-        counters.sent_bytes += len(message)
-        if self.entry is not None or len(message) >= LARGE_BYTES:
-            self._count_answer(len(message))
+        size = len(message)
+        connection.call_counters.sent_bytes += size
         connection.engine.respond(self, message)
-        if self.started < counters.reported_before or self.outgoing is not None:
-            counters.report(self, OK, [message])
+        chain = plan.chain
+        is_slow = self.started < chain.meter.slow_before or self.outgoing is not None
+        if is_slow or self.weight or self.is_charged or size >= LARGE_BYTES:
+            self.pass_end(chain.all, OK, "", [message], size)
+        elif chain.at_end:
+            self.pass_end(chain.at_end, OK, "", [message], size)
         self.message, self.parsed = b"", None  # the answer may wait for long
         if not connection.flush_pending:
             connection.flush_soon()
@@ -143,62 +117,47 @@ class UnaryCall(Stream):
     def reply_in_pieces(self, pieces: list[Piece]) -> None:
         """Answer as ``reply`` does, with the pieces of a message that may be too large to join.
 
-        Deferred pieces are read from the store later, so those who observe the call get only their length.
+        Deferred pieces are read from the store later, so the interceptors get only their length.
         """
-        if self.observer is not None:
-            self._tell(self.observer, OK, "", in_memory(pieces))
         length = sum(map(len, pieces))
         if length <= DEFAULT_MAX_FRAME_SIZE:
             self.reply(joined(pieces))
+        elif self.phase != RUNNING:
+            self._drop_answer(OK, "", in_memory(pieces))
         elif length > limits.MAX_SEND_BYTES:
             text = f"grpc: trying to send message larger than max ({length} vs. {limits.MAX_SEND_BYTES})"
-            self.fail(RESOURCE_EXHAUSTED, text)
-        elif self.phase == RUNNING:
+            self._end(ANSWERED, RESOURCE_EXHAUSTED, text, in_memory(pieces), 0)
+            self._send_status(RESOURCE_EXHAUSTED, text)
+        else:
             self.phase = ANSWERED
-            connection = self.connection
-            self.request.plan.counters.handled[OK] += 1
-            counters = connection.call_counters
-            counters.sent_bytes += length
-            self._count_answer(length)
-            connection.engine.respond_in_pieces(self, pieces, length)
-            if self.started < counters.reported_before or self.outgoing is not None:
-                counters.report(self, OK, pieces)
+            self.connection.call_counters.sent_bytes += length
+            self.connection.engine.respond_in_pieces(self, pieces, length)
+            self._end(ANSWERED, OK, "", in_memory(pieces), length)
             self.message, self.parsed = b"", None
-            connection.flush_soon()
-
-    def _count_answer(self, size: int) -> None:
-        observer = self.connection.call_counters.meter.observer
-        if observer is not None:
-            observer.answered(self, size)
+            self.connection.flush_soon()
 
     def fail(self, code: int, message: str) -> None:
         """Answer with a status other than OK."""
-        if self.observer is not None:
-            self._tell(self.observer, code, message, [])
-        if self.phase != RUNNING:
-            return
-        self.phase = ANSWERED
-        self._count_failure(code)
-        self._send_status(code, message)
-
-    def _tell(self, observer: CallObserver, code: int, text: str, answer: list[bytes]) -> None:
-        self.observer = None
-        observer.ended(self, code, text, answer)
+        if self.phase == RUNNING:
+            self._end(ANSWERED, code, message, NO_RESPONSE, 0)
+            self._send_status(code, message)
+        else:
+            self._drop_answer(code, message, NO_RESPONSE)
 
     def _fail_with(self, refusal: EtcdError) -> None:
         self.fail(refusal.code, refusal.message)
         drop_frames(refusal)
 
-    def _count_failure(self, code: int) -> None:
-        self.request.plan.counters.handled[code] += 1
-        counters = self.connection.call_counters
-        if self.started < counters.reported_before:
-            counters.report(self, code, [])
+    def _end(self, phase: int, code: int, error: str, response: list[bytes], size: int) -> None:
+        """End a call that is not ordinary."""
+        self.phase = phase
+        plan: CallPlan = self.request.plan
+        plan.counters.handled[code] += 1
+        self.pass_end(plan.chain.all, code, error, response, size)
 
-    @property
-    def is_congested(self) -> bool:
-        """Whether the client has too many unread answers on its connection."""
-        return self.connection.engine.congested
+    def _drop_answer(self, code: int, error: str, response: list[bytes]) -> None:
+        if self.phase == CANCELLED:
+            self.pass_late_end(self.request.plan.chain, code, error, response)
 
     @property
     def takes_answer(self) -> bool:
@@ -249,7 +208,7 @@ class UnaryCall(Stream):
                 self.refuse(error.code, error.message)
 
     def run(self, message: bytes) -> None:
-        """Call the handler, or defer the request while the connection is congested."""
+        """Run the interceptors and the handler, or defer the request while the connection is congested."""
         connection = self.connection
         engine = connection.engine
         if engine.send_budget <= 0 or engine.unsent > _CONGESTED:
@@ -266,23 +225,24 @@ class UnaryCall(Stream):
         )
         self.message = message if is_kept else b""
         assert plan.unary_handler is not None, "a call without a handler is answered when it opens"
-        meter = connection.call_counters.meter
+        chain = plan.chain
+        meter = chain.meter
+        if connection.tally.sampled_in == meter.period and meter.requests.skipped and size < LARGE_BYTES:
+            meter.requests.skipped -= 1
+            interceptors = chain.at_begin
+        else:
+            self.weight = meter.weight(connection.tally, size)
+            interceptors = chain.all
         try:
-            if connection.tally.sampled_in == meter.period and meter.requests.skipped and size < LARGE_BYTES:
-                meter.requests.skipped -= 1
-            elif not self._is_admitted(meter, message):
-                self.fail(RESOURCE_EXHAUSTED, ERR_REQUEST_TOO_MANY_REQUESTS.message)
-                return
+            for interceptor in interceptors:
+                if not interceptor.begin(self, message):
+                    return
             plan.unary_handler(self, message)
         except EtcdError as refusal:
             self._fail_with(refusal)
         except Exception as error:
             connection.handler_failed(self, error)
             self.fail(INTERNAL, "internal error")
-
-    def _is_admitted(self, meter: Meter, message: bytes) -> bool:
-        weight = meter.weight(self.connection.tally, len(message))
-        return meter.observer is None or meter.observer.called(self, message, weight)
 
     def wait(self, message: bytes) -> None:
         """Defer the request, because the client does not read its answers."""
@@ -311,7 +271,7 @@ class UnaryCall(Stream):
         """Cancel the call after a reset, an error or the loss of the connection."""
         self._drop_incomplete()
         if self.phase == RUNNING:
-            self._count_failure(CODE_CANCELLED)
+            self._end(CANCELLED, CODE_CANCELLED, "", NO_RESPONSE, 0)
         self.cancel()
 
     def expire(self) -> None:
@@ -320,7 +280,7 @@ class UnaryCall(Stream):
         if self.phase == RECEIVING:
             self.refuse(DEADLINE_EXCEEDED, message)
         elif self.phase == RUNNING:
-            self._count_failure(DEADLINE_EXCEEDED)
+            self._end(CANCELLED, DEADLINE_EXCEEDED, message, NO_RESPONSE, 0)
             self._send_status(DEADLINE_EXCEEDED, message)
         else:
             return
@@ -340,8 +300,6 @@ class UnaryCall(Stream):
             return
         self.phase = CANCELLED
         self.connection.forget(self)
-        if self.observer is not None:
-            self.observer.abandoned()
         callback, self.on_cancel = self.on_cancel, None
         if callback is not None:
             try:

@@ -18,11 +18,12 @@ from typing import TYPE_CHECKING, Any, Final, cast, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
+from kvorum.net.calls import NO_RESPONSE
 from kvorum.net.http1 import wire
 from kvorum.net.http1.parser import BodyReader, RequestParser
 from kvorum.net.http1.router import Route
 from kvorum.net.http1.types import ExtraInfo, HttpRequest, HttpResponse, error_response
-from kvorum.net.metering import LARGE_BYTES, Tally
+from kvorum.net.metering import Tally
 from kvorum.net.sockets import end_sending
 from kvorum.runtime import scheduler
 from kvorum.runtime.scheduler import scheduler_of
@@ -331,11 +332,10 @@ class HttpConnection(asyncio.Protocol):
 
     def respond(self, request: HttpRequest, response: HttpResponse) -> None:
         """Write the answer to the current request. It is dropped if the request was cancelled."""
-        observer = request.observer
-        if observer is not None:
-            request.observer = None
-            observer(request, response)
-            request.outcome = None
+        body = response.body
+        if request.chain is not None:
+            size = len(body) if isinstance(body, bytes) else _size_of_stream(response)
+            request.pass_response(request.chain, response.status, size)
         if request.cancelled or self._transport is None:
             return
         assert request is self._current, "answered twice"
@@ -344,15 +344,11 @@ class HttpConnection(asyncio.Protocol):
             request.keep_alive = False  # the handler did not read the whole body
         elif self._is_last():
             request.keep_alive = False
-        body = response.body
         if isinstance(body, bytes):
-            if request.entry is not None or len(body) >= LARGE_BYTES:
-                _count_answer(request, len(body))
             head = wire.response_head(request, response, len(body), self._server.date())
             self._write(head if request.method == "HEAD" else head + body)
             self._completed(request)
         else:
-            _count_answer(request, sum(map(len, body)) if isinstance(body, deque) else response.held_bytes)
             if request.version == "1.0":
                 request.keep_alive = False
             self._write(wire.response_head(request, response, -1, self._server.date()))
@@ -365,7 +361,8 @@ class HttpConnection(asyncio.Protocol):
             return
         assert request is self._current, "answered twice"
         request.waits = True
-        _count_answer(request, 0)
+        if request.chain is not None:
+            request.pass_response(request.chain, response.status, 0)
         if request.version == "1.0" or self._is_last():
             request.keep_alive = False
         self._write(wire.response_head(request, response, -1, self._server.date()))
@@ -376,7 +373,7 @@ class HttpConnection(asyncio.Protocol):
         """Send a piece of a stream. Returns False if the client should first read what it has."""
         if not request.cancelled and self._transport is not None:
             assert request is self._current, "the stream has not begun"
-            _count_answer(request, len(piece))
+            request.pass_piece(len(piece))
             self._write(wire.framed(request, piece))
             self._flush()
         return not self._write_paused
@@ -392,7 +389,7 @@ class HttpConnection(asyncio.Protocol):
         if not request.cancelled and self._transport is not None:
             assert request is self._current, "the stream has not begun"
             self._set_unwritten(0)
-            _count_answer(request, len(piece))
+            request.pass_piece(len(piece))
             self._write(wire.framed(request, piece, last=True))
             self._completed(request)
 
@@ -505,13 +502,8 @@ class HttpConnection(asyncio.Protocol):
             route: Route = request.route
             result: Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None
             try:
-                meter = route.meter
                 result = None
-                if meter is not None and meter.observer is not None:
-                    weight = meter.weight(self._tally, len(request.body))
-                    if weight or meter.sees_all:
-                        result = meter.observer.requested(request, weight)
-                if result is None:
+                if route.chain is None or request.pass_begin(route.chain, self._tally, self._loop.time()):
                     result = route.handler(request)
             except Exception as error:
                 result = self._failed(request, error)
@@ -629,8 +621,8 @@ class HttpConnection(asyncio.Protocol):
         self._release_current()
         if current is not None:
             current.cancelled = True
-            if current.observer is not None:
-                current.observer(current, None)
+            if current.chain is not None and not current.waits:
+                current.pass_end(current.chain.all, 0, "", NO_RESPONSE, 0)
             current.on_writable = None  # a cycle, which would keep all that the handler has not sent
             if current.on_cancel is not None:
                 self._call(current, current.on_cancel)
@@ -718,12 +710,8 @@ class HttpConnection(asyncio.Protocol):
         return format_remote_address(self.extra_info("peername"))
 
 
-def _count_answer(request: HttpRequest, size: int) -> None:
-    meter = request.route.meter if isinstance(request.route, Route) else None
-    if meter is None or meter.observer is None:
-        return
-    if request.entry is not None or size >= LARGE_BYTES:
-        meter.observer.responded(request, size)
+def _size_of_stream(response: HttpResponse) -> int:
+    return sum(map(len, response.body)) if isinstance(response.body, deque) else response.held_bytes
 
 
 def _waits_for_events(request: HttpRequest) -> bool:

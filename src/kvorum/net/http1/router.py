@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias, final
 from urllib.parse import quote
 
 from kvorum.base.limits import HTTP1_BODY_BYTES
+from kvorum.net.calls import Chain, Interceptors
 from kvorum.net.http1.forms import unescape
 from kvorum.net.http1.types import (
     NO_SNIFF,
@@ -20,7 +21,6 @@ from kvorum.net.http1.types import (
     HttpResponse,
     error_response,
 )
-from kvorum.net.metering import Meter
 
 Handler: TypeAlias = Callable[[HttpRequest], Coroutine[Any, Any, HttpResponse | None] | HttpResponse | None]
 
@@ -29,16 +29,16 @@ NOT_FOUND: Final = HttpResponse(404, b"404 page not found\n", (TEXT_PLAIN, NO_SN
 
 @final
 class Route:
-    """A handler, and how its requests are read."""
+    """A handler, its interceptors, and how its requests are read."""
 
-    __slots__ = ("handler", "long_poll", "max_body_bytes", "meter", "stream_body")
+    __slots__ = ("chain", "handler", "long_poll", "max_body_bytes", "stream_body")
 
     def __init__(self, handler: Handler, *, max_body_bytes: int, long_poll: bool, stream_body: bool) -> None:
-        self.handler = handler
+        self.handler: Final = handler
         self.max_body_bytes: Final = max_body_bytes
         self.long_poll: Final = long_poll
         self.stream_body: Final = stream_body
-        self.meter: Meter | None = None
+        self.chain: Chain | None = None
 
 
 @final
@@ -67,6 +67,8 @@ class Router:
         self._longest = 0
         """The length of the longest prefix."""
         self._aliases: dict[str, str] = {}
+        self.interceptors: Interceptors | None = None
+        """They apply to the routes that are added afterwards."""
 
     def add(
         self,
@@ -81,6 +83,8 @@ class Router:
         """Register a handler; see `HttpServer.route`."""
         assert path.startswith("/"), path
         route = Route(handler, max_body_bytes=max_body_bytes, long_poll=long_poll, stream_body=stream_body)
+        if self.interceptors is not None:
+            route.chain = self.interceptors.of_route(path)
         entry = self._exact.setdefault(path, _Path())
         for method in (methods,) if isinstance(methods, str) else methods:
             assert method not in entry.by_method, f"{method} {path} is taken"
@@ -88,19 +92,6 @@ class Router:
         if path.endswith("/"):
             self._prefixes[path] = entry
             self._longest = max(self._longest, len(path))
-
-    def wrap(self, wrapped: Callable[[str, Handler], Handler]) -> None:
-        """Replace each handler by what a function returns for its path and it."""
-        for path, entry in self._exact.items():
-            for route in entry.by_method.values():
-                route.handler = wrapped(path, route.handler)
-
-    def set_meter(self, prefix: str, meter: Meter) -> None:
-        """Count and limit the requests of the present routes below ``prefix``."""
-        for path, entry in self._exact.items():
-            if path.startswith(prefix):
-                for route in entry.by_method.values():
-                    route.meter = meter
 
     def add_alias(self, prefix: str, target: str) -> None:
         """Serve the paths below ``prefix`` like those below ``target``; both end with a slash."""

@@ -12,7 +12,9 @@ from typing import Any, Final, Protocol, TypeAlias, final
 
 from kvorum.base import limits
 from kvorum.base.urls import format_remote_address
+from kvorum.net.calls import NO_RESPONSE, Call, Chain
 from kvorum.net.http1.forms import Values, parse_query
+from kvorum.net.metering import LARGE_BYTES, Tally
 
 TEXT_PLAIN: Final = ("Content-Type", "text/plain; charset=utf-8")
 APPLICATION_JSON: Final = ("Content-Type", "application/json")
@@ -97,7 +99,7 @@ def json_response(value: object, status: int = 200) -> HttpResponse:
 
 
 @final
-class HttpRequest:
+class HttpRequest(Call):
     """A complete request (if its route streams bodies, only the headers).
 
     ``path`` is decoded and begins with ``/``. ``query_string`` is the text after the question mark, as sent.
@@ -108,25 +110,26 @@ class HttpRequest:
     If `send` returned False, ``on_writable``, if set, is called when the client has read enough. Each piece
     is one chunk, unless the handler sets ``chunk_size``: then the next pieces of that total size form one.
 
-    ``observer``, if set, is called with the answer, also with one that is dropped, and with None when the
-    request is cancelled. A handler may leave its ``outcome`` for it.
+    ``chain`` has the interceptors of the route, if there are any, until they have seen the response. The
+    handler may leave them its ``outcome``, and whether a read ``is_linearizable``.
     """
 
     __slots__ = (
         "_exchange",
         "_query",
         "body",
+        "by_console",
         "cancelled",
+        "chain",
         "chunk_rest",
         "chunk_size",
         "early_answer",
-        "entry",
         "expects_continue",
         "extra_head",
         "headers",
+        "is_linearizable",
         "keep_alive",
         "method",
-        "observer",
         "on_cancel",
         "on_writable",
         "outcome",
@@ -134,6 +137,7 @@ class HttpRequest:
         "query_string",
         "reader",
         "received",
+        "request_bytes",
         "route",
         "size",
         "target",
@@ -143,6 +147,7 @@ class HttpRequest:
     )
 
     def __init__(self, exchange: Exchange) -> None:
+        super().__init__()
         self._exchange: Final = exchange
         self._query: Values | None = None
         self.method = ""
@@ -158,19 +163,50 @@ class HttpRequest:
         self.on_writable: Callable[[], None] | None = None
         self.waits = False
         self.chunk_size = 0
-        self.observer: Callable[[HttpRequest, HttpResponse | None], None] | None = None
+        self.chain: Chain | None = None
+        self.is_linearizable = False
         self.outcome: object = None
         self.user = ""  # set by the handler that has checked the credentials
+        # Recorded for the load, because handlers free the content.
+        self.request_bytes = 0
+        self.by_console = False
         # Used by the connection only.
         self.chunk_rest = 0  # the bytes that the open chunk still needs
         self.size = 0  # the memory of headers and body
         self.received = bytearray()  # not a list, because a client can send a body in pieces of one byte
         self.route: Any = None
-        self.entry: Any = None  # if ``api/load`` counts this request
         self.reader: Any = None
         self.early_answer: HttpResponse | bytes | None = None
         self.extra_head = b""
         self.expects_continue = False
+
+    def pass_begin(self, chain: Chain, tally: Tally, now: float) -> bool:
+        """Show the request to the interceptors of its route. Returns False if one of them has answered it."""
+        self.chain, self.started = chain, now
+        self.weight = chain.meter.weight(tally, len(self.body))
+        for interceptor in chain.all if self.weight or chain.meter.sees_all else chain.at_begin:
+            if not interceptor.begin(self, b""):
+                return False
+        return True
+
+    def pass_response(self, chain: Chain, status: int, size: int) -> None:
+        """Show the response to the interceptors, also one that is dropped, or the head of a stream."""
+        if self.cancelled:
+            self.pass_late_end(chain, status, "", NO_RESPONSE)
+        elif self.weight or self.is_charged or size >= LARGE_BYTES or self.started < chain.meter.slow_before:
+            self.pass_end(chain.all, status, "", NO_RESPONSE, size)
+        elif chain.at_end:
+            self.pass_end(chain.at_end, status, "", NO_RESPONSE, size)
+        self.outcome = None
+        if not self.waits:
+            self.chain = None
+
+    def pass_piece(self, size: int) -> None:
+        """Show a piece of a stream to the interceptors, if it is sampled."""
+        weight = 1 if size >= LARGE_BYTES else self.weight
+        if weight and self.chain is not None:
+            for interceptor in self.chain.all:
+                interceptor.sent(self, size, weight)
 
     def header(self, name: str) -> str | None:
         """Return the first value of a header, or None. The case of the name does not matter."""

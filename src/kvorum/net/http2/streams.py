@@ -1,6 +1,6 @@
 """HTTP/2 streams, as shared by the engine and the gRPC calls.
 
-Calls derive from :class:`Stream`, so a call and its stream are one object.
+Calls derive from :class:`Stream`, so a call, its record and its stream are one object.
 """
 
 import struct
@@ -8,6 +8,7 @@ from collections import deque
 from typing import Final, Protocol, final
 
 from kvorum.base.subclasses import mypyc_attr
+from kvorum.net.calls import Call
 from kvorum.net.http2 import frames
 from kvorum.net.http2.frames import DEFAULT_WINDOW
 from kvorum.net.http2.requests import Request
@@ -52,7 +53,7 @@ class SendQueue:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Stream:
+class Stream(Call):
     """A stream of the engine, and the base class of calls, which override the methods.
 
     ``send_window`` may be negative (RFC 9113 6.9.2). ``state`` is OPEN, HALF_CLOSED or CLOSED. A stream is
@@ -63,6 +64,7 @@ class Stream:
     __slots__ = ("id", "incoming", "outgoing", "request", "send_window", "state")
 
     def __init__(self, stream_id: int, request: Request, send_window: int) -> None:
+        super().__init__()
         self.id = stream_id
         self.request = request
         self.state: int = OPEN

@@ -4,21 +4,23 @@ Source of behaviour: etcd ``server/etcdmain/grpc_proxy.go``.
 """
 
 import asyncio
-import math
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, final
+from typing import ClassVar, Final, final
 
 from kvorum.base.duration import Duration
 from kvorum.base.urls import Url, parse_url
 from kvorum.client.channel import MemberPool
 from kvorum.config.flags import Value
 from kvorum.errors import CODE_NAMES, EtcdError
-from kvorum.net.grpc.server import GrpcOptions, GrpcServer, StreamCall, UnaryCall
+from kvorum.net.calls import Call, Interceptor, Interceptors
+from kvorum.net.grpc.connection import GrpcCall
+from kvorum.net.grpc.server import GrpcOptions, GrpcServer
 from kvorum.net.http1.client import HttpClient
 from kvorum.net.http1.server import HttpServer
 from kvorum.net.listener import Listener
+from kvorum.net.metering import Meter
 from kvorum.net.sockets import ListenError
 from kvorum.net.tls.handshake_queue import ServerTls
 from kvorum.net.tls.info import TlsError, TlsInfo
@@ -77,6 +79,21 @@ def _check(values: Mapping[str, Value]) -> None:
 
 
 @final
+class _CallLog(Interceptor):
+    """Logs each call when it ends."""
+
+    sees_every_end: ClassVar[bool] = True
+
+    def __init__(self, log: Logger) -> None:
+        self._log: Final = log
+
+    def end(self, call: Call) -> None:
+        assert isinstance(call, GrpcCall)
+        fields = {"grpc.method": call.method, "grpc.code": CODE_NAMES[call.code], "peer": call.peer}
+        self._log.info("finished call", fields)
+
+
+@final
 class GrpcProxy:
     """The v3 proxy: its services, listeners and tasks."""
 
@@ -96,6 +113,8 @@ class GrpcProxy:
         values, log = self._values, self._log
         tls = self._serving_tls()
         grpc = GrpcServer(self._options())
+        if values["experimental-enable-grpc-logging"]:
+            grpc.methods.intercept(Interceptors(Meter(), [_CallLog(log)]))
         http = HttpServer(log)
         listener = self._listen(http, grpc, tls, Url("https" if tls else "http", str(values["listen-addr"])))
         log.info("listening for gRPC proxy client requests", address=values["listen-addr"])
@@ -126,8 +145,6 @@ class GrpcProxy:
             running.append(leases.run())
         if self._seconds("endpoints-auto-sync-interval") > 0:
             running.append(self._follow_members(member_tls))
-        if values["experimental-enable-grpc-logging"]:
-            grpc.call_counters.report, grpc.call_counters.reported_before = self._log_call, math.inf
         self._tasks.extend(asyncio.get_running_loop().create_task(one) for one in running)
         listener.start()
         log.info("started gRPC proxy", address=values["listen-addr"])
@@ -190,11 +207,6 @@ class GrpcProxy:
                 self._upstream.replace({tls.url_of(url) for url in listed})  # a proxy lists no scheme
             except ValueError as error:
                 self._log.warn("cannot use the list of members", error=error)
-
-    def _log_call(self, call: UnaryCall | StreamCall, code: int, _: Sequence[object]) -> None:
-        self._log.info(
-            "finished call", {"grpc.method": call.method, "grpc.code": CODE_NAMES[code], "peer": call.peer}
-        )
 
     def _serving_tls(self) -> ServerTls | None:
         """Return the TLS configuration towards clients. Raises TlsError or OSError."""

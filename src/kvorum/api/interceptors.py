@@ -1,0 +1,76 @@
+"""The interceptors of a member, in the order in which they see a call. ``net/calls.py`` has the mechanism."""
+
+from typing import Final, final
+
+from kvorum.api.audit.calls import AuditLog
+from kvorum.api.audit.file import AuditFile
+from kvorum.api.caller import Callers
+from kvorum.api.gate import Gate
+from kvorum.api.load.budgets import Budgets
+from kvorum.api.load.interceptor import Load
+from kvorum.api.v3.call_reports import HandlingTimes, SlowLog
+from kvorum.api.v3.request_checks import RequestChecks
+from kvorum.api.v3.slow_calls import SlowCalls
+from kvorum.api.v3.tracing import Traces
+from kvorum.config.settings import Config
+from kvorum.net.calls import Interceptors
+from kvorum.net.grpc.call_counters import RpcCounters
+from kvorum.net.metering import Meter
+from kvorum.server.node import Node
+from kvorum.server.observe.durations import Durations
+from kvorum.telemetry.logging import Logger
+
+
+@final
+class MemberInterceptors:
+    """Creates the interceptors. Give ``ordered`` to the servers before any method or route is registered."""
+
+    def __init__(
+        self,
+        *,
+        config: Config,
+        node: Node,
+        gate: Gate,
+        callers: Callers,
+        counters: RpcCounters,
+        audit_file: AuditFile | None,
+        traces: Traces | None,
+        log: Logger,
+    ) -> None:
+        clock = counters.clock = node.timers.time
+        unary_seconds = config.warning_unary_request_duration.seconds
+        audit = None if audit_file is None else AuditLog(audit_file, callers, node.lessor, config.max_txn_ops)
+        self.meter: Final = Meter()
+        self.load: Final = Load(callers, Budgets(clock), None if audit is None else audit.rate_limited)
+        self.slow_calls: Final = SlowCalls(
+            meter=self.meter,
+            callers=callers,
+            timeline=node.timeline,
+            proposals=node.proposals,
+            position=node.position,
+            timers=node.timers,
+            log=log,
+            threshold_seconds=min(config.warning_apply_duration.seconds, unary_seconds),
+        )
+        self.durations: Final = (
+            Durations("grpc_server_handling_seconds") if config.metrics == "extensive" else None
+        )
+        node.times.apply.was_slow = self.slow_calls.move
+        if audit is not None:
+            node.leases.observe_expiry = audit.expiry
+        ordered = [
+            # 1. Rate limits and the load. A flood is refused before it costs anything else, and calls that a
+            #    later check refuses count as well.
+            self.load,
+            # 2. The audit log. It comes before the checks, so that their refusals have lines.
+            audit,
+            # 3. The checks for learners, for a leader and for permissions. They come last before the handler,
+            #    because they hold back a call whose token this member does not know yet.
+            RequestChecks(node.position, node.cluster, gate),
+            # 4. The reports, which see only the end of a call, and cannot refuse it.
+            None if self.durations is None else HandlingTimes(counters, self.durations),
+            traces,
+            self.slow_calls,
+            SlowLog(node.times.apply, clock, log, unary_seconds),
+        ]
+        self.ordered: Final = Interceptors(self.meter, ordered)
