@@ -56,14 +56,12 @@ def refusal(
     receiver: int, sender: int, identity: MemberIdentity, member: LocalMember, log: Logger
 ) -> str | None:
     """Return why a message from another member is refused, or None (etcd: ``EtcdServer.Process``)."""
-    local = hex_id(identity.member_id)
     if member.is_removed(sender):
-        removed = hex_id(sender)
-        names = {"local-member-id": local, "removed-member-id": removed}
+        names = {"local-member-id": hex_id(identity.member_id), "removed-member-id": hex_id(sender)}
         log.warn("rejected Raft message from removed member", names)
         return "cannot process message from removed member"
     if receiver != identity.member_id:
-        names = {"local-member-id": local, "mismatch-member-id": hex_id(receiver)}
+        names = {"local-member-id": hex_id(identity.member_id), "mismatch-member-id": hex_id(receiver)}
         log.warn("rejected Raft message to mismatch member", names)
         return "cannot process message to mismatch member"
     return None

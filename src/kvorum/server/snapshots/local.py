@@ -18,6 +18,7 @@ Source: etcd ``server/etcdserver/server.go`` (triggerSnapshot, snapshot).
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, Protocol, final
 
 from kvorum.raft.codec import decode_conf_state
@@ -34,6 +35,8 @@ from kvorum.telemetry.logging import Logger
 
 LONE_MEMBER_LOG_ENTRIES: Final = 64
 """Applied entries that the only member of a cluster keeps in memory. No follower will ask for them."""
+_decode_conf_state: Final = lru_cache(1)(decode_conf_state)
+"""A member of a cluster asks whether it is alone after every batch of entries."""
 
 InBackground = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs the first function in a thread, then the second one on the loop; an error in the first is fatal."""
@@ -187,7 +190,7 @@ class Snapshots:
         return tuple(state.voters) == (self._raft.id,) and not others
 
     def _conf_state(self) -> ConfState:
-        return decode_conf_state(self._store.conf_state)
+        return _decode_conf_state(self._store.conf_state)
 
     def _truncate_log(self, index: int) -> None:
         """Drop entries up to ``index`` from memory; the log on disk keeps them until the next snapshot.
