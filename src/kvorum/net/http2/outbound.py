@@ -39,10 +39,8 @@ REMEMBERED_RESETS: Final = 1024
 
 _MESSAGE_PREFIX: Final = 5
 """Bytes before the content of a message (gRPC over HTTP/2, "Length-Prefixed-Message")."""
-_PACK_DATA: Final = struct.Struct(">IBIBI").pack
-"""Packs a DATA frame's header and a message's prefix."""
 _PACK_FRAME: Final = struct.Struct(">IBI").pack
-"""Packs a DATA frame's header alone."""
+"""Packs a DATA frame's header."""
 _PREFIXES: Final = tuple(b"\0" + frames.U32.pack(size) for size in range(512))
 _SEND_BUDGET: Final = limits.SEND_BUFFER_BYTES
 _PIECE_BYTES: Final = 256
@@ -266,10 +264,24 @@ class Outbound:
 
     def send_message(self, stream: Stream, message: bytes) -> None:
         """Send one uncompressed message as DATA, now or when windows and budget allow it."""
+        self._send_parts(stream, [_prefix(len(message)), message], _MESSAGE_PREFIX + len(message))
+
+    def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
+        """Send several messages, which share DATA frames."""
+        parts: list[bytes] = []
+        size = 0
+        for message in messages:
+            parts.append(_prefix(len(message)))
+            parts.append(message)
+            size += _MESSAGE_PREFIX + len(message)
+        if size:
+            self._send_parts(stream, parts, size)
+
+    def _send_parts(self, stream: Stream, parts: list[bytes], size: int) -> None:
+        """Send ``size`` bytes without copying them: in one frame if they fit and nothing else waits."""
         if stream.state == CLOSED:
             return
         outgoing = _queue_of(stream)
-        size = len(message) + _MESSAGE_PREFIX
         if (
             not outgoing.size
             and size <= stream.send_window
@@ -281,38 +293,11 @@ class Outbound:
             self.send_window -= size
             self.send_budget -= size
             self.answers += 1
-            self.out += (_PACK_DATA(size << 8, 0, stream.id, 0, len(message)), message)
-            return
-        prefix = b"\0" + frames.U32.pack(len(message))
-        # A large message is not copied. A small one is joined with its prefix.
-        if len(message) > DEFAULT_MAX_FRAME_SIZE:
-            outgoing.chunks.append(prefix)
-            outgoing.chunks.append(memoryview(message))
+            self.out.append(_PACK_FRAME(size << 8, 0, stream.id))
+            self.out += parts
         else:
-            outgoing.chunks.append(prefix + message)
-        self._queue(stream, outgoing, size)
-
-    def send_messages(self, stream: Stream, messages: list[bytes]) -> None:
-        """Send several messages, in one DATA frame if they fit and nothing else waits."""
-        if len(messages) > 1 and stream.state != CLOSED:
-            body = b"".join([part for message in messages for part in (_prefix(len(message)), message)])
-            size = len(body)
-            outgoing = stream.outgoing
-            if (
-                (outgoing is None or (not outgoing.size and outgoing.trailers is None))
-                and size <= stream.send_window
-                and size <= self.send_window
-                and size <= self.send_budget
-                and size <= self.peer_frame_size
-            ):
-                stream.send_window -= size
-                self.send_window -= size
-                self.send_budget -= size
-                self.answers += 1
-                self.out += (_PACK_FRAME(size << 8, 0, stream.id), body)
-                return
-        for message in messages:
-            self.send_message(stream, message)
+            outgoing.chunks.extend(parts)
+            self._queue(stream, outgoing, size)
 
     def send_trailers(self, stream: Stream, block: bytes) -> None:
         """Send the trailers (HEADERS with END_STREAM) after all queued data, and close the stream."""
@@ -429,9 +414,8 @@ class Outbound:
 
     def _data_frame(self, stream: Stream, outgoing: SendQueue) -> None:
         """Send one DATA frame of the queued data."""
-        size = min(
-            outgoing.size, stream.send_window, self.send_window, self.send_budget, self.peer_frame_size
-        )
+        room = min(min(stream.send_window, self.send_window), self.send_budget)  # mypyc compiles only pairs
+        size = min(min(outgoing.size, room), self.peer_frame_size)
         before = outgoing.size
         stream.send_window -= size
         self.send_window -= size
@@ -440,13 +424,14 @@ class Outbound:
         outgoing.size -= size
         self.stream_credit = min(self.stream_credit + size, limits.STREAM_SEND_BUFFER_BYTES)
         self.answers += 1
-        self.out.append(frames.FRAME_HEADER.pack(size << 8, 0, stream.id))
+        self.out.append(_PACK_FRAME(size << 8, 0, stream.id))
         chunks = outgoing.chunks
         while size:
             chunk = chunks.popleft()
             if len(chunk) > size:
-                self.out.append(memoryview(chunk)[:size])
-                chunks.appendleft(memoryview(chunk)[size:])
+                view = memoryview(chunk)
+                self.out.append(view[:size])
+                chunks.appendleft(view[size:])
                 break
             self.out.append(chunk)
             size -= len(chunk)
@@ -454,7 +439,8 @@ class Outbound:
             self.shared_saving -= before - outgoing.size
             if outgoing.size < limits.STREAM_SEND_BUFFER_BYTES:
                 self._unshare(outgoing)
-        if chunks and outgoing.shared is None:
+        is_next = before - outgoing.size < room and not self.sendable
+        if chunks and outgoing.shared is None and not is_next:
             _release_sent_part(chunks)
         if outgoing.trailers is None and outgoing.size < limits.STREAM_SEND_BUFFER_BYTES <= before:
             stream.writable()
