@@ -210,13 +210,17 @@ class Channel:
 
         OpenSSL gets one record at a time, because its buffer never shrinks.
         """
-        view, records = memoryview(data), []
-        for at in range(0, len(view), RECORD_BYTES):
-            plain = view[at : at + RECORD_BYTES]
-            sent = self.session.write(plain)
-            assert sent == len(plain), "a buffer in memory has no size limit"
-            records.append(self._outgoing.read())
-        return b"".join(records)
+        if len(data) <= RECORD_BYTES:
+            return self._record_of(data)
+        view = memoryview(data)
+        return b"".join(
+            [self._record_of(view[at : at + RECORD_BYTES]) for at in range(0, len(view), RECORD_BYTES)]
+        )
+
+    def _record_of(self, plain: bytes | bytearray | memoryview) -> bytes:
+        sent = self.session.write(plain)
+        assert sent == len(plain), "a buffer in memory has no size limit"
+        return self._outgoing.read()
 
     def send_close_notify(self) -> None:
         """Tell the peer that no more data follows, unless that would prevent ``leave_cache``."""

@@ -17,8 +17,11 @@ from kvorum.runtime.scheduler import Lane
 
 
 @final
-class TlsTransport(asyncio.Transport, asyncio.Protocol):
-    """The transport of an application protocol, on top of a connection whose handshake is complete."""
+class TlsTransport(asyncio.Protocol):
+    """The transport of an application protocol, on top of a connection whose handshake is complete.
+
+    It has the methods of ``asyncio.Transport``, but not this base class: a compiled class can have only one.
+    """
 
     __slots__ = (
         "_channel", "_closing", "_failure", "_lost", "_protocol", "_reading", "_session_info", "_transport",
@@ -32,7 +35,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         lane: Lane,
     ) -> None:
         """``session_info`` is added to the results of `get_extra_info`."""
-        super().__init__()
         self._transport: Final = transport
         self._channel: Final = channel
         self._session_info: Final = session_info
@@ -46,7 +48,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         """Start the application protocol, and deliver the bytes that the peer sent after its handshake."""
         self._protocol = protocol
         self._transport.set_protocol(self)
-        protocol.connection_made(self)
+        protocol.connection_made(cast("asyncio.Transport", self))
         self.data_received(b"")
 
     # --- what the connection calls ------------------------------------------------------------------------
