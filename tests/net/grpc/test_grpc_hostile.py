@@ -511,7 +511,8 @@ def test_a_client_is_not_cut_off_while_its_bytes_wait_to_be_handled(monkeypatch:
     options = GrpcOptions(keepalive_interval=0.1, keepalive_timeout=1.0)
     with running(options=options) as server, RawClient(server) as client:
         server.ask(lambda: scheduler_of(server.loop).input.submit(None, Busy(200).receive_piece))
-        echo = client.request("/test.Svc/Echo", prefixed(bytes(8000)))
+        client.socket.sendall(frame(0xFF, 0, 0, bytes(41)) * 160)  # a piece each, which the server ignores
+        echo = client.request("/test.Svc/Echo", prefixed(b""))
         assert client.finish(echo)["grpc-status"] == "0"
 
 

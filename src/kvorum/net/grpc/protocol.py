@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from kvorum.net.grpc.server import GrpcServer
 
 RECEIVE_PIECE_BYTES = 8192  # not final: tests change it
-"""Bytes of a connection that are handled before another one has its turn: some hundred small requests."""
+"""Bytes of a connection that are handled before another one has its turn: some hundred small requests. A
+piece ends with a whole frame, so that no message is copied for it."""
 GOAWAY_SECONDS = 1.0  # not final: tests change it
 """How long a graceful close waits for the answer to the PING that follows the first GOAWAY, before the second
 GOAWAY names the last stream."""
@@ -173,10 +174,11 @@ class GrpcProtocol(CallConnection):
             return
         self.flush_pending = True
         self._until = self._lanes.requests.end()
+        at = 0
         if len(data) <= RECEIVE_PIECE_BYTES and now < self._until:
-            data = self._engine.receive(data, now, self._has_time)
-        if data:
-            self._unhandled = bytes(data)
+            at = self._engine.receive(data, now, self._has_time)
+        if at < len(data):
+            self._unhandled, self._unhandled_at = data, at
             self._submit()
         self.flush()  # which stops reading while bytes are unhandled
         self._note_unfinished()
@@ -208,25 +210,18 @@ class GrpcProtocol(CallConnection):
         return bool(self.waiting) and not self._engine.congested
 
     def _handle_piece(self) -> None:
-        at, end = self._unhandled_at, self._unhandled_at + RECEIVE_PIECE_BYTES
-        piece = self._unhandled[at:end]
-        self._unhandled_at = end
-        if end >= len(self._unhandled):
+        self.flush_soon()
+        now = self._loop.time()
+        self._until = self._lanes.input.end()
+        data, at = self._unhandled, self._unhandled_at
+        try:
+            self._unhandled_at = self._engine.receive(data, now, self._has_time, at, RECEIVE_PIECE_BYTES)
+        except Exception:
+            self.abort()
+            raise
+        if self._unhandled_at == len(data):
             self._unhandled = b""
-            self._unhandled_at = 0
-        if piece:
-            self.flush_soon()
-            now = self._loop.time()
-            self._until = self._lanes.input.end()
-            try:
-                rest = self._engine.receive(piece, now, self._has_time)
-            except Exception:
-                self.abort()
-                raise
-            if rest:
-                self._unhandled = rest + self._unhandled[self._unhandled_at :]
-                self._unhandled_at = 0
-            self._note_unfinished()
+        self._note_unfinished()
 
     def _note_unfinished(self) -> None:
         """Report the size of the buffered requests to the server, if it has changed."""

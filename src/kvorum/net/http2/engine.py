@@ -146,52 +146,71 @@ class Engine(ConnectionControl):
 
     # -- bytes in ------------------------------------------------------------------------------------------
 
-    def receive(self, data: bytes, now: float, has_time: Callable[[], bool] = lambda: True) -> bytes:
-        """Handle the bytes that the transport read at ``now`` (seconds). Invalid bytes never raise.
+    def receive(
+        self,
+        data: bytes,
+        now: float,
+        has_time: Callable[[], bool] = lambda: True,
+        pos: int = 0,
+        piece_bytes: int = 1 << 30,
+    ) -> int:
+        """Handle bytes that the transport read at ``now`` (seconds). Invalid bytes never raise.
 
-        Returns the bytes for which there was no time. They must be passed again, before any others.
+        This handles the frames that begin in the ``piece_bytes`` after ``pos``, as long as there is time. It
+        returns the position from which ``data`` must be passed again, before any other bytes.
         """
+        end = len(data)
         if self.terminated:
-            return b""
+            return end
         self.now = now
         buffer = self.buffer
-        if buffer:
-            buffer += data
-            if len(buffer) < self.needed:
-                return b""
-            data = bytes(buffer)
-            buffer.clear()
-        is_late = False
+        until = pos + piece_bytes
         try:
-            pos = self._preface(data) if self.preface else 0
-            if not self.preface:
-                pos, is_late = self._frames(data, pos, has_time)
-            if self.receive_window < CONNECTION_RECEIVE_WINDOW // 2:
-                self._reopen_window()
+            while buffer and pos < end:  # first the frame that an earlier read has begun
+                stop = min(end, pos + self.needed - len(buffer))
+                buffer += memoryview(data)[pos:stop]
+                pos = stop
+                if len(buffer) == self.needed:
+                    whole = bytes(buffer)
+                    buffer.clear()
+                    self._handle(whole, 0, len(whole), has_time)
+                    if not buffer and not has_time():
+                        until = pos
+            if pos < end and pos < until:
+                pos = self._handle(data, pos, until, has_time)
         except ConnectionFailed as error:
             self.block = None
             self.terminate(error.code, error.reason)
-            return b""
-        if pos:
-            self.progress += 1
-        if is_late:
-            return data[pos:]
-        if pos < len(data):
-            buffer += memoryview(data)[pos:]
-        return b""
+            return end
+        return pos
 
-    def _preface(self, data: bytes) -> int:
-        """Check the client's preface (RFC 9113 3.4). Returns the position after it, 0 if it is incomplete."""
-        got = data[: len(CLIENT_PREFACE)]
+    def _handle(self, data: bytes, start: int, until: int, has_time: Callable[[], bool]) -> int:
+        """Handle the frames that begin before ``until``, and buffer an incomplete one. Returns as above."""
+        pos = self._preface(data, start) if self.preface else start
+        has_stopped = False
+        if not self.preface:
+            pos, has_stopped = self._frames(data, pos, until, has_time)
+        if self.receive_window < CONNECTION_RECEIVE_WINDOW // 2:
+            self._reopen_window()
+        if pos > start:
+            self.progress += 1
+        if has_stopped or pos == len(data):
+            return pos
+        self.buffer.extend(memoryview(data)[pos:])
+        return len(data)
+
+    def _preface(self, data: bytes, pos: int) -> int:
+        """Check the client's preface (RFC 9113 3.4). Returns the position after it, if it is complete."""
+        got = data[pos : pos + len(CLIENT_PREFACE)]
         if not CLIENT_PREFACE.startswith(got):
             raise ConnectionFailed(PROTOCOL_ERROR, "no HTTP/2 preface")
         if len(got) < len(CLIENT_PREFACE):
-            return 0
+            return pos
         self.preface = False
-        return len(got)
+        return pos + len(got)
 
-    def _frames(self, data: bytes, pos: int, has_time: Callable[[], bool]) -> tuple[int, bool]:
-        """Handle complete frames from ``pos`` on. Returns the next position, and whether time ran out."""
+    def _frames(self, data: bytes, pos: int, until: int, has_time: Callable[[], bool]) -> tuple[int, bool]:
+        """Handle complete frames from ``pos`` on. Returns the next position, and whether it stopped early."""
         end = len(data)
         streams, blocks = self.streams, self.blocks
         limit = end - HEADER_SIZE
@@ -245,7 +264,7 @@ class Engine(ConnectionControl):
             else:
                 self._control_frame(kind, data, start, stop, flags, stream_id & 0x7FFFFFFF)
             pos = stop
-            if pos <= limit and not has_time():  # even an empty frame can complete a large request
+            if pos <= limit and (pos >= until or not has_time()):  # even an empty frame can run a handler
                 return pos, True
         return pos, False
 
