@@ -4,6 +4,7 @@ import asyncio
 import os
 
 from kvorum.api.audit.file import AuditFile
+from kvorum.base.limits import AUDIT_WAIT_SECONDS
 from kvorum.config.flags import FlagError
 from kvorum.config.settings import Config
 from kvorum.telemetry.log_outputs import STREAMS, RotatingFileOutput, RotationConfig
@@ -35,3 +36,9 @@ def open_audit_log(config: Config, log: Logger) -> AuditFile | None:
     except OSError as error:
         raise FlagError(f"--audit-log: cannot open {path}: {error.strerror}") from None
     return AuditFile(output, asyncio.get_running_loop(), log)
+
+
+async def close_audit_log(audit: AuditFile) -> None:
+    """Write the last lines, and wait until the disk has them."""
+    audit.close()
+    await asyncio.to_thread(audit.wait_closed, AUDIT_WAIT_SECONDS)

@@ -7,7 +7,7 @@ The log messages are etcd's, because scripts wait for them. Source: etcd ``serve
 
 import asyncio
 import secrets
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -42,7 +42,7 @@ from kvorum.config.settings import MILLION, Config
 from kvorum.errors import EtcdError
 from kvorum.member.archiving import Archiving
 from kvorum.member.assembly import Host, assemble
-from kvorum.member.audit_log import open_audit_log
+from kvorum.member.audit_log import close_audit_log, open_audit_log
 from kvorum.member.bootstrap import Bootstrap, JoinedCluster, MemberParts
 from kvorum.member.bound_ports import advertise_bound_ports
 from kvorum.member.checkup import CheckupService
@@ -58,6 +58,7 @@ from kvorum.member.metrics import NodeHealth, bind_metrics, take_sample
 from kvorum.member.migrate import import_etcd_member
 from kvorum.member.ports import Ports
 from kvorum.member.security import Security
+from kvorum.member.services import Services
 from kvorum.member.tokens import Tokens
 from kvorum.net.grpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
 from kvorum.net.grpc.reflection import ReflectionService
@@ -104,8 +105,9 @@ class Member:
         self.failed: Final[asyncio.Future[BaseException]] = asyncio.get_running_loop().create_future()
         self.removed: Final[asyncio.Future[None]] = asyncio.get_running_loop().create_future()
         """Done when this member was removed from its cluster. The owner must then call ``stop``."""
+        self._services: Final = Services(log)
+        self._grace_seconds = 0.0
         self._parts: MemberParts | None = None
-        self._writer: WalWriter | None = None
         self._background: Final = ThreadPoolExecutor(1, "kvorum-background")
         budget_bytes = config.memory_budget_bytes or memory_limit() // 2
         self._memory: Final = MemoryBudget(budget_bytes, config.max_request_bytes)
@@ -113,22 +115,20 @@ class Member:
             pool.on_closed = partial(log.warn, _POOL_IS_FULL, pool=name, limit_bytes=pool.limit)
         self._ports: Final = Ports(config, log, self._memory)
         self._health: Final = HealthService()
-        self._streams: LongLivedStreams | None = None
-        self._auto_compaction: AutoCompaction | None = None
         self._archiver: Archiver | None = None
         self._audit: AuditFile | None = None
-        self._interceptors: MemberInterceptors | None = None
-        self._recent: RecentPast | None = None
-        self._load: LoadService | None = None
-        self._job_checks: JobChecks | None = None
         self._rate_limits: Rules = {}
         self._traces: Traces | None = None
-        self._tokens: Tokens | None = None
-        self._console: MemberConsole | None = None
         self._passwords: Final = PasswordHasher(checked_cost(config.bcrypt_cost, log))
         self._local_host = ""
-        self._is_open = False
-        """Whether the node and the parts around it exist."""
+        self.console_address = ""
+        """The address of the console for a browser, or "" if no port serves it."""
+        self.console_command = ""
+        """The command for a console with a client certificate, or "" if no port requires one."""
+        self._writer: WalWriter
+        self._tokens: Tokens
+        self._streams: LongLivedStreams
+        self._load: LoadService
         self._security: Security
         self._transport: MemberTransport
         self._cluster_services: ClusterServices
@@ -149,18 +149,13 @@ class Member:
         config = self.config
         if config.memory_mlock:
             lock_memory()
-        if config.enable_distributed_tracing:
-            self._traces = open_traces(
-                config.distributed_tracing_address,
-                config.distributed_tracing_service_name,
-                config.distributed_tracing_instance_id,
-                config.distributed_tracing_sampling_rate / MILLION,
-            )
+        self._open_traces()
         if config.rate_limits:
             self._rate_limits = read_rules(config.rate_limits)
         archiving = Archiving(config) if config.archive_url else None
-        self._audit = open_audit_log(config, self.log)
+        self._open_audit_log()
         security = self._security = Security(config, self.log)
+        self._services.add("listeners", stop=self._ports.close)
         self._ports.bind(security)
         config = self.config = advertise_bound_ports(config, self._ports.peer_urls, self._ports.client_urls)
         await asyncio.to_thread(
@@ -170,33 +165,48 @@ class Member:
         self._local_host = choose_local_address(config, self.log)
         bootstrap, joined = await self._bootstrap(security)
         had_data = bootstrap.has_data
-        self._open(bootstrap, joined)
-        self._revision_clock = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, self.log)
-        self._is_open = True
-        assert self._parts is not None, "opened before"
-        join_check = JoinCheck(config, self.node.cluster, self._parts.raft)
-        self._parts.raft.campaign_only_if(join_check.has_all_members)
+        parts = self._open(bootstrap, joined)
+        join_check = JoinCheck(config, parts.cluster, parts.raft)
+        parts.raft.campaign_only_if(join_check.has_all_members)
         if had_data and config.features.is_enabled("InitialCorruptCheck"):
             await self._cluster_services.corruption.check_before_start()
         await self._defragment_if_asked()  # first, because a lone member expires leases once it has started
-        if archiving is not None:
-            source, clock = self._transport.callbacks.source, self._revision_clock
-            self._archiver = archiving.archiver(self.node, self._parts.raft, source, clock, self.log)
-        self.driver.start()
-        self._start_auto_compaction()
+        self._add_services(parts, join_check, archiving)
+        await self._services.start()
+
+    def _add_services(self, parts: MemberParts, join_check: JoinCheck, archiving: Archiving | None) -> None:
+        """Add the services that use the node. They stop from the last to the first, before the node."""
+        add, node, ports, cluster = self._services.add, self.node, self._ports, self._cluster_services
+        clock = self._revision_clock
+        add("token keys", start=self._tokens.start, stop=self._tokens.stop)
+        add("cluster", start=partial(self._join_cluster, join_check))
+        add("times of revisions", start=clock.start, stop=partial(self._unless_failed, clock.stop))
+        add("leadership", stop=partial(self._unless_failed, cluster.leader_transfer.before_stop))
+        if archiving is not None:  # it uploads the last changes while the member still has its peers
+            source = self._transport.callbacks.source
+            self._archiver = archiving.archiver(node, parts.raft, source, clock, self.log)
+            add("archive", start=self._archiver.start, stop=self._archiver.stop)
+        self._add_auto_compaction()
         self._serve()
+        add("clients", start=self._serve_clients, stop=lambda: ports.shutdown_clients(self._grace_seconds))
+        add("password hashes", stop=self._passwords.close)
+        add("streams", stop=self._streams.stop)
+        add(
+            "new calls", stop=ports.grpc.drain
+        )  # clients reopen their streams at once, but must not do so here
+        add("automatic maintenance", stop=cluster.care.stop)
+        add("health", stop=self._health.shutdown)
+
+    async def _join_cluster(self, join_check: JoinCheck) -> None:
+        """Serve the other members, and wait until this one is part of the cluster."""
         self._cluster_services.begin(self._ports.peer_http)
         self._ports.serve_peers()
         self._ports.serve_metrics()
-        await Publisher(
-            self.config, self.node.proposer.propose, self.node.cluster, self.failed, self.log
-        ).publish()
+        node = self.node
+        await Publisher(self.config, node.proposer.propose, node.cluster, self.failed, self.log).publish()
         join_check.finish()
-        if self._archiver is not None:
-            self._archiver.start()
-        await self._revision_clock.start()
-        if self._recent is not None:
-            self._recent.start()
+
+    def _serve_clients(self) -> None:
         self.log.info("ready to serve client requests")
         self._ports.serve_clients()
         if self.console_address:
@@ -204,15 +214,26 @@ class Member:
         if self.console_command:
             self.log.info("the console needs a client certificate", command=self.console_command)
 
-    @property
-    def console_command(self) -> str:
-        """The command for a console with a client certificate, or "" if no port requires one."""
-        return "" if self._console is None else self._console.command
+    async def _unless_failed(self, step: Callable[[], Awaitable[None]]) -> None:
+        if not self.failed.done():
+            await step()
 
-    @property
-    def console_address(self) -> str:
-        """The address of the console for a browser, or "" if no port serves it."""
-        return "" if self._console is None else self._console.address
+    def _open_traces(self) -> None:
+        config = self.config
+        if config.enable_distributed_tracing:
+            self._traces = open_traces(
+                config.distributed_tracing_address,
+                config.distributed_tracing_service_name,
+                config.distributed_tracing_instance_id,
+                config.distributed_tracing_sampling_rate / MILLION,
+            )
+            self._services.add("tracing", stop=partial(asyncio.to_thread, self._traces.close))
+
+    def _open_audit_log(self) -> None:
+        """Open the audit log before the ports, so that it is closed after the last call."""
+        audit = self._audit = open_audit_log(self.config, self.log)
+        if audit is not None:
+            self._services.add("audit log", stop=partial(close_audit_log, audit))
 
     async def _bootstrap(self, security: Security) -> tuple[Bootstrap, JoinedCluster | None]:
         """Return the bootstrap to run, and the running cluster that this member joins, if any."""
@@ -270,14 +291,26 @@ class Member:
                 "fsync is off: a crash of the machine loses acknowledged writes", flag="unsafe-no-fsync"
             )
 
-    def _open(self, bootstrap: Bootstrap, joined: JoinedCluster | None) -> None:
+    def _open(self, bootstrap: Bootstrap, joined: JoinedCluster | None) -> MemberParts:
         """Open the files and create the node."""
-        loop, config, log = asyncio.get_running_loop(), self.config, self.log
-        tokens = self._tokens = Tokens(config.auth_token, log)
+        self._tokens = Tokens(self.config.auth_token, self.log)
         parts = self._parts = bootstrap.begin(joined)
-        versions.check_not_older(parts.cluster.version)
+        self._services.add("files", stop=parts.close)
+        try:
+            versions.check_not_older(parts.cluster.version)
+            self._assemble(parts, bootstrap)
+        except BaseException:
+            parts.store.backend.forbid_commits()  # the parts may have loaded half of their state
+            raise
+        self._log_identity(parts)
+        return parts
+
+    def _assemble(self, parts: MemberParts, bootstrap: Bootstrap) -> None:
+        loop, config, log, add = asyncio.get_running_loop(), self.config, self.log, self._services.add
+        add("background thread", stop=self._background.shutdown)
         self._syncs = SlowSyncs(parts.disk_metrics.fsync_seconds.observe, loop.time)
         self._writer = WalWriter(parts.wal, loop, observe_write=parts.disk_metrics.write_seconds.observe)
+        add("log writer", stop=self._writer.close)
         transport = self._transport = MemberTransport(
             config,
             self._security.to_peers,
@@ -303,10 +336,15 @@ class Member:
             removed=self._removed,
             observe_fsync=self._syncs.observe,
         )
-        self.driver = assemble(config, parts, _node_options(config, tokens, self._memory), host, log)
+        self.driver = assemble(config, parts, _node_options(config, self._tokens, self._memory), host, log)
         self.node = self.driver.node
         self._cluster_services = ClusterServices(config, transport, parts.raft, self.driver, log)
-        self._log_identity(parts)
+        self._revision_clock = RevisionClock(self.node, config.member_path / REVISION_TIMES_FILE, log)
+        add("peer port", stop=partial(self._ports.shutdown_peers, 0))
+        add("defragmentation", stop=self.node.background_jobs.defragmenter.stop)
+        add("transport", stop=transport.stop)  # the node may be installing a snapshot that it holds
+        add("cluster services", stop=self._cluster_services.stop)
+        add("node", start=self.driver.start, stop=self.driver.close)
 
     def _log_identity(self, parts: MemberParts) -> None:
         self.log.info(
@@ -328,10 +366,8 @@ class Member:
             self.node.background_jobs.defragmenter.on_change = set_status
 
     def _install_checkup(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None) -> None:
-        assert self._writer is not None, "opened before"
-        assert self._tokens is not None, "opened before"
         node, ignores_v3_auth = self.node, None if v2 is None else v2.access.ignores_v3_auth
-        self._job_checks = JobChecks(
+        job_checks = JobChecks(
             node,
             self.log,
             self._security,
@@ -341,6 +377,7 @@ class Member:
             folders=(self.config.snap_path, self.config.wal_path),
             clock_drifts=self._transport.connections.clock_drifts,
         )
+        self._services.add("checks of background jobs", stop=job_checks.stop)
         CheckupService(
             self.config,
             node,
@@ -357,7 +394,7 @@ class Member:
     def _intercept(self, gate: Gate) -> MemberInterceptors:
         """Give the servers their interceptors, before any method or route is registered."""
         ports = self._ports
-        interceptors = self._interceptors = MemberInterceptors(
+        interceptors = MemberInterceptors(
             config=self.config,
             node=self.node,
             gate=gate,
@@ -369,7 +406,11 @@ class Member:
         )
         ports.grpc.methods.intercept(interceptors.ordered)
         ports.http.router.interceptors = ports.peer_http.router.interceptors = interceptors.ordered
-        interceptors.slow_calls.start()
+        self._services.add(
+            "slow calls",
+            start=interceptors.slow_calls.start,
+            stop=interceptors.slow_calls.stop,
+        )
         return interceptors
 
     def _install_load(self, grpc: GrpcServer, gate: Gate, v2: V2Api | None, of: MemberInterceptors) -> None:
@@ -377,6 +418,7 @@ class Member:
         node, by_cert = self.node, bool(self.config.value("client-cert-auth"))
         load = LoadService(grpc, self._ports.http, of.load, of.meter, node.watch_hub, by_certificate=by_cert)
         self._load = load
+        self._services.add("rate limits", stop=load.stop)
         load.register(grpc, lambda: not gate.users.enabled and v2 is not None and v2.access.enabled)
         if self.config.rate_limits:
             load.limit(self.config.rate_limits, self._rate_limits, self.log, node.problems)
@@ -384,18 +426,20 @@ class Member:
     def _install_console(self, grpc: GrpcServer) -> None:
         if self.config.console:
             self._install_inspect(grpc)
-            self._console = MemberConsole(self.config, self._ports, self._security, self.log)
-            self._console.install()
+            console = MemberConsole(self.config, self._ports, self._security, self.log)
+            console.install()
+            self.console_address, self.console_command = console.address, console.command
+            self._services.add("console", stop=console.stop)
 
     def _install_inspect(self, grpc: GrpcServer) -> None:
         """Serve ``kvorumpb.Inspect``, for the console."""
         assert self._parts is not None, "opened before"
         node = self.node
         sample = partial(take_sample, node, self._parts.disk_metrics, grpc.call_counters)
-        self._recent = RecentPast(node.timers, sample)
-        assert self._streams is not None, "installed before"
+        recent = RecentPast(node.timers, sample)
+        self._services.add("samples for the console", start=recent.start, stop=recent.stop)
         tracer = RaftTracer(self._parts.raft, node.ready, node.timers, self.log)
-        service = InspectService(self._recent, self._revision_clock, tracer, self._streams)
+        service = InspectService(recent, self._revision_clock, tracer, self._streams)
         service.register(grpc)
 
     async def _defragment_if_asked(self) -> None:
@@ -425,8 +469,8 @@ class Member:
         if self.failed.done():
             raise self.failed.result()
 
-    def _start_auto_compaction(self) -> None:
-        """Start automatic compaction if ``--auto-compaction-retention`` asks for it."""
+    def _add_auto_compaction(self) -> None:
+        """Add automatic compaction if ``--auto-compaction-retention`` asks for it."""
         node, loop, retention = self.node, asyncio.get_running_loop(), self.config.compaction_retention()
         if retention:
             is_periodic = self.config.auto_compaction_mode != "revision"
@@ -435,7 +479,7 @@ class Member:
                 if is_periodic
                 else ByRevision(retention)
             )
-            self._auto_compaction = AutoCompaction(
+            compaction = AutoCompaction(
                 node.position,
                 lambda: node.store.revision,
                 node.proposer.propose_as_leader,
@@ -444,13 +488,11 @@ class Member:
                 self.log,
                 node.problems,
             )
-            self._auto_compaction.start()
+            self._services.add("automatic compaction", start=compaction.start, stop=compaction.stop)
 
     def _serve(self) -> None:
         """Register every service."""
         node, config, grpc, http = self.node, self.config, self._ports.grpc, self._ports.http
-        if self._tokens is not None:
-            self._tokens.start()
         by_cert = bool(config.value("client-cert-auth"))
         gate = Gate(
             node.auth, node.position, node.cluster, node.lessor, node.timers, self.log, by_certificate=by_cert
@@ -518,8 +560,7 @@ class Member:
         self._transport.callbacks.source.bind(metrics)
         self._transport.callbacks.sink.bind(metrics)
         self._cluster_services.care.bind(metrics)
-        if self._load is not None:
-            self._load.bind(metrics)
+        self._load.bind(metrics)
         if self._archiver is not None:
             self._archiver.bind(metrics)
         return metrics
@@ -581,56 +622,8 @@ class Member:
 
     async def stop(self, grace_seconds: float = limits.SHUTDOWN_GRACE_SECONDS) -> None:
         """Finish the running calls, then close everything. Acknowledged writes are already on disk."""
-        self._health.shutdown()
-        if self._is_open:
-            self._cluster_services.care.stop()
-        # Before the streams end: clients open them again at once, and must not do that here.
-        self._ports.grpc.drain()
-        if self._streams is not None:
-            self._streams.stop()
-        if self._interceptors is not None:
-            self._interceptors.slow_calls.stop()
-        if self._recent is not None:
-            self._recent.stop()
-        if self._load is not None:
-            self._load.stop()
-        if self._job_checks is not None:
-            self._job_checks.stop()
-        if self._tokens is not None:
-            self._tokens.stop()
-        self._passwords.close()
-        await self._ports.shutdown_clients(grace_seconds)
-        if self._console is not None:
-            await self._console.stop()
-        if self._traces is not None:
-            await asyncio.to_thread(self._traces.close)
-        if self._is_open:
-            await self._stop_node()
-        elif self._parts is not None:  # the start has failed halfway
-            self._parts.store.backend.forbid_commits()
-        await self._ports.shutdown_peers(0)
-        if self._audit is not None:
-            self._audit.close()
-            await asyncio.to_thread(self._audit.wait_closed, limits.AUDIT_WAIT_SECONDS)
-        if self._writer is not None:
-            self._writer.close()
-        self._background.shutdown()
-        if self._parts is not None:
-            self._parts.close()
-
-    async def _stop_node(self) -> None:
-        if self._auto_compaction is not None:
-            self._auto_compaction.stop()
-        if self._archiver is not None:
-            await self._archiver.stop()
-        if not self.failed.done():
-            await self._cluster_services.leader_transfer.before_stop()
-            await self._revision_clock.stop()
-        # Before the transport: the Ready loop may be installing a snapshot whose database it holds.
-        await self.driver.close()
-        self._cluster_services.stop()
-        await self._transport.stop()
-        await self.node.background_jobs.defragmenter.stop()
+        self._grace_seconds = grace_seconds
+        await self._services.stop()
 
 
 def _node_options(config: Config, tokens: Tokens, memory: MemoryBudget) -> NodeOptions:

@@ -198,6 +198,11 @@ class Ports:
         if self._room_check is not None:
             self._room_check.cancel()
 
+    async def close(self) -> None:
+        """Close the ports that are still bound, as after a failed start."""
+        await self.shutdown_clients(0)
+        await self.shutdown_peers(0)
+
     def _listener(
         self,
         http: HttpServer,
