@@ -98,15 +98,15 @@ def test_a_lone_request_or_response_may_be_larger_than_the_budget(start_member, 
 
 
 def test_a_client_that_hangs_is_closed_before_those_that_read(start_member, connect):
-    member = start_member(process.kvorum(), flags=[SMALL])
+    member = start_member(process.kvorum(), flags=[SMALL, f"--max-request-bytes={7 * MIB}"])
     client = connect(member)
-    for number in range(10, 70):
-        client.put(b"%d" % number, bytes(100_000))
+    client.put(b"half", bytes(3_000_000))  # the response for a single key is always in memory
+    client.put(b"whole", bytes(6_000_000))
     with RawClient(member.client_port) as hanging:
-        half = pb.RangeRequest(key=b"1", range_end=b"4")
+        half = pb.RangeRequest(key=b"half")
         hanging.request("/etcdserverpb.KV/Range", prefixed(half.SerializeToString()))
         wait_until(lambda: pool_metric(member.url, "used_bytes")["responses"])
-        assert len(client.range(b"1", b"7").kvs) == 60
+        assert len(client.get(b"whole")) == 6_000_000
         assert '"pool":"responses"' in member.wait_log("--memory-budget-bytes is too small")
 
 

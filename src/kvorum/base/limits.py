@@ -55,7 +55,13 @@ SHORT_REQUEST_BYTES: Final = 4096
 HASH_POLL_SECONDS: Final = 0.01
 """How often a hash request that waits for a compaction checks whether the compaction has finished."""
 MAX_LONG_READS: Final = 8
-"""Clients whose long reads run concurrently. Each read holds its response in memory (etcd: no bound)."""
+"""Clients whose long reads run concurrently. Each read holds a part of its response (etcd: no bound)."""
+KEPT_RESPONSE_BYTES: Final = 16 * 1024 * 1024
+"""The most of a read's response that stays in memory until it is sent. The rest is read from the store a
+second time, which costs CPU time. A page of a Kubernetes list is smaller."""
+KEPT_WRITE_RESPONSE_BYTES: Final = 1024 * 1024
+"""The same for the ranges and deleted key-values in the response to a write, which no pool counts while it is
+applied."""
 
 # --------------------------------------------------
 RESERVED_FILE_DESCRIPTORS: Final = 150

@@ -36,6 +36,11 @@ class DeferredPiece(Protocol):
 Piece: TypeAlias = bytes | DeferredPiece
 
 
+def memory_of(piece: Piece) -> int:
+    """Return the memory that a piece needs."""
+    return len(piece) if isinstance(piece, bytes) else piece.memory_bytes
+
+
 def in_memory(pieces: Iterable[Piece]) -> list[bytes]:
     """Return the pieces that are not deferred."""
     return [piece for piece in pieces if isinstance(piece, bytes)]

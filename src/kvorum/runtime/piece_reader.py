@@ -7,15 +7,11 @@ from collections.abc import Iterable
 from typing import Final, final
 
 from kvorum.base import limits
-from kvorum.base.pieces import Piece
+from kvorum.base.pieces import Piece, memory_of
 from kvorum.runtime.memory import Pool
 
 _CROWDED_PART_BYTES: Final = 96 * 1024
 """While memory is short, a longer value is read again for each part, so that no slow client holds it all."""
-
-
-def _memory_of(piece: Piece) -> int:
-    return len(piece) if isinstance(piece, bytes) else piece.memory_bytes
 
 
 @final
@@ -37,7 +33,7 @@ class PieceReader:
         self._pieces: Final = deque(filter(len, pieces))
         self._responses: Final = responses
         self.length: Final = sum(map(len, self._pieces))
-        self.memory_bytes = sum(map(_memory_of, self._pieces))
+        self.memory_bytes = sum(map(memory_of, self._pieces))
         self._loop: Final = asyncio.get_running_loop()
         self._read_at = self._loop.time()
         self._timer: asyncio.TimerHandle | None = None
@@ -70,7 +66,7 @@ class PieceReader:
                 return part
             piece.unpin()
         self._pieces.popleft()
-        self.memory_bytes -= _memory_of(piece)
+        self.memory_bytes -= memory_of(piece)
         return part
 
     def close(self) -> None:

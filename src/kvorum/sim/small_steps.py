@@ -12,7 +12,7 @@ from unittest.mock import patch
 from kvorum.base import limits
 from kvorum.runtime import scheduler
 from kvorum.server.reads import long_reads
-from kvorum.state.apply import applier, decode, kv, txn
+from kvorum.state.apply import applier, decode, kv, stored_pieces, txn
 from kvorum.state.apply import range as ranges
 from kvorum.storage.mvcc import scan, store, view, write
 from kvorum.storage.v2 import store as v2_store
@@ -24,6 +24,7 @@ _MODULES: Final = (
     kv,
     txn,
     long_reads,
+    stored_pieces,
     ranges,
     scan,
     store,
@@ -38,6 +39,10 @@ _SIZES: Final[dict[str, float]] = {
     "MAX_LONG_READS": 2,
     "SHORT_READ_STEPS": 4,
     "COMMIT_PART_BYTES": 1,
+    "KEPT_RESPONSE_BYTES": 0,
+    "KEPT_WRITE_RESPONSE_BYTES": 0,
+    "_ALWAYS_KEPT_BYTES": 0,
+    "_OBJECT_BYTES": 0,
     "_STEP_WORK": 1,
     "_STEP_REMOVED": 1,
     "_STEP_FREED": 1,

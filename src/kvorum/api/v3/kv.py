@@ -6,6 +6,7 @@ proposes. Permissions are checked when the read runs or the entry is applied (``
 Source: etcd ``server/etcdserver/api/v3rpc/key.go``, ``v3_server.go``.
 """
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Final, final
 
@@ -17,6 +18,7 @@ from kvorum.api.v3.range_stream import RangeStreams
 from kvorum.api.v3.service import Methods, Reply, V3Service, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.base import limits
+from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
@@ -140,15 +142,16 @@ class KvService(V3Service):
             times.txn_arrivals += call.started
         call.reply(self.header.encode(view.revision, self.node.position.term) + response)
 
-    def _read_in_steps(self, call: UnaryCall, request: RangeOp | TxnOp) -> Steps[tuple[int, list[bytes]]]:
+    def _read_in_steps(self, call: UnaryCall, request: RangeOp | TxnOp) -> Steps[tuple[int, list[Piece]]]:
         if self.users.enabled:  # permissions may have changed while the read waited for its turn
             self.gate.check_request(call, request)
+        keeps = self.node.background_jobs.reads.keeps
         if isinstance(request, RangeOp):
-            return ranges.execute_in_steps(self.node.view(), request)
-        return txn.read_in_steps(self.node.view(), request)
+            return ranges.execute_in_steps(self.node.view(), request, keeps)
+        return txn.read_in_steps(self.node.view(), request, keeps)
 
     def _reply_to_long_read(
-        self, is_range: bool, began: float, call: UnaryCall, revision: int, pieces: list[bytes]
+        self, is_range: bool, began: float, call: UnaryCall, revision: int, pieces: Sequence[Piece]
     ) -> None:
         now = self.node.timers.time()
         if is_range:

@@ -15,6 +15,7 @@ from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
 from kvorum.base.key_range import prefix_end
+from kvorum.base.pieces import joined
 from kvorum.base.steps import Steps
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
@@ -65,7 +66,7 @@ def _ignore(_result: Result) -> None:
 
 def _without_other_value(result: Result, own: bytes) -> Result:
     """Shorten a found value that differs from ``own``. No pool counts it while its call waits for a turn."""
-    response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
+    response = TxnResponse.FromString(joined((result.body, *result.rest)))
     for found in response.responses[0].response_range.kvs:
         if found.value != own:
             found.value = b"" if own else b"other"
@@ -108,7 +109,7 @@ class LocalClient:
         body = request.SerializeToString()
         with self.node.memory.long_requests.reserve(long_bytes(_COPIES * len(body))):
             result = await self._apply(call, requests.TXN, body, opened, applied)
-        response = TxnResponse.FromString(b"".join((result.body, *result.rest)))
+        response = TxnResponse.FromString(joined((result.body, *result.rest)))
         return result.revision or self.node.revision, response
 
     async def session(self, call: UnaryCall, lease: int, request_bytes: int = 0) -> int:

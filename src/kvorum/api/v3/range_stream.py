@@ -67,7 +67,8 @@ class RangeStreams(V3Service):
         """Send the whole answer of a RangeStream."""
         if request.range_end and (request.count_only or not ranges.is_by_key(request)):
             # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
-            revision, pieces = await self._read(call, request, ranges.execute_in_steps)
+            execute = partial(ranges.execute_in_steps, keeps=self.node.background_jobs.reads.keeps)
+            revision, pieces = await self._read(call, request, execute)
             pieces = [self.header.encode(revision, self.node.position.term), *pieces]
             head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
             call.queue_pieces([head, *pieces])

@@ -1,15 +1,16 @@
 """Answers computed in steps, because they may read very many keys (``server/reads/long_reads.py``)."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, final
 
+from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.state.apply.range import StoreReplacedError
 
-Pieces = list[bytes]
+Pieces = Sequence[Piece]
 
 
 @final

@@ -399,12 +399,12 @@ class GrpcProtocol(CallConnection):
             return False
         try:
             self._engine.load(stream)
-        except EtcdError as error:
+        except EtcdError as refusal:
             # grpc-go reports only "unexpected EOF" for such a call, so the log has to name the cause.
-            fields = {"method": stream.request.path, "remote": self.peer, "error": error.message}
+            fields = {"method": stream.request.path, "remote": self.peer, "error": refusal.message}
             self._server.logger.warning("cannot send the rest of a large response", extra=fields)
-            self._engine.break_off(stream, status_block(error.code, error.message, False))
-            drop_frames(error)
+            self._engine.break_off(stream, status_block(refusal.code, refusal.message, False))
+            drop_frames(refusal)
         except Exception as error:
             self.handler_failed(cast("UnaryCall | StreamCall", stream), error)
             self._engine.break_off(stream, status_block(INTERNAL, "internal error", False))

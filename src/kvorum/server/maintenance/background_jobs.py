@@ -246,7 +246,7 @@ class BackgroundJobs:
         """Compactions that have not begun: the revision, and until when it waits for watchers."""
         self.compaction_times: Final = CompactionTimes(log)
         self._stopped = False
-        self.reads: Final = LongReads(timers, options.memory, lambda: store.fetched_bytes)
+        self.reads: Final = LongReads(timers, options.memory, lambda: store.scan_memory_bytes)
         self.compact()  # the member may have stopped during a compaction
 
     def stop(self) -> None:

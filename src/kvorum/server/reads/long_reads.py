@@ -1,7 +1,7 @@
 """Reads of many keys, run in short steps so that they don't block the loop.
 
 Clients take turns with the first steps of their reads. Most reads need only that one. A longer read needs a
-slot. Slots are few because each one holds the data read so far. A read that waits for a slot holds no data:
+slot. Slots are few because each one holds a part of a response. A read that waits for a slot holds no data:
 it starts again from the beginning. A client can only use one slot of a kind, so that it can't block others.
 
 There are two kinds of slots. A read begins in a short one, and leaves it after SHORT_READ_STEPS steps for a
@@ -29,6 +29,7 @@ SHORT_READ_STEPS: Final = 16
 
 T = TypeVar("T")
 
+_ALWAYS_KEPT_BYTES: Final = 64 * 1024
 _SENDING_SECONDS: Final = 1.0
 """How long large reads wait for progress with the last response, if theirs would not fit beside it."""
 _CLIENT_SHARES: Final = 4
@@ -109,7 +110,7 @@ class _Slots:
         count: the number of slots.
         max_steps: a read leaves its slot after this many steps.
         leave: called with such a read.
-        pool: has the bytes that each read has fetched.
+        pool: has the bytes that each read keeps.
     """
 
     def __init__(self, count: int, max_steps: int, leave: Callable[[LongRead], None], pool: Pool) -> None:
@@ -166,8 +167,8 @@ class _Slots:
 class LongReads:
     """Runs all long reads: the first step in the lane of requests, the others in that of long work."""
 
-    def __init__(self, timers: Timers, memory: MemoryBudget, fetched_bytes: Callable[[], int]) -> None:
-        """``fetched_bytes`` returns how much all ranges have read from the store so far."""
+    def __init__(self, timers: Timers, memory: MemoryBudget, taken_bytes: Callable[[], int]) -> None:
+        """``taken_bytes`` returns a counter that each step raises by the memory which its read keeps."""
         self._lanes: Final = scheduler_of(timers)
         self._requests: Final = memory.long_requests
         self._partial: Final = memory.partial_responses
@@ -176,7 +177,7 @@ class LongReads:
         self._sending_until = 0.0
         self._progress_at = 0
         """When the unsent responses have shrunk to this size, the wait for them begins again."""
-        self._fetched_bytes: Final = fetched_bytes
+        self._taken_bytes: Final = taken_bytes
         self._new: Final[RoundRobin[LongRead]] = RoundRobin()
         """The reads that wait for their first step."""
         self._long: Final = _Slots(limits.MAX_LONG_READS, sys.maxsize, _never, self._partial)
@@ -207,6 +208,15 @@ class LongReads:
         else:
             self._new.add(read.client, read)
             self._lanes.requests.later(self, self._begin_next)
+
+    def keeps(self, size: int) -> bool:
+        """Return whether a response that has grown to ``size`` bytes may keep its last piece in memory.
+
+        Kept pieces use only a quarter of the pool of responses, so they never make it close a connection.
+        """
+        used = self._responses.used + max(self._partial.used, size)
+        fits = size <= limits.KEPT_RESPONSE_BYTES and used <= self._responses.limit // 4
+        return fits or size <= _ALWAYS_KEPT_BYTES
 
     def cancel(self, read: LongRead) -> None:
         """Drop a read that waits for its turn. One that has a slot ends at its next step."""
@@ -263,9 +273,13 @@ class LongReads:
         return bool(first or second)
 
     def _waits_for_sending(self) -> bool:
+        """Return whether the responses being built would crowd out others, whose clients are reading."""
         responses = self._responses
-        is_crowded = responses.used > responses.limit // 4 and not responses.has_room(self._partial.used)
-        if not is_crowded or not self._partial.is_full:
+        if (
+            responses.used <= responses.limit // 4
+            or responses.used + self._partial.used <= responses.limit * 3 // 4
+        ):
+            self._progress_at = sys.maxsize
             return False
         if responses.used <= self._progress_at:
             self._progress_at = responses.used - responses.limit // 16
@@ -273,14 +287,14 @@ class LongReads:
         return self._timers.time() < self._sending_until
 
     def _step(self, read: LongRead) -> bool:
-        before = self._fetched_bytes()
+        before = self._taken_bytes()
         done = read.step()
         if done:
             if self._partial.owners.get(read, 0) > self._responses.limit // 16:
                 self._progress_at = sys.maxsize
             self._forget_read(read)
         else:
-            self._partial.add(self._fetched_bytes() - before, read)
+            self._partial.add(self._taken_bytes() - before, read)
         return done
 
 

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeVar, final
 
 from kvorum import errors
+from kvorum.base.pieces import Piece, joined
 from kvorum.base.steps import Steps, finish
 from kvorum.proto.go_messages import parse_from_go
 from kvorum.proto.go_strings import readable_text, with_bytes
@@ -123,7 +124,7 @@ class Result:
         body: bytes,
         error: errors.EtcdError | None = None,
         value: object = None,
-        rest: Sequence[bytes] = (),
+        rest: Sequence[Piece] = (),
     ) -> None:
         self.revision = revision
         self.body = body
@@ -154,16 +155,16 @@ ERR_NOT_APPLIED: Final = errors.known_error(
 
 Answer = tuple[int, bytes]
 """The header's revision, and the response without its header."""
-LongAnswer = Steps[tuple[int, list[bytes]]]
+LongAnswer = Steps[tuple[int, list[Piece]]]
 """Steps that return an ``Answer`` with the response in pieces."""
 
 
-def _in_pieces(answer: tuple[int, list[bytes]]) -> Result:
+def _in_pieces(answer: tuple[int, list[Piece]]) -> Result:
     """Return the Result for a response in pieces. The pieces of a short response are joined."""
     revision, pieces = answer
     if len(pieces) == 1 or sum(map(len, pieces)) <= _JOINED_BYTES:
-        return Result(revision, b"".join(pieces))
-    return Result(revision, pieces[0], rest=pieces[1:])
+        return Result(revision, joined(pieces))
+    return Result(revision, joined(pieces[:1]), rest=pieces[1:])
 
 
 def _answer_after(steps: Steps[None], answer: Answer) -> LongAnswer:

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias, final
 from google.protobuf.message import Message
 
 from kvorum import errors
+from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps, finish
 from kvorum.errors import EtcdError
 from kvorum.proto.auth_pb2 import Permission, UserAddOptions
@@ -52,7 +53,7 @@ from kvorum.telemetry.logging import Logger
 
 _Answer: TypeAlias = tuple[int, bytes]
 """As ``applier.Answer``."""
-_LongAnswer: TypeAlias = Steps[tuple[int, list[bytes]]]
+_LongAnswer: TypeAlias = Steps[tuple[int, list[Piece]]]
 """As ``applier.LongAnswer``."""
 
 # Field numbers of etcdserverpb.InternalRaftRequest.

@@ -10,16 +10,19 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias, final
 
 from kvorum import errors
+from kvorum.base.pieces import Piece, memory_of
 from kvorum.base.steps import Steps
 from kvorum.proto.rpc_pb2 import RangeRequest
-from kvorum.proto.wire import SHORT_VARINTS, varint
+from kvorum.proto.wire import varint
 from kvorum.state.apply.operations import RangeOp
+from kvorum.state.apply.stored_pieces import Keeps, defer, encode_fields, keeps_for_write
+from kvorum.state.apply.value_order import ITEM_BYTES, SORTED_BYTES, sorted_by_value
 from kvorum.storage.mvcc.index import create_revision_in, version_in
 from kvorum.storage.mvcc.keyvalue import create_revision_of as create_revision_of
 from kvorum.storage.mvcc.keyvalue import key_of as key_of
 from kvorum.storage.mvcc.keyvalue import mod_revision_of as mod_revision_of
 from kvorum.storage.mvcc.keyvalue import value_of, without_value
-from kvorum.storage.mvcc.revision import main_of
+from kvorum.storage.mvcc.revision import REVISION_BYTES, main_of
 from kvorum.storage.mvcc.scan import STEP_KEYS as STEP_KEYS
 from kvorum.storage.mvcc.scan import Scan
 from kvorum.storage.mvcc.scan import StoreReplacedError as StoreReplacedError
@@ -93,21 +96,40 @@ def select_in_steps(view: Readable, r: RangeOp, max_bytes: int = sys.maxsize) ->
         StoreReplacedError: start again.
     """
     kvs: list[bytes] = []
-    revision, count, more = yield from _find(view, r, kvs.extend, max_bytes)
+
+    def take(scan: Scan, found: list[bytes], _revisions: list[bytes]) -> None:
+        kvs.extend(found)
+        scan.count_memory(sum(map(len, found)))
+
+    revision, count, more = yield from _find(view, r, take, max_bytes)
     return revision, kvs, count, more
 
 
-def execute_in_steps(view: Readable, r: RangeOp) -> Steps[tuple[int, list[bytes]]]:
+def execute_in_steps(
+    view: Readable, r: RangeOp, keeps: Keeps = keeps_for_write, size: int = 0
+) -> Steps[tuple[int, list[Piece]]]:
     """Answer ``r`` in steps. Returns the revision for the header, and the rest of the response in pieces.
 
-    All data is read at the revision of the view. Writes are allowed between the steps.
+    All data is read at the revision of the view. Writes are allowed between the steps. The pieces that
+    ``keeps`` refuses are deferred. ``size`` is that of the responses before this one in the same transaction.
 
     Raises:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV.
         StoreReplacedError: start again.
     """
-    pieces: list[bytes] = []
-    revision, count, more = yield from _find(view, r, lambda kvs: pieces.append(encode(kvs, 0, False)))
+    pieces: list[Piece] = []
+
+    def take(scan: Scan, kvs: list[bytes], revisions: list[bytes]) -> None:
+        nonlocal size
+        encoded = encode_fields(_KVS_TAG, kvs)
+        size += len(encoded)
+        if keeps(size):
+            pieces.append(encoded)
+        else:
+            pieces.append(defer(scan.store, scan.main, encoded, revisions, keys_only=r.keys_only))
+        scan.count_memory(memory_of(pieces[-1]))
+
+    revision, count, more = yield from _find(view, r, take)
     pieces.append(encode((), count, more))
     return revision, pieces
 
@@ -131,41 +153,43 @@ def _one(view: Readable, r: RangeOp) -> bytes:
     return b"".join((_KVS_TAG, varint(len(kv)), kv, _COUNT_ONE))
 
 
+Take: TypeAlias = Callable[[Scan, list[bytes], list[bytes]], None]
+"""Gets the next key-values of a response, and their packed revisions if these are known."""
+
+
 @final
 class _Page:
-    """Passes on the first ``limit`` key-values; all if the limit is 0."""
+    """Passes on the first key-values of a scan, up to the request's limit."""
 
-    __slots__ = ("_keys_only", "bytes_left", "more", "room", "take")
+    __slots__ = ("_keys_only", "_scan", "_take", "bytes_left", "more", "room")
 
-    def __init__(
-        self, take: Callable[[list[bytes]], None], limit: int, *, keys_only: bool, max_bytes: int
-    ) -> None:
-        self.take: Final = take
-        self._keys_only: Final = keys_only
+    def __init__(self, scan: Scan, r: RangeOp, take: Take, max_bytes: int) -> None:
+        self._scan: Final = scan
+        self._take: Final = take
+        self._keys_only: Final = r.keys_only
         self.bytes_left = max_bytes
-        self.room = limit or sys.maxsize
+        self.room = r.limit if r.limit > 0 else sys.maxsize
         self.more = False
         """Whether there were more key-values than the limit."""
 
-    def add(self, kvs: list[bytes]) -> None:
+    def add(self, kvs: list[bytes], revisions: list[bytes]) -> None:
         """Pass on the next key-values."""
         if len(kvs) > self.room:
             self.more = True
-            del kvs[self.room :]
+            del kvs[self.room :], revisions[self.room :]
         self.room -= len(kvs)
         if self._keys_only:
             kvs = [without_value(kv) for kv in kvs]
         if kvs:
             self.bytes_left -= sum(map(len, kvs))
-            self.take(kvs)
+            self._take(self._scan, kvs, revisions)
 
 
 def _find(
-    view: Readable, r: RangeOp, take: Callable[[list[bytes]], None], max_bytes: int = sys.maxsize
+    view: Readable, r: RangeOp, take: Take, max_bytes: int = sys.maxsize
 ) -> Steps[tuple[int, int, bool]]:
     """Pass the key-values of a range to ``take`` in groups. Returns (revision, count, more)."""
     limit = max(r.limit, 0)
-    page = _Page(take, limit, keys_only=r.keys_only, max_bytes=max_bytes)
     backwards = is_by_key(r) and r.sort_order == _DESCEND
     try:
         scan = view.scan(r.key, r.range_end or r.key + b"\0", r.revision, backwards=backwards)
@@ -174,6 +198,7 @@ def _find(
     except FutureRevisionError:
         raise errors.ERR_FUTURE_REV from None
     with scan:
+        page = _Page(scan, r, take, max_bytes)
         count = yield from _find_in(scan, r, limit, page)
     return scan.current, count, page.more
 
@@ -190,14 +215,18 @@ def _find_in(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[int]:
     in_page = limit and r.sort_order == _NONE and not r.is_bounded
     wanted = limit + 1 if in_page else sys.maxsize
     if r.sort_target == _VALUE:
-        yield from _read_by_value(scan, r, limit, wanted, page)
+        if in_page or not 0 < limit < MOST_TOP_ITEMS:
+            yield from _read_by_value(scan, r, wanted, page)
+        elif not (yield from _read_top_values(scan, r, limit, page)):
+            with Scan(scan.store, scan.main, r.key, r.range_end or r.key + b"\0", 0, False) as again:
+                yield from _read_by_value(again, r, wanted, page)
     elif r.is_bounded or not is_by_key(r):
         yield from _read_chosen(scan, r, limit, wanted, page)
     else:
-        page.add(scan.read(min(page.room + 1, STEP_KEYS)))
+        page.add(scan.read(min(page.room + 1, STEP_KEYS)), scan.fetched)
         while not (scan.done or page.more or (page.bytes_left <= 0 and page.room)):
             yield
-            page.add(scan.read(min(page.room + 1, STEP_KEYS)))
+            page.add(scan.read(min(page.room + 1, STEP_KEYS)), scan.fetched)
         page.more = page.more or not scan.done
     return scan.seen if count < 0 else count
 
@@ -214,6 +243,8 @@ def _read_chosen(scan: Scan, r: RangeOp, limit: int, wanted: int, page: _Page) -
             states = _within_bounds(states, r, main_of, create_revision_in)
         if sorter:
             sorter.add(states)
+            if not 0 < limit < MOST_TOP_ITEMS:  # with a small limit, the sorter drops most of them
+                scan.count_memory(sum(map(len, states)) + ITEM_BYTES * len(states))
         else:
             yield from _fetch(scan, states, page)
         if not wanted or scan.done or page.more:
@@ -233,49 +264,52 @@ def _fetch(scan: Scan, states: list[bytes], page: _Page) -> Steps[None]:
     while done < len(states) and not page.more:
         if done:
             yield
-        kvs = scan.fetch(states[done : done + min(page.room + 1, STEP_KEYS)])
-        done += len(kvs)
-        page.add(kvs)
+        page.add(scan.fetch(states[done : done + min(page.room + 1, STEP_KEYS)]), scan.fetched)
+        done += len(scan.fetched)
 
 
-def _read_by_value(scan: Scan, r: RangeOp, limit: int, wanted: int, page: _Page) -> Steps[None]:
-    """Read all key-values, and sort them by value."""
-    descending = r.sort_order == _DESCEND
-    few = 0 < limit < MOST_TOP_ITEMS and wanted > limit + 1
-    sorter = (
-        TopItems(value_of, descending, limit + 1)
-        if few
-        else Sorter(value_of, descending, limit and limit + 1, size=len)
-    )
+def _read_top_values(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[bool]:
+    """Find the first few key-values by value in one pass. Returns False if they may not fit into memory."""
+    top = TopItems(value_of, r.sort_order == _DESCEND, limit + 1)
+    held = 0
     while True:
-        if isinstance(sorter, TopItems):
-            kvs = scan.read_unordered(sorter.is_candidate)
-        else:
-            kvs = scan.read(min(wanted, STEP_KEYS))
-        wanted -= len(kvs)
-        sorter.add(_within_bounds(kvs, r, mod_revision_of, create_revision_of) if r.is_bounded else kvs)
-        if not wanted or scan.done:
+        kvs = scan.read_unordered(top.is_candidate)
+        most = 2 * (limit + 1) * max(map(len, kvs), default=0)  # each is kept with a copy of its value
+        if most > SORTED_BYTES:
+            return False
+        scan.count_memory(max(most - held, 0))
+        held = max(most, held)
+        top.add(_within_bounds(kvs, r, mod_revision_of, create_revision_of) if r.is_bounded else kvs)
+        if scan.done:
             break
         yield
-    for number, kvs in enumerate(sorter.parts()):
-        if number:
-            yield
-        page.add(kvs)
+    for kvs in top.parts():
+        page.add(kvs, [])
+    return True
+
+
+def _read_by_value(scan: Scan, r: RangeOp, wanted: int, page: _Page) -> Steps[None]:
+    """Sort the first ``wanted`` key-values by value."""
+    revisions = bytearray()
+    while wanted and not scan.done:
+        states = scan.states(min(wanted, STEP_KEYS))
+        wanted -= len(states)
+        if r.is_bounded:
+            states = _within_bounds(states, r, main_of, create_revision_in)
+        revisions += b"".join([state[:REVISION_BYTES] for state in states])
+        scan.count_memory(REVISION_BYTES * len(states))
+        yield
+    for part in sorted_by_value(scan, revisions, r.sort_order == _DESCEND):
+        yield from _fetch(scan, part, page)
         if page.more:
             break
+        yield
 
 
 def encode(kvs: Sequence[bytes], count: int, more: bool) -> bytes:
     """Encode a RangeResponse without its header: kvs, more, count."""
     tail = (_MORE if more else b"") + (_COUNT_TAG + varint(count) if count else b"")
-    parts = [_KVS_TAG, b"", b""] * len(kvs)
-    try:
-        parts[1::3] = [SHORT_VARINTS[len(kv)] for kv in kvs]
-    except IndexError:
-        parts[1::3] = [varint(len(kv)) for kv in kvs]
-    parts[2::3] = kvs
-    parts.append(tail)
-    return b"".join(parts)
+    return encode_fields(_KVS_TAG, kvs, tail) if kvs else tail
 
 
 def _within_bounds(

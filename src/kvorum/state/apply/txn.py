@@ -13,11 +13,13 @@ from typing import Final, final
 
 from kvorum import errors
 from kvorum.base import limits
+from kvorum.base.pieces import DeferredPiece, Piece, joined
 from kvorum.base.steps import Steps
 from kvorum.proto.wire import varint
 from kvorum.state.apply import compares, kv
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.operations import Condition, DeleteOp, KvOp, PutOp, RangeOp, TxnOp
+from kvorum.state.apply.stored_pieces import Keeps, keeps_for_write
 from kvorum.storage.mvcc.view import ReadView
 from kvorum.storage.mvcc.write import WriteTxn
 
@@ -72,6 +74,7 @@ class TxnRun:
         view: the store before the transaction.
         is_awaited: ranges change nothing, and all other writes wait for them. So they are left out once this
             returns False: the call is another member's, or has timed out.
+        keeps: decides how much of the response stays in memory (``stored_pieces.py``).
     """
 
     __slots__ = (
@@ -79,9 +82,11 @@ class TxnRun:
         "_compared",
         "_done",
         "_is_awaited",
+        "_keeps",
         "_leases",
         "_nested",
         "_pieces",
+        "_pinned",
         "_request",
         "_scan",
         "_size",
@@ -93,12 +98,19 @@ class TxnRun:
     )
 
     def __init__(
-        self, view: ReadView, request: TxnOp, leases: kv.LeaseSet, is_awaited: Callable[[], bool] = _always
+        self,
+        view: ReadView,
+        request: TxnOp,
+        leases: kv.LeaseSet,
+        is_awaited: Callable[[], bool] = _always,
+        keeps: Keeps = keeps_for_write,
     ) -> None:
         self._view: Final = view
         self._request: Final = request
         self._leases: Final = leases
         self._is_awaited: Final = is_awaited
+        self._keeps: Final = keeps
+        self._pinned: tuple[DeferredPiece, ...] = ()
         self._work = 0
         self._scan: Steps[None] | None = None
         self._undecided: Final[list[KvOp]] = [request]
@@ -110,7 +122,7 @@ class TxnRun:
         self._chosen: Final[list[KvOp]] = []
         self._done = 0
         """The chosen operations that ``run`` has begun."""
-        self._pieces: Final[list[bytes]] = []
+        self._pieces: Final[list[Piece]] = []
         self._size = 0
         self._nested: list[tuple[int, int]] | None = None
         """For each open nested transaction: the piece for its tags and length, and the size before it."""
@@ -130,7 +142,9 @@ class TxnRun:
         return False
 
     def close(self) -> None:
-        """Release the revision that an unfinished scan holds."""
+        """Release the revisions that an unfinished scan and the finished ranges hold."""
+        for piece in self._pinned:
+            piece.unpin()
         if self._scan is not None:
             self._scan.close()
 
@@ -240,7 +254,8 @@ class TxnRun:
 
     def _range(self, store: ranges.Readable, request: RangeOp) -> None:
         try:
-            response = ranges.execute_if_small(store, request)
+            has_room = self._size <= _SHORT_BYTES or self._keeps(self._size)
+            response = ranges.execute_if_small(store, request) if has_room else None
         except Exception as error:
             _raise_fatal_if_writing(store, error)
             raise
@@ -254,20 +269,31 @@ class TxnRun:
     def _long_range(self, store: ranges.Readable, request: RangeOp) -> Steps[None]:
         """Run a range in steps, as long as a call waits for it."""
         try:
-            with closing(ranges.execute_in_steps(store, request)) as steps:
+            with closing(ranges.execute_in_steps(store, request, self._keeps, self._size)) as steps:
                 while self._is_awaited():
                     next(steps)
                     yield
         except StopIteration as end:
-            self._add_pieces(_RANGE_TAG, *end.value)
+            revision, pieces = end.value
+            self._add_pieces(_RANGE_TAG, revision, pieces)
+            if store is self._view:  # no compaction runs during a write
+                self._pin(pieces)
             self._work += _STEP_WORK
         except Exception as error:
             _raise_fatal_if_writing(store, error)
             raise
 
+    def _pin(self, pieces: list[Piece]) -> None:
+        """Keep the revision of a range until ``close``. It may be older than that of the view."""
+        for piece in pieces:
+            if not isinstance(piece, bytes):
+                piece.pin()
+                self._pinned += (piece,)
+                return
+
     def _delete(self, transaction: WriteTxn, request: DeleteOp) -> Steps[None]:
         before = len(transaction.changes)
-        revision, pieces = yield from kv.delete_range(transaction, request)
+        revision, pieces = yield from kv.delete_range(transaction, request, self._size)
         self._add_pieces(_DELETE_RANGE_TAG, revision, pieces)
         self._work += len(transaction.changes) - before
 
@@ -278,11 +304,13 @@ class TxnRun:
         self._size += len(piece)
         self._work += len(piece) // _BYTES_PER_OPERATION
 
-    def _add_pieces(self, tag: bytes, revision: int, pieces: list[bytes]) -> None:
+    def _add_pieces(self, tag: bytes, revision: int, pieces: list[Piece]) -> None:
         """Add a ResponseOp whose body may be too large to be joined."""
-        self._add(_response_op(tag, revision, b"", sum(map(len, pieces))))
-        for piece in pieces:
-            self._add(piece)
+        size = sum(map(len, pieces))
+        self._add(_response_op(tag, revision, b"", size))
+        self._pieces.extend(pieces)
+        self._size += size
+        self._work += size // _BYTES_PER_OPERATION
 
     def _mark(self, marker: KvOp) -> None:
         """Begin the response of a nested transaction, or end it: only then is its length known."""
@@ -306,25 +334,25 @@ class TxnRun:
         allowed = max(_ALLOWED_RESPONSE_BYTES, 2 * self._view.database_bytes)
         return self._size > min(allowed, limits.MAX_SEND_BYTES)
 
-    def response(self) -> list[bytes]:
+    def response(self) -> list[Piece]:
         """Return the TxnResponse without its header, in pieces. A short one has one piece.
 
         Raises:
             EtcdError: ERR_RESPONSE_TOO_LARGE. The writes stay, as when gRPC refuses to send a response.
         """
         if self._size <= _SHORT_BYTES:
-            return [b"".join(self._pieces)]
+            return [joined(self._pieces)]
         if self._is_too_large():
             raise ERR_RESPONSE_TOO_LARGE
-        joined: list[bytes] = []
+        pieces: list[Piece] = []
         short: list[bytes] = []
         for piece in self._pieces:
-            if len(piece) <= _SHORT_BYTES:
+            if isinstance(piece, bytes) and len(piece) <= _SHORT_BYTES:
                 short.append(piece)
             else:
-                joined += (b"".join(short), piece)
+                pieces += (b"".join(short), piece)
                 short.clear()
-        return [*joined, b"".join(short)]
+        return [*pieces, b"".join(short)]
 
 
 def read_if_small(view: ReadView, request: TxnOp) -> bytes | None:
@@ -335,19 +363,21 @@ def read_if_small(view: ReadView, request: TxnOp) -> bytes | None:
     """
     execution = TxnRun(view, request, ())
     if execution.decide() and execution.run(view):
-        return b"".join(execution.response())
+        return joined(execution.response())
     execution.close()
     return None
 
 
-def read_in_steps(view: ReadView, request: TxnOp) -> Steps[tuple[int, list[bytes]]]:
+def read_in_steps(
+    view: ReadView, request: TxnOp, keeps: Keeps = keeps_for_write
+) -> Steps[tuple[int, list[Piece]]]:
     """Run a read-only transaction at the view's revision. Writes are allowed between the steps.
 
     Raises:
         EtcdError: ERR_COMPACTED, ERR_FUTURE_REV, ERR_RESPONSE_TOO_LARGE.
         StoreReplacedError: start again.
     """
-    with view, closing(TxnRun(view, request, ())) as execution:
+    with view, closing(TxnRun(view, request, (), keeps=keeps)) as execution:
         while not execution.decide():
             yield
         while not execution.run(view):

@@ -72,7 +72,6 @@ def fetch_batch(store: Store, revisions: list[bytes]) -> list[bytes]:
         size += len(kv)
         if size >= STEP_BYTES:
             break
-    store.fetched_bytes += size
     return kvs
 
 
@@ -103,19 +102,20 @@ class Scan:
         "_open",
         "_position",
         "_start",
-        "_store",
         "_unread",
         "_unvisited",
         "current",
+        "fetched",
         "main",
         "seen",
+        "store",
     )
 
     def __init__(
         self, store: Store, current: int, key: bytes, range_end: bytes, revision: int, backwards: bool
     ) -> None:
         main = main_of_read(store, current, revision)
-        self._store: Final = store
+        self.store: Final = store
         self._start = key
         self._end = None if range_end == b"\0" else range_end
         self._backwards: Final = backwards
@@ -128,6 +128,8 @@ class Scan:
         self._count_now: Final = store.index.count(key, self._end) if store.head == current else None
         self.seen = 0
         """How many existing keys the steps have found."""
+        self.fetched: list[bytes] = []
+        """The packed revisions of the KeyValues that ``read`` or ``fetch`` has returned last."""
         self._unread: list[bytes] = []
         self._unvisited: list[bytes] = []
         self._at_end = False
@@ -148,8 +150,7 @@ class Scan:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         revisions = self._unread or self.step(limit)
-        self._check_replaced()
-        kvs = fetch_batch(self._store, revisions)
+        kvs = self._fetch(revisions)
         self._unread = revisions[len(kvs) :]
         return kvs
 
@@ -159,7 +160,7 @@ class Scan:
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
-        keys, index = self._next_keys(limit), self._store.index
+        keys, index = self._next_keys(limit), self.store.index
         found = index.revisions(keys) if self._at_head else index.existing_at(keys, self._bound)
         self.seen += len(found)
         return found
@@ -174,23 +175,23 @@ class Scan:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
         self._check_replaced()
-        index = self._store.index
+        index = self.store.index
         if self._at_head and not self._unvisited:
             found = index.states(self._next_keys(limit))
         else:
             keys = self._unvisited or self._next_keys(limit)
-            found, self._unvisited = index.states_at(keys, self._bound, self._store.record, STEP_BYTES)
+            found, self._unvisited = index.states_at(keys, self._bound, self.store.record, STEP_BYTES)
         self.seen += len(found)
         return found
 
     @property
     def _at_head(self) -> bool:
         """Whether the index represents the scan's revision, so that deleted keys and pasts can be skipped."""
-        return self._store.head == self.main
+        return self.store.head == self.main
 
     def _next_keys(self, limit: int) -> list[bytes]:
         self._check_replaced()
-        keys, has_more = self._store.index.known_keys(
+        keys, has_more = self.store.index.known_keys(
             self._start, self._end, limit, backwards=self._backwards, dead=not self._at_head
         )
         if not has_more:
@@ -202,13 +203,22 @@ class Scan:
         return keys
 
     def fetch(self, states: list[bytes]) -> list[bytes]:
-        """Return the KeyValues of the given states: all of them, or only the first ones if they are large.
+        """Return the KeyValues of states or packed revisions: all, or only the first ones if they are large.
 
         Raises:
             StoreReplacedError: a snapshot has replaced the store; begin again.
         """
+        return self._fetch([state[:REVISION_BYTES] for state in states])
+
+    def _fetch(self, revisions: list[bytes]) -> list[bytes]:
         self._check_replaced()
-        return fetch_batch(self._store, [state[:REVISION_BYTES] for state in states])
+        kvs = fetch_batch(self.store, revisions)
+        self.fetched = revisions if len(kvs) == len(revisions) else revisions[: len(kvs)]
+        return kvs
+
+    def count_memory(self, size: int) -> None:
+        """Report memory that the reader keeps beyond this step. A negative size reports that it is freed."""
+        self.store.scan_memory_bytes += size
 
     def read_unordered(self, wanted: Callable[[bytes], bool] | None = None) -> list[bytes]:
         """Return the next KeyValues, in any order. Do not combine it with the other ways to read.
@@ -225,18 +235,18 @@ class Scan:
         """
         if self._position is None:
             most = _RECORDS_PER_KEY * (self._count_now or 0)
-            if self.seen or self._store.backend.count_records() > most:
+            if self.seen or self.store.backend.count_records() > most:
                 return self.read()
             self._position = b"\0"
         self._check_replaced()
-        records, last = take_batch(self._store.records(self._position), STEP_KEYS)
+        records, last = take_batch(self.store.records(self._position), STEP_KEYS)
         self._at_end = last or records[-1][0] >= self._bound
         if records:
             self._position = records[-1][0] + b"\0"
         if wanted is not None:
             records = [record for record in records if wanted(record[1])]
         keys = [key_of(kv) for _, kv in records]
-        newest = self._store.index.newest_at(keys, self._bound)
+        newest = self.store.index.newest_at(keys, self._bound)
         start, end = self._start, self._end
         found = [
             kv
@@ -258,7 +268,7 @@ class Scan:
         if total is not None:
             return total
         range_end = b"\0" if self._end is None else self._end
-        with Scan(self._store, self.main, self._start, range_end, 0, backwards=False) as scan:
+        with Scan(self.store, self.main, self._start, range_end, 0, backwards=False) as scan:
             while not scan.done:
                 scan.step(limit)
                 yield
@@ -276,7 +286,7 @@ class Scan:
         start, end = self._start, self._end
         while True:
             self._check_replaced()
-            records, last = take_batch(self._store.records(position), limit)
+            records, last = take_batch(self.store.records(position), limit)
             for packed, kv in records:
                 if packed >= until:
                     return total
@@ -292,14 +302,14 @@ class Scan:
             yield
 
     def _check_replaced(self) -> None:
-        if self._generation != self._store.generation:
+        if self._generation != self.store.generation:
             raise StoreReplacedError
 
     def close(self) -> None:
         """Allow compactions to continue."""
         if self._open:
             self._open = False
-            self._store.unpin(self.main)
+            self.store.unpin(self.main)
 
     def __enter__(self) -> Scan:
         return self

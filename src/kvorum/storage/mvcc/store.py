@@ -91,7 +91,6 @@ class Store:
         "conf_state",
         "consistent_index",
         "deletes",
-        "fetched_bytes",
         "finished_compact_revision",
         "generation",
         "index",
@@ -104,6 +103,7 @@ class Store:
         "ranges",
         "restored_leases",
         "revision",
+        "scan_memory_bytes",
         "term",
         "txns",
     )
@@ -133,8 +133,8 @@ class Store:
         self.restored_leases: LargeDict[int] = LargeDict()
         """Keys with leases that were found when the store was opened."""
         self.puts = self.deletes = self.ranges = self.txns = self.compacted_revisions = self.put_bytes = 0
-        self.fetched_bytes = 0
-        """The size of all KeyValues that ranges have read."""
+        self.scan_memory_bytes = 0
+        """The sum of all calls of ``Scan.count_memory``. Its change during a step belongs to that read."""
         self.compaction_work = 0
         """The changes that compactions have visited, plus those deleted, plus one for each slice."""
         self.compactions_held = 0

@@ -37,7 +37,6 @@ class WriteTxn:
         "_fresh",
         "_index",
         "_lmdb",
-        "_store",
         "changes",
         "deletes",
         "main",
@@ -45,13 +44,14 @@ class WriteTxn:
         "puts",
         "ranges",
         "size_bytes",
+        "store",
     )
 
     at_head: Final = True  # the index includes this transaction's changes
     _lmdb: lmdb.Transaction[bytes]
 
     def __init__(self, store: Store) -> None:
-        self._store = store
+        self.store = store
         self._index = store.index
         self._backend = backend = store.backend
         self._lmdb = backend.txn
@@ -78,7 +78,7 @@ class WriteTxn:
 
         The transaction's own changes are included. Called before a put, it returns the put's ``prev_kv``.
         """
-        return self._store.get(key)
+        return self.store.get(key)
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> bytes:
         """Set a key; return its serialized KeyValue.
@@ -123,20 +123,20 @@ class WriteTxn:
             BackendError: the database failed.
         """
         keys = self._keys(key, range_end)
-        previous = self._store.fetch(self._index.revisions(keys))
+        previous = self.store.fetch(self._index.revisions(keys))
         self.deletes += 1
         self._delete(keys)
         return previous
 
     def delete_batch(
         self, key: bytes, range_end: bytes, limit: int, *, fetch: bool
-    ) -> tuple[int, list[bytes], bool]:
+    ) -> tuple[int, list[bytes], list[bytes], bool]:
         """Delete the first ``limit`` keys of a range, fewer if the keys are long.
 
         With ``fetch``, this holds for their KeyValues, too.
 
-        Returns the number of deleted keys, their KeyValues (with ``fetch``), and whether more keys may
-        remain.
+        Returns the number of deleted keys, their KeyValues and the packed revisions of these (with
+        ``fetch``), and whether more keys may remain.
         """
         keys = self._keys(key, range_end, limit)
         more = len(keys) == limit
@@ -145,12 +145,14 @@ class WriteTxn:
             more = True
             del keys[fitting:]
         previous: list[bytes] = []
+        revisions: list[bytes] = []
         if fetch:
-            previous = fetch_batch(self._store, self._index.revisions(keys))
+            revisions = self._index.revisions(keys)
+            previous = fetch_batch(self.store, revisions)
             more = more or len(previous) < len(keys)
-            del keys[len(previous) :]
+            del keys[len(previous) :], revisions[len(previous) :]
         self._delete(keys)
-        return len(keys), previous, more
+        return len(keys), previous, revisions, more
 
     def delete_range_count(self, key: bytes, range_end: bytes = b"") -> int:
         """Delete keys and return only their number; cheaper than ``delete_range``."""
@@ -180,22 +182,22 @@ class WriteTxn:
     def read_key(self, key: bytes, revision: int) -> bytes | None:
         """Read as ``ReadView.read_key`` does, with this transaction's own changes."""
         self.ranges += 1
-        return read_key(self._store, self.revision, key, revision) if revision else self._store.get(key)
+        return read_key(self.store, self.revision, key, revision) if revision else self.store.get(key)
 
     def small_range(self, key: bytes, range_end: bytes, limit: int) -> RangeResult | None:
         """Call ``read_small_range`` with this transaction's own changes."""
         self.ranges += 1
-        return read_small_range(self._store, self.revision, key, range_end, limit)
+        return read_small_range(self.store, self.revision, key, range_end, limit)
 
     def scan(self, key: bytes, range_end: bytes, revision: int = 0, *, backwards: bool = False) -> Scan:
         """Begin a scan that includes this transaction's own changes."""
         self.ranges += 1
-        return Scan(self._store, self.revision, key, range_end, revision, backwards)
+        return Scan(self.store, self.revision, key, range_end, revision, backwards)
 
     def range(self, key: bytes, range_end: bytes = b"", **options: Unpack[RangeOptions]) -> RangeResult:
         """Read as ``Store.range`` does, with this transaction's own changes."""
         self.ranges += 1
-        return read_range(self._store, self.revision, key, range_end, **options)
+        return read_range(self.store, self.revision, key, range_end, **options)
 
     def part_committed(self) -> None:
         """Write the rest of the changes into the next LMDB transaction (called by Store.commit_part)."""
@@ -204,8 +206,8 @@ class WriteTxn:
 
     def end(self) -> int:
         """Publish the changes; return the revision that is now current."""
-        self._store.txn_ended(self)
-        return self._store.revision
+        self.store.txn_ended(self)
+        return self.store.revision
 
     def rollback(self) -> None:
         """Undo all changes and end the transaction.
@@ -221,10 +223,10 @@ class WriteTxn:
             yield from self._undo_changes()
         except Exception as error:  # the failure of the transaction has left a change half done
             raise self._backend.fail("undo a transaction", error) from error
-        self._store.txn_rolled_back(self)
+        self.store.txn_rolled_back(self)
 
     def _undo_changes(self) -> Steps[None]:
-        store = self._store
+        store = self.store
         read_bytes = 0
 
         def record(revision: bytes) -> bytes:
@@ -252,6 +254,6 @@ class WriteTxn:
         if failed is None:
             self.end()
         elif issubclass(failed, BackendError):
-            self._store.abandon_write()
+            self.store.abandon_write()
         else:
             self.rollback()
