@@ -7,7 +7,7 @@ from functools import cache
 import pytest
 
 from kvorum.storage.mvcc.keyvalue import encode, key_of, value_of
-from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, PART_BYTES, RUN_SIZE, Sorter, TopItems
+from kvorum.storage.mvcc.sorting import MOST_TOP_ITEMS, RUN_SIZE, Sorter, TopItems
 
 SIZE = 12 * RUN_SIZE + 17
 
@@ -34,21 +34,6 @@ def test_parts_are_in_order_and_small(different: int, descending: bool, limit: i
     assert max(map(len, parts)) <= 3 * RUN_SIZE
 
 
-@pytest.mark.parametrize("limit", [0, 100])
-@pytest.mark.parametrize("descending", [False, True])
-def test_long_values_are_returned_a_few_at_a_time(descending: bool, limit: int) -> None:
-    chance = random.Random(limit)
-    items = [b"%d/%d" % (chance.randrange(20), number) + bytes(100_000) for number in range(300)]
-    items += [b"%d/short" % number for number in range(RUN_SIZE)]
-    sorter: Sorter[bytes] = Sorter(lambda item: item[:1], descending, limit, size=len)
-    for at in range(0, len(items), 10):
-        sorter.add(items[at : at + 10])
-    parts = list(sorter.parts())
-    expected = sorted(items, key=lambda item: item[:1], reverse=descending)
-    assert [item for part in parts for item in part][: limit or len(items)] == expected[: limit or len(items)]
-    assert max(sum(map(len, part)) for part in parts) < 2 * PART_BYTES
-
-
 def test_the_garbage_collector_need_not_scan_all_items_at_once() -> None:
     """Otherwise one collection would take 100 ms for a million items."""
     sorter: Sorter[bytes] = Sorter(key_of, descending=False, limit=0)
@@ -69,7 +54,7 @@ def test_the_top_items_do_not_depend_on_the_input_order(different: int, descendi
     best = TopItems(value_of, descending, limit)
     for at in range(0, len(kvs), 500):
         best.add(kvs[at : at + 500])
-    assert [kv for part in best.parts() for kv in part] == expected
+    assert best.result() == expected
 
 
 def test_no_step_reads_all_samples() -> None:
@@ -109,6 +94,4 @@ def test_only_the_first_of_long_items_are_kept(descending: bool, limit: int) -> 
     for at in range(0, len(kvs), 10):
         best.add(kvs[at : at + 10])
         assert len(best._found) <= limit
-    parts = list(best.parts())
-    assert [kv for part in parts for kv in part] == expected
-    assert max(sum(map(len, part)) for part in parts) < 2 * PART_BYTES
+    assert best.result() == expected

@@ -283,8 +283,7 @@ def _read_top_values(scan: Scan, r: RangeOp, limit: int, page: _Page) -> Steps[b
         if scan.done:
             break
         yield
-    for kvs in top.parts():
-        page.add(kvs, [])
+    page.add(top.result(), [])
     return True
 
 

@@ -6,13 +6,11 @@ key-values that lie between two cuts, from every run. The parts are returned in 
 because no run has many key-values between two neighbouring samples. Items that compare equal keep the order
 in which they were added.
 
-Long values are not sampled, because even the samples could have hundreds of megabytes. Their runs are merged
-one item at a time, which takes longer in total.
+The fields must be short. ``state/apply/value_order.py`` sorts long values by slices of them.
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterable, Iterator
-from heapq import merge
+from collections.abc import Callable, Iterator
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar, final
@@ -24,14 +22,8 @@ Item = TypeVar("Item")
 
 RUN_SIZE: Final = 4096
 """The number of key-values sorted at once, which takes 2 ms."""
-RUN_BYTES: Final = 8 * 1024 * 1024
-"""The same as a number of bytes, if the items have a size."""
-PART_BYTES: Final = 1024 * 1024
-"""The least size of a part of long items."""
 _SAMPLES: Final = 4 * RUN_SIZE
 """The number of samples that determine the parts; sorting their fields takes 4 ms."""
-_LONG_PART: Final = 512
-"""The most items in a part if some are long. Merging them takes 2 ms."""
 _RUNS_FREED_AT_ONCE: Final = 16
 MOST_TOP_ITEMS: Final = 1024
 """The largest limit of ``TopItems``."""
@@ -46,42 +38,27 @@ class Sorter(Generic[Item]):
         field: returns the field to sort by.
         descending: whether to return the largest first.
         limit: the number of items to return; 0 for all.
-        size: returns the size of an item in bytes; None if all items are short.
     """
 
-    __slots__ = ("_descending", "_field", "_limit", "_run", "_run_bytes", "_runs", "_size", "_with_long")
+    __slots__ = ("_descending", "_field", "_limit", "_run", "_runs")
 
-    def __init__(
-        self,
-        field: Callable[[Item], Any],
-        descending: bool,
-        limit: int,
-        size: Callable[[Item], int] | None = None,
-    ) -> None:
+    def __init__(self, field: Callable[[Item], Any], descending: bool, limit: int) -> None:
         self._field: Final = field
         self._descending: Final = descending
         self._limit: Final = limit
-        self._size: Final = size
         self._run: list[Item] = []
-        self._run_bytes = 0
-        self._with_long = False
-        """Whether the size of a run has ended it."""
         self._runs: Final[list[tuple[Item, ...]]] = []
         """Tuples, because the garbage collector scans a tuple of such items only once."""
 
     def add(self, kvs: list[Item]) -> None:
         """Add key-values, at most ``RUN_SIZE``."""
         self._run += kvs
-        if self._size:
-            self._run_bytes += sum(map(self._size, kvs))
-        if len(self._run) >= RUN_SIZE or self._run_bytes >= RUN_BYTES:
+        if len(self._run) >= RUN_SIZE:
             self._end_run()
 
     def _end_run(self) -> None:
         """Sort the run, and discard what exceeds the limit."""
         run, self._run = self._run, []
-        self._with_long = self._with_long or self._run_bytes >= RUN_BYTES
-        self._run_bytes = 0
         run.sort(key=self._field, reverse=self._descending)
         if self._limit:
             del run[self._limit :]
@@ -98,14 +75,10 @@ class Sorter(Generic[Item]):
         if self._run:
             self._end_run()
         runs = self._runs
-        if len(runs) == 1 and not self._with_long:
+        if len(runs) == 1:
             yield [*runs[0][:: -1 if self._descending else 1]]
             return
-        if self._size and self._with_long:
-            in_order = map(reversed, runs) if self._descending else runs
-            yield from _in_parts(merge(*in_order, key=self._field, reverse=self._descending), self._size)
-        else:
-            yield from self._merge_short()
+        yield from self._merge()
         yield from self.free()
 
     def free(self) -> Iterator[list[Item]]:
@@ -114,7 +87,7 @@ class Sorter(Generic[Item]):
             del self._runs[-_RUNS_FREED_AT_ONCE:]
             yield []
 
-    def _merge_short(self) -> Iterator[list[Item]]:
+    def _merge(self) -> Iterator[list[Item]]:
         """Yield parts that lie between cuts."""
         runs, field = self._runs, self._field
         total = sum(map(len, runs))
@@ -216,20 +189,7 @@ class TopItems:
             if self._descending:
                 self._last = bisect_right(found, found[0][0], key=_FIELD) - 1
 
-    def parts(self) -> Iterator[list[bytes]]:
-        """Yield the result in order, in parts."""
+    def result(self) -> list[bytes]:
+        """Return the key-values in order."""
         equals = [[kv for _, _, kv in group] for _, group in groupby(self._found, _FIELD)]
-        return _in_parts(chain.from_iterable(reversed(equals) if self._descending else equals), len)
-
-
-def _in_parts(items: Iterable[Item], size: Callable[[Item], int]) -> Iterator[list[Item]]:
-    """Yield items that may be long, in parts that end after some bytes."""
-    part: list[Item] = []
-    part_bytes = 0
-    for item in items:
-        part.append(item)
-        part_bytes += size(item)
-        if part_bytes >= PART_BYTES or len(part) >= _LONG_PART:
-            yield part
-            part, part_bytes = [], 0
-    yield part
+        return [*chain.from_iterable(reversed(equals) if self._descending else equals)]
