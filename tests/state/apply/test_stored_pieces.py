@@ -11,9 +11,10 @@ import pytest
 from kvorum import errors
 from kvorum.base.pieces import Piece, joined, memory_of
 from kvorum.base.steps import finish
-from kvorum.proto.rpc_pb2 import RangeRequest, RangeResponse
+from kvorum.proto.rpc_pb2 import RangeRequest, RangeResponse, RequestOp, TxnRequest
 from kvorum.state.apply import range as ranges
-from kvorum.state.apply.decode import range_of
+from kvorum.state.apply.decode import range_of, txn_of
+from kvorum.state.apply.txn import read_in_steps
 from kvorum.state.apply.value_order import SORTED_BYTES
 from kvorum.storage.mvcc.backend import lock_path
 from kvorum.storage.mvcc.scan import STEP_KEYS
@@ -71,6 +72,16 @@ def test_each_kind_of_range_keeps_little_and_is_right(store: Store, target: str,
     assert sum(map(len, parts)) == length
     assert max(map(len, parts)) <= 50_000
     assert RangeResponse.FromString(b"".join(parts)) == expected(store, request)
+    assert not store.pinned_revisions
+
+
+def test_a_transaction_pins_the_older_revision_of_a_range_until_its_last_step(store: Store) -> None:
+    old = store.revision - 1
+    reads = [RequestOp(request_range=RangeRequest(key=b"k", range_end=b"l", revision=at)) for at in (old, 0)]
+    steps = read_in_steps(store.read(), txn_of(TxnRequest(success=reads)), lambda _: False)
+    pinned = [old in store.pinned_revisions for _ in steps]
+    assert len(pinned) > 2
+    assert all(pinned)
     assert not store.pinned_revisions
 
 
