@@ -181,7 +181,7 @@ def test_events_for_very_many_watches_take_several_turns(inside: Inside) -> None
 
     async def put() -> None:
         end_turn()
-        await asyncio.gather(*(apply_request(node, requests.PUT, body, b"") for _ in range(puts)))
+        await asyncio.gather(*(apply_request(node.proposer, requests.PUT, body, b"") for _ in range(puts)))
 
     streams = inside.call(open_streams)
     inside.run(put())
@@ -443,7 +443,9 @@ def test_a_member_is_healthy_while_it_applies_many_entries(
     body = pb.PutRequest(key=b"other").SerializeToString()
 
     async def count_waiting_puts() -> int:
-        puts = [asyncio.ensure_future(apply_request(node, requests.PUT, body, b"")) for _ in range(500)]
+        puts = [
+            asyncio.ensure_future(apply_request(node.proposer, requests.PUT, body, b"")) for _ in range(500)
+        ]
         await puts[0]
         await node.reader.linearizable_read(is_health_check=True)
         waiting = sum(not put.done() for put in puts)
@@ -488,8 +490,8 @@ def test_passwords_in_log_entries_hold_up_nothing(inside: Inside) -> None:
     add = pb.AuthUserAddRequest(name="old", password="first").SerializeToString()
     change = pb.AuthUserChangePasswordRequest(name="old", password="second").SerializeToString()
     with watched_turns(inside) as turns:
-        inside.run(apply_request(inside.node, requests.AUTH_USER_ADD, add, b""))
-        inside.run(apply_request(inside.node, requests.AUTH_USER_CHANGE_PASSWORD, change, b""))
+        inside.run(apply_request(inside.node.proposer, requests.AUTH_USER_ADD, add, b""))
+        inside.run(apply_request(inside.node.proposer, requests.AUTH_USER_CHANGE_PASSWORD, change, b""))
     stored = inside.call(lambda: inside.node.auth.store.known_user("old").password)
     assert matches_now(b"second", stored)
     assert turns.longest < turns.allowed / 3  # to hash one password takes about ``allowed``

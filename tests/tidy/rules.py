@@ -71,7 +71,11 @@ ONLY_IN: Final = (
         ("state/apply/", "tools/utl/", "storage/mvcc/", "sim/"),
         "only apply writes to mvcc",
     ),
-    OnlyIn(r"\bnode\.store\b", ("server/", "member/", "sim/"), "the API calls the member, not its store"),
+    OnlyIn(
+        r"\b(?:node|reader|quota)\.store\b",
+        ("server/", "member/", "sim/"),
+        "the API calls the member, not its store",
+    ),
     OnlyIn(
         r"\bWriteTxn\b", ("state/apply/", "tools/utl/", "storage/mvcc/", "sim/"), "only apply writes to mvcc"
     ),

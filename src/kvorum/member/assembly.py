@@ -136,6 +136,7 @@ class _Parts:
             clock=self.leases.clock.time,
             log=log,
             v2=self.v2.applier,
+            is_awaited=self.proposer.proposals.is_awaited,
         )
 
     def node(self, *, stop_after_removal: Callable[[], None]) -> Node:
@@ -170,8 +171,6 @@ class _Parts:
             timers=timers,
             times=self.times,
             problems=Problems(self._log, timers.time),
-            proposals=self.proposer.proposals,
-            reads=self.reader.linearizable,
         )
 
     def _ready_loop(self) -> ReadyLoop:
@@ -269,8 +268,14 @@ class _Parts:
             pool=self._options.memory.reads,
             run_batch=self.times.ranges.run,
         )
-        long_reads = self.background_jobs.reads
-        return Reader(store=self._store, linearizable=reads, long_reads=long_reads, stalls=self.stalls)
+        return Reader(
+            store=self._store,
+            linearizable=reads,
+            long_reads=self.background_jobs.reads,
+            stalls=self.stalls,
+            timers=self._host.timers,
+            times=self.times.ranges,
+        )
 
     def _leases(self) -> Leases:
         backlog = LeaseBacklog(self._raft, self.position, self.lessor)

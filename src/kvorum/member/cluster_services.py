@@ -8,6 +8,8 @@ import time
 from collections.abc import AsyncIterator, Callable
 from typing import Final, final
 
+from kvorum.api.http.peers import PeerApi
+from kvorum.api.http.version_and_metrics import install_version
 from kvorum.base import limits
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.forward import LeaderClient
@@ -235,6 +237,17 @@ class ClusterServices:
 
     def begin(self, http: HttpServer) -> None:
         """Serve the other members' requests, and connect to the known members."""
+        node = self._node
+        PeerApi(
+            cluster=node.cluster,
+            position=node.position,
+            reader=node.reader,
+            leases=node.leases,
+            hashes=node.background_jobs.hashes,
+            reconfigure=node.reconfigure,
+            log=self._log,
+        ).install(http)
+        install_version(http, node.cluster)
         self._connections.install(http)
         self._tree_handlers.install(http)
         for member in self._node.cluster.others():

@@ -21,15 +21,11 @@ from kvorum.api.gate import Gate
 from kvorum.api.http.debug import PATH as PPROF_PATH
 from kvorum.api.http.debug import Profiles, install_vars
 from kvorum.api.http.health import HealthHandlers
-from kvorum.api.http.peers import PeerApi
 from kvorum.api.http.version_and_metrics import install_metrics, install_version
-from kvorum.api.interceptors import MemberInterceptors
 from kvorum.api.json.handlers import JsonGateway
 from kvorum.api.load.limit_file import Rules, read_rules
 from kvorum.api.load.service import LoadService
-from kvorum.api.v2.install import V2Api, discovery_service
 from kvorum.api.v3.inspect import InspectService
-from kvorum.api.v3.install import install_services
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.timing import TimingService
 from kvorum.api.v3.tracing import Traces, open_traces
@@ -49,6 +45,7 @@ from kvorum.member.checkup import CheckupService
 from kvorum.member.cluster_services import ClusterServices, MemberTransport
 from kvorum.member.console import MemberConsole
 from kvorum.member.files import MemberFiles
+from kvorum.member.interceptors import MemberInterceptors
 from kvorum.member.job_checks import JobChecks
 from kvorum.member.join_check import JoinCheck
 from kvorum.member.joining import find_cluster
@@ -60,6 +57,8 @@ from kvorum.member.ports import Ports
 from kvorum.member.security import Security
 from kvorum.member.services import Services
 from kvorum.member.tokens import Tokens
+from kvorum.member.v2_api import V2Api, discovery_service
+from kvorum.member.v3_api import V3Api
 from kvorum.net.grpc.health import NOT_SERVING, SERVING, WHOLE_SERVER, HealthService
 from kvorum.net.grpc.reflection import ReflectionService
 from kvorum.net.grpc.server import GrpcServer
@@ -499,15 +498,11 @@ class Member:
         )
         interceptors = self._intercept(gate)
         v2 = self._install_v2(gate) if config.enable_v2 else None
-        self._streams = install_services(
-            grpc,
-            node,
-            gate,
+        v3 = V3Api(node, gate, grpc, self.log)
+        self._streams = v3.streams
+        v3.install_data(config.max_txn_ops)
+        v3.install_administration(
             self._passwords,
-            self.log,
-            max_txn_ops=config.max_txn_ops,
-            max_request_bytes=config.max_request_bytes,
-            reconfigure=node.reconfigure,
             leader_transfer=self._cluster_services.leader_transfer,
             snapshots=self._transport.callbacks.source,
             check_member_change=None if v2 is None else v2.membership.check_call,
@@ -521,9 +516,7 @@ class Member:
         TimingService(interceptors.slow_calls, self._revision_clock).register(grpc)
         ReflectionService(grpc).install()
         health = HealthHandlers(NodeHealth(node, float(config.request_timeout.seconds)), self.log)
-        for server in (http, self._ports.peer_http):
-            install_version(server, node.cluster)
-        PeerApi(node, node.reconfigure, self.log).install(self._ports.peer_http)
+        install_version(http, node.cluster)
         assert self._parts is not None, "opened before"
         raft = self._parts.raft
         install_vars(http, lambda: raft.status().fields())

@@ -1,4 +1,4 @@
-"""The record of a call, and the interceptors that read it. ``api/interceptors.py`` lists those of a member.
+"""The record of a call, and the interceptors that read it. ``member/interceptors.py`` lists a member's.
 
 A gRPC call, a call of the JSON gateway and an HTTP request each derive from :class:`Call`, so the record
 costs no object of its own.

@@ -80,9 +80,6 @@ class ApplyQueue:
         self._lanes: Final = scheduler_of(self._timers)
         self._resume_step: Final = partial(loop.run_or_stop_member, self._resume)
         self._long_step: Final = partial(loop.run_or_stop_member, self._run_step)
-        self._request_id = b""
-        """The ID of the last request that has begun."""
-        applier.is_awaited = self._is_awaited
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Queue entries, and apply them after those already queued."""
@@ -142,7 +139,7 @@ class ApplyQueue:
                 request_id, number, body, identity = requests.decode(entry.data)
                 if number != times.number:
                     times.begin(number)
-                self._request_id = request_id
+                proposals.applying = request_id
                 result = applier.begin(number, body, proposals.parsed(request_id, entry.data), identity)
                 if isinstance(result, LongRequest):
                     times.end()
@@ -175,10 +172,6 @@ class ApplyQueue:
             self._leases.begin_term()
             for listener in position.when_term_begins:
                 listener()
-
-    def _is_awaited(self) -> bool:
-        """Return whether a call of this member waits for the response to the current request."""
-        return self._proposals.is_awaited(self._request_id)
 
     def _is_delayed(self, entry: Entry) -> bool:
         """Return whether a failpoint delays an entry. Only applying waits, as in etcd, not the event loop."""

@@ -77,6 +77,7 @@ class Proposals:
         "_timeout_error",
         "_timeout_seconds",
         "answering",
+        "applying",
         "failed_total",
         "times",
     )
@@ -111,6 +112,8 @@ class Proposals:
         self._queued_bytes = 0
         self.answering: _Waiting | None = None
         """The call that gets the result of its entry at this moment."""
+        self.applying = b""
+        """The ID of the last request that the apply queue has begun."""
         self.failed_total = 0
         self.times: Final = RequestTimes(clock)
 
@@ -246,9 +249,9 @@ class Proposals:
         waiting = self._pending.get(requests.decode(data)[0])
         return waiting if waiting is not None and waiting[3] == data else None
 
-    def is_awaited(self, request_id: bytes) -> bool:
-        """Return whether a call of this member waits for an entry with this ID."""
-        return request_id in self._pending
+    def is_awaited(self) -> bool:
+        """Return whether a call of this member waits for the entry that is being applied."""
+        return self.applying in self._pending
 
     def parsed(self, request_id: bytes, data: bytes) -> object:
         """Return the parsed request of the call that proposed the entry ``data``, or None."""

@@ -285,7 +285,7 @@ class SimulatedMember:
         parts.cluster.version = "3.5.0" if cluster.profile.old_release else str(LOCAL_VERSION.of_cluster)
         peers.attach(driver)
         node = driver.node
-        services = Services(node, ids, silent_log(), config.max_request_bytes)
+        services = Services(node, ids, silent_log())
         return Running(process, parts, wal, writer, driver, node, peers, databases, background, services)
 
     def _observed(self, driver: Driver) -> ObservedNode:

@@ -17,8 +17,6 @@ import math
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, Final, Protocol, cast, final
 
-from kvorum.api.http.peers import PeerApi
-from kvorum.api.http.version_and_metrics import install_version
 from kvorum.base.urls import Url
 from kvorum.cluster.commit_notices import CommitNotices
 from kvorum.cluster.leader_transfer import LeaderTransfer
@@ -126,9 +124,6 @@ class StreamPeers:
 
     def begin(self) -> None:
         """Serve the other members, and connect to them."""
-        node = self.peering.driver.node
-        PeerApi(node, node.reconfigure, self._log).install(self.http)
-        install_version(self.http, node.cluster)
         self._services.begin(self.http)
 
     async def stop(self) -> None:

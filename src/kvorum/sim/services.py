@@ -8,12 +8,12 @@ from collections.abc import Callable, Hashable
 from typing import Final, cast, final
 
 from kvorum.api.gate import Gate
-from kvorum.api.v3.install import install_services
 from kvorum.api.v3.request_checks import RequestChecks
 from kvorum.base import limits
 from kvorum.base.pieces import Piece, joined
 from kvorum.cluster.request_ids import RequestIdGenerator
 from kvorum.errors import INTERNAL, EtcdError
+from kvorum.member.v3_api import V3Api
 from kvorum.net.calls import Interceptors
 from kvorum.net.grpc.call_counters import BIDI_STREAM, UNARY, RpcCounters
 from kvorum.net.grpc.connection import (
@@ -144,21 +144,15 @@ class PlainPasswords:
 class Services:
     """The methods of one run of a member, by path."""
 
-    def __init__(self, node: Node, ids: ObservedIds, log: Logger, max_request_bytes: int) -> None:
+    def __init__(self, node: Node, ids: ObservedIds, log: Logger) -> None:
         self._ids: Final = ids
         gate = Gate(node.auth, node.position, node.cluster, node.lessor, node.timers, log)
         self._methods: Final = MethodTable(RpcCounters(int))
         self._methods.intercept(Interceptors(Meter(), [RequestChecks(node.position, node.cluster, gate)]))
-        self._streams: Final = install_services(
-            self,
-            node,
-            gate,
-            cast("PasswordHasher", PlainPasswords()),
-            log,
-            max_txn_ops=limits.MAX_TXN_OPS,
-            max_request_bytes=max_request_bytes,
-            reconfigure=node.reconfigure,
-        )
+        api = V3Api(node, gate, self, log)
+        api.install_data(limits.MAX_TXN_OPS)
+        api.install_administration(cast("PasswordHasher", PlainPasswords()))
+        self._streams: Final = api.streams
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
         """Register a method."""

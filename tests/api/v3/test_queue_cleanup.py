@@ -10,6 +10,7 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3.local_client import CreatedKey, LocalClient
 from kvorum.api.v3.queues import Queues
 from kvorum.base import limits
+from kvorum.member.v3_api import local_client
 from tests.support.client import Client, op_put
 from tests.support.inside import Inside, running_inside
 from tests.support.logs import silent_log
@@ -30,7 +31,7 @@ def client(inside: Inside) -> Iterator[Client]:
 
 def queues_of(inside: Inside) -> Queues:
     return Queues(
-        LocalClient(
+        local_client(
             inside.node,
             Gate(
                 inside.node.auth,

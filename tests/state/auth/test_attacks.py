@@ -116,9 +116,8 @@ def test_a_call_that_ends_while_users_change_leaves_the_queue_of_a_lock(
     ) -> None:
         if changes:
             number, request = changes.pop()
-            node = client.node
-            node.proposer.propose(
-                number, request.SerializeToString(), lambda _result: None, None, node.auth.root()
+            client.proposer.propose(
+                number, request.SerializeToString(), lambda _result: None, None, client.proposer.root()
             )
         delete(client, key, conditions, done)
 

@@ -436,8 +436,8 @@ def test_a_lost_leader_does_not_keep_a_cancelled_call_in_the_queue(
     def lose_the_first(client: LocalClient, key: bytes, conditions: list[pb.Compare], done: Done) -> None:
         delete(client, key, conditions, done)
         if not lost:
-            lost.extend(client.node.proposer.proposals.take())
-            client.node.proposer.proposals.fail_after_snapshot()
+            lost.extend(client.proposer.proposals.take())
+            client.proposer.proposals.fail_after_snapshot()
 
     monkeypatch.setattr(LocalClient, "delete_as_root", lose_the_first)
     with running_inside(tmp_path / "member") as inside, Client(inside.endpoint) as client:

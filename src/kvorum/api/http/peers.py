@@ -8,6 +8,7 @@ Source: etcd ``etcdhttp/peer.go``, ``server/lease/leasehttp/http.go``, ``corrupt
 
 import json
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, final
 
@@ -24,7 +25,7 @@ from kvorum.cluster.forward import (
     PROTOBUF_CONTENT,
     promotion_refusal,
 )
-from kvorum.cluster.membership import MemberInfo
+from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.reconfigure import Reconfigure
 from kvorum.cluster.remote_lease_renewal import BATCH_PATH, GONE, INTERNAL_PATH, LEASES_PATH, RENEW_SINGLY
 from kvorum.errors import EtcdError
@@ -41,9 +42,11 @@ from kvorum.proto.rpc_pb2 import (
 from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import pause
-from kvorum.server.leases.keeper import NotPrimaryError
+from kvorum.server.leases.keeper import Leases, NotPrimaryError
+from kvorum.server.maintenance.background_jobs import Hashes
 from kvorum.server.maintenance.peer_hashes import OTHER_CLUSTER
-from kvorum.server.node import Node
+from kvorum.server.position import MemberPosition
+from kvorum.server.reads.reader import Reader
 from kvorum.telemetry.logging import Logger, hex_id
 
 LEASE_APPLY_SECONDS: Final = 1.0
@@ -71,14 +74,21 @@ async def _each(pieces: list[bytes]) -> AsyncIterator[bytes]:
 
 
 @final
+@dataclass(kw_only=True, eq=False)
 class PeerApi:
     """Handles the requests of other members, except Raft's messages."""
 
-    def __init__(self, node: Node, reconfigure: Reconfigure, log: Logger) -> None:
-        self._node: Final = node
-        self._reconfigure: Final = reconfigure
-        self._log: Final = log
-        self._cluster_header: Final = ("X-Etcd-Cluster-ID", hex_id(node.cluster.id))
+    cluster: Cluster
+    position: MemberPosition
+    reader: Reader
+    leases: Leases
+    hashes: Hashes
+    reconfigure: Reconfigure
+    log: Logger
+
+    @property
+    def _cluster_header(self) -> tuple[str, str]:
+        return "X-Etcd-Cluster-ID", hex_id(self.cluster.id)
 
     def install(self, http: HttpServer) -> None:
         """Register all routes except Raft's own and ``/version``."""
@@ -100,7 +110,7 @@ class PeerApi:
 
     def members(self, request: HttpRequest) -> HttpResponse:
         """Answer ``/members`` with the members of the cluster, as this member knows them."""
-        return self._members(self._node.cluster.listed())
+        return self._members(self.cluster.listed())
 
     def _members(self, members: list[MemberInfo]) -> HttpResponse:
         body = json_text([member.fields() for member in members]).encode() + b"\n"
@@ -115,9 +125,9 @@ class PeerApi:
         member_id = int(digits)
         token = request.header("authorization") or ""
         try:
-            return self._members(await self._reconfigure.promote_member(member_id, token=token))
+            return self._members(await self.reconfigure.promote_member(member_id, token=token))
         except EtcdError as error:
-            self._log.warn("failed to promote a member", member_id=hex_id(member_id), error=error.message)
+            self.log.warn("failed to promote a member", member_id=hex_id(member_id), error=error.message)
             refusal = promotion_refusal(error)
         if refusal is None:
             return HttpResponse(500, _INTERNAL_ERROR, (self._cluster_header, APPLICATION_JSON))
@@ -126,11 +136,11 @@ class PeerApi:
     async def downgrade_enabled(self, request: HttpRequest) -> HttpResponse:
         """Answer ``/downgrade/enabled``: whether a downgrade of the cluster is enabled."""
         try:
-            await self._node.linearizable_read()
+            await self.reader.linearizable_read()
         except EtcdError as error:
             text = f"failed linearized read: {error.message}"
             return error_response(500, text, (self._cluster_header,))
-        enabled = b"false" if self._node.cluster.downgrade_target is None else b"true"
+        enabled = b"false" if self.cluster.downgrade_target is None else b"true"
         return HttpResponse(200, enabled, (self._cluster_header, ("Content-Type", "text/plain")))
 
     async def hash_kv(self, request: HttpRequest) -> HttpResponse:
@@ -149,7 +159,7 @@ class PeerApi:
             # After a compaction at revision 0, etcd 3.6 means that compaction's hash, not the newest one.
             return error_response(400, NOT_COMPARABLE)
         try:
-            result = await self._node.background_jobs.hashes.hash_kv(revision)
+            result = await self.hashes.hash_kv(revision)
         except EtcdError as error:
             return error_response(400, error.message.removeprefix("etcdserver: "))
         if not result.is_comparable:
@@ -174,7 +184,7 @@ class PeerApi:
         try:
             if failpoint.enabled:
                 failpoint.hit("beforeServeHTTPLeaseRenew")
-            ttl = await self._node.leases.renew_as_leader(lease_id)
+            ttl = await self.leases.renew_as_leader(lease_id)
         except NotPrimaryError:
             return error_response(400, NOT_PRIMARY)
         except EtcdError as error:
@@ -199,7 +209,7 @@ class PeerApi:
         if failpoint.enabled:
             failpoint.hit("beforeServeHTTPLeaseRenew")
         try:
-            ttls = await self._node.leases.renew_together([one.ID for one in asked])
+            ttls = await self.leases.renew_together([one.ID for one in asked])
         except NotPrimaryError:
             return error_response(400, NOT_PRIMARY)
         renewed = [
@@ -218,7 +228,7 @@ class PeerApi:
             return error_response(400, CANNOT_READ)
         if not await self._caught_up():
             return error_response(408, NOT_CAUGHT_UP)
-        leases = self._node.leases
+        leases = self.leases
         if not await leases.confirm_leadership() or not leases.lessor.primary:
             # etcd would answer with a TTL of 292 years.
             return error_response(400, NOT_PRIMARY)
@@ -229,7 +239,7 @@ class PeerApi:
         if asked.keys:
             look = partial(self._describe_in_steps, asked.ID)
             try:
-                pieces = await self._node.background_jobs.reads.finish(request.peer, look)
+                pieces = await self.reader.long_reads.finish(request.peer, look)
             except NotPrimaryError:
                 return error_response(400, NOT_PRIMARY)
             except EtcdError as error:
@@ -245,16 +255,15 @@ class PeerApi:
 
     def _describe_in_steps(self, lease_id: int) -> Steps[list[bytes]]:
         """Return a lease's TTL and keys, once the leases have the keys of the store's revision."""
-        yield from self._node.wait_for_lease_keys()
-        return (yield from self._node.leases.describe_in_steps(lease_id))
+        yield from self.reader.wait_for_lease_keys()
+        return (yield from self.leases.describe_in_steps(lease_id))
 
     async def _caught_up(self) -> bool:
         """Wait a moment until this member has applied what is committed now. Returns whether it has."""
-        node = self._node
-        target = node.committed_index
-        deadline = node.timers.time() + LEASE_APPLY_SECONDS
-        while node.applied_index < target:
-            if node.timers.time() >= deadline:
+        target = self.position.committed_index
+        deadline = self.reader.timers.time() + LEASE_APPLY_SECONDS
+        while self.position.applied_index < target:
+            if self.reader.timers.time() >= deadline:
                 return False
-            await pause(node.timers, _LOOK_SECONDS)
+            await pause(self.reader.timers, _LOOK_SECONDS)
         return True

@@ -10,6 +10,7 @@ import asyncio
 import secrets
 from base64 import b64encode
 from collections.abc import Coroutine
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar, final
 
@@ -18,16 +19,18 @@ from google.protobuf.message import Message
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
-from kvorum.api.v3.service import Methods, V3Service, apply_request, known_fields, parse
+from kvorum.api.v3.service import Methods, Responder, Writes, apply_request, known_fields, parse
 from kvorum.base import limits
+from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.connection import UnaryHandler
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto import rpc_pb2 as pb
 from kvorum.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from kvorum.server import requests
-from kvorum.server.node import Node
+from kvorum.server.auth import Auth
 from kvorum.server.passwords import MAX_PASSWORD_BYTES, PasswordHasher
+from kvorum.server.reads.reader import Reader
 from kvorum.server.versions.cluster_version import MIN_CLUSTER_VERSION, Version, parse_version
 from kvorum.state.apply.auth import WANTS_TOKEN
 from kvorum.state.auth.coverage import is_valid_permission_range
@@ -58,14 +61,19 @@ _FORWARDED: Final[dict[str, tuple[int, type[Message]]]] = {
 
 
 @final
-class AuthService(V3Service):
+@dataclass(kw_only=True, eq=False)
+class AuthService:
     """Handles all methods of etcd's Auth service."""
 
-    def __init__(self, node: Node, gate: Gate, passwords: PasswordHasher, log: Logger) -> None:
-        super().__init__(node, gate)
-        self._passwords: Final = passwords
-        self._log: Final = log
-        self.blocking_calls: Final = BlockingCalls(node.memory.long_keys, max_total=limits.MAX_AUTH_CALLS)
+    gate: Gate
+    responder: Responder
+    writes: Writes
+    reader: Reader
+    cluster: Cluster
+    auth: Auth
+    passwords: PasswordHasher
+    blocking_calls: BlockingCalls
+    log: Logger
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -80,7 +88,7 @@ class AuthService(V3Service):
 
     def _forward(self, number: int, kind: type[Message]) -> UnaryHandler:
         def propose(call: UnaryCall, body: bytes) -> None:
-            self.propose(call, number, parse(kind, body))
+            self.writes.propose(call, number, parse(kind, body))
 
         return propose
 
@@ -90,21 +98,21 @@ class AuthService(V3Service):
         It is a read without a log entry. Members of etcd 3.4 would panic at such an entry.
         """
         parse(pb.AuthStatusRequest, body)
-        self.node.reads.wait(partial(self._answer_status, call), call.request.text_bytes())
+        self.reader.linearizable.wait(partial(self._answer_status, call), call.request.text_bytes())
 
     def _answer_status(self, call: UnaryCall, error: EtcdError | None) -> None:
         if error is not None:
             call.fail(error.code, error.message)
             return
-        users = self.users
+        users = self.gate.users
         response = pb.AuthStatusResponse(enabled=users.enabled, authRevision=users.revision)
-        self.reply(call, self.node.revision, response.SerializeToString())
+        self.responder.reply(call, self.reader.revision, response.SerializeToString())
 
     def role_add(self, call: UnaryCall, body: bytes) -> None:
         """Add a role. Too long a name must not enter the log."""
         request = parse(pb.AuthRoleAddRequest, body)
         check_name(request.name)
-        self.propose(call, requests.AUTH_ROLE_ADD, request)
+        self.writes.propose(call, requests.AUTH_ROLE_ADD, request)
 
     def grant_permission(self, call: UnaryCall, body: bytes) -> None:
         """Add a permission to a role. A permission that covers no key is refused, as in etcd 3.6.
@@ -117,9 +125,9 @@ class AuthService(V3Service):
             raise errors.ERR_PERMISSION_NOT_GIVEN
         if not is_valid_permission_range(request.perm.key, request.perm.range_end):
             raise errors.ERR_INVALID_AUTH_MGMT
-        if self.users.role_bytes(request.name) + request.perm.ByteSize() > _MAX_ROLE_BYTES:
+        if self.gate.users.role_bytes(request.name) + request.perm.ByteSize() > _MAX_ROLE_BYTES:
             raise errors.ERR_REQUEST_TOO_LARGE
-        self.propose(call, requests.AUTH_ROLE_GRANT_PERMISSION, request)
+        self.writes.propose(call, requests.AUTH_ROLE_GRANT_PERMISSION, request)
 
     # --- passwords ----------------------------------------------------------------------------------------
 
@@ -128,19 +136,19 @@ class AuthService(V3Service):
         request, password = _take_password(parse(pb.AuthUserAddRequest, body))
         check_name(request.name)
         if request.options.no_password or not request.name:
-            self.propose(call, requests.AUTH_USER_ADD, request)
+            self.writes.propose(call, requests.AUTH_USER_ADD, request)
             return
         self._start(call, self._hash_and_propose(call, requests.AUTH_USER_ADD, request, password))
 
     def user_change_password(self, call: UnaryCall, body: bytes) -> None:
         """Change a user's password."""
         request, password = _take_password(parse(pb.AuthUserChangePasswordRequest, body))
-        if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.users.user(request.name) is None:
+        if len(request.name) > limits.MAX_AUTH_NAME_BYTES and self.gate.users.user(request.name) is None:
             raise errors.ERR_USER_NOT_FOUND
         if not password:
             if request.hashedPassword and not self._all_members_read_hashes():
                 raise errors.ERR_NOT_CAPABLE
-            self.propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request)
+            self.writes.propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request)
             return
         self._start(call, self._hash_and_propose(call, requests.AUTH_USER_CHANGE_PASSWORD, request, password))
 
@@ -151,7 +159,7 @@ class AuthService(V3Service):
         request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest,
         password: str,
     ) -> bytes:
-        hashed = await self._passwords.hashed(password.encode(), call.connection)
+        hashed = await self.passwords.hashed(password.encode(), call.connection)
         request.hashedPassword = b64encode(hashed).decode()
         request.password = self._password_for_log(password)
         body, user = known_fields(request), self.gate.log_identity(call)
@@ -165,14 +173,14 @@ class AuthService(V3Service):
         cluster version is not decided, such a member may still start. It gets a random password, unless
         members of an old release are connected already.
         """
-        version = self.node.cluster.version
+        version = self.cluster.version
         if version is None or parse_version(version) == MIN_CLUSTER_VERSION:
-            return password if self.node.auth.has_old_peers() else secrets.token_hex()
+            return password if self.auth.has_old_peers() else secrets.token_hex()
         return "" if self._all_members_read_hashes() else password
 
     def _all_members_read_hashes(self) -> bool:
         """Return whether the cluster certainly has no member of etcd 3.4."""
-        version = self.node.cluster.version
+        version = self.cluster.version
         return version is not None and parse_version(version) >= Version(3, 5)
 
     def authenticate(self, call: UnaryCall, body: bytes) -> None:
@@ -186,18 +194,18 @@ class AuthService(V3Service):
 
     async def _authenticate(self, call: UnaryCall, name: str, password: bytes) -> bytes:
         # An election must not fail a login, because etcd's client then gives up the watch that it reopens.
-        await self.node.catch_up()
+        await self.reader.catch_up()
         while True:
             hashed = self._password_of(name)
-            revision = self.users.revision
-            if not await self._passwords.match(password, hashed, call.connection):
-                self._log.info("invalid password", user_name=name)
+            revision = self.gate.users.revision
+            if not await self.passwords.match(password, hashed, call.connection):
+                self.log.info("invalid password", user_name=name)
                 raise errors.ERR_AUTH_FAILED
-            entry = InternalAuthenticateRequest(name=name, simple_token=self.node.auth.new_token_prefix())
+            entry = InternalAuthenticateRequest(name=name, simple_token=self.auth.new_token_prefix())
             answer = await self._apply(requests.AUTHENTICATE, entry.SerializeToString(), b"", WANTS_TOKEN)
-            if revision == self.users.revision:
+            if revision == self.gate.users.revision:
                 return answer
-            self._log.info("revision when password checked became stale; retrying")
+            self.log.info("revision when password checked became stale; retrying")
 
     def _password_of(self, name: str) -> bytes:
         """Return the hash of a user's password.
@@ -205,11 +213,11 @@ class AuthService(V3Service):
         Raises:
             EtcdError: ERR_AUTH_NOT_ENABLED, ERR_AUTH_FAILED, ERR_NO_PASSWORD_USER.
         """
-        if not self.users.enabled:
+        if not self.gate.users.enabled:
             raise errors.ERR_AUTH_NOT_ENABLED
-        user = self.users.user(name)
+        user = self.gate.users.user(name)
         if user is None:
-            self._log.warn("invalid authentication was requested", user=name)
+            self.log.warn("invalid authentication was requested", user=name)
             raise errors.ERR_AUTH_FAILED
         if user.options.no_password:
             raise ERR_NO_PASSWORD_USER
@@ -222,8 +230,8 @@ class AuthService(V3Service):
 
     async def _apply(self, number: int, body: bytes, user: bytes, parsed: object = None) -> bytes:
         """Propose a request, wait until it is applied, and return the response. Raises EtcdError."""
-        result = await apply_request(self.node, number, body, user, parsed)
-        return self.header.encode(result.revision or self.node.revision, self.node.term) + result.body
+        result = await apply_request(self.writes.proposer, number, body, user, parsed)
+        return self.responder.header(result.revision or self.reader.revision) + result.body
 
 
 def _take_password(request: _WithPassword) -> tuple[_WithPassword, str]:

@@ -5,15 +5,16 @@ Source: etcd ``server/etcdserver/api/v3rpc/member.go``.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias, final
+from typing import Any, NamedTuple, TypeAlias, final
 
 from google.protobuf.message import Message
 
 from kvorum.api.gate import USER, Gate, token_of
 from kvorum.api.v3.blocking_calls import BlockingCalls
-from kvorum.api.v3.service import Methods, V3Service, parse
-from kvorum.cluster.membership import MemberInfo
+from kvorum.api.v3.service import Methods, Responder, parse
+from kvorum.cluster.membership import Cluster, MemberInfo
 from kvorum.cluster.reconfigure import Confirm, Reconfigure
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
@@ -30,9 +31,9 @@ from kvorum.proto.rpc_pb2 import (
     MemberUpdateRequest,
     MemberUpdateResponse,
 )
-from kvorum.server.node import Node
+from kvorum.server.reads.reader import Reader
 
-Change: TypeAlias = Callable[[Reconfigure, Any, "_Caller"], Awaitable[Message]]
+Change: TypeAlias = Callable[[Any, "_Caller"], Awaitable[Message]]
 CheckChange: TypeAlias = Callable[[UnaryCall], Awaitable[None]]
 """Raises EtcdError if the client may not change members."""
 
@@ -45,29 +46,22 @@ class _Caller(NamedTuple):
 
 
 @final
-class ClusterService(V3Service):
+@dataclass(kw_only=True, eq=False)
+class ClusterService:
     """Handles MemberAdd, MemberRemove, MemberUpdate, MemberPromote, MemberList."""
 
-    def __init__(
-        self,
-        node: Node,
-        gate: Gate,
-        reconfigure: Reconfigure | None,
-        blocking_calls: BlockingCalls,
-        check_change: CheckChange | None = None,
-    ) -> None:
-        """``check_change`` checks permission beyond the gate's rules. It is None without the v2 API."""
-        super().__init__(node, gate)
-        self._check_change: Final = check_change
-        self._reconfigure: Final = reconfigure
-        self._blocking_calls: Final = blocking_calls
+    gate: Gate
+    responder: Responder
+    reader: Reader
+    cluster: Cluster
+    reconfigure: Reconfigure
+    blocking_calls: BlockingCalls
+    check_change: CheckChange | None
+    """Checks permission beyond the gate's rules. It is None without the v2 API."""
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Cluster/MemberList", self.member_list)
-        reconfigure = self._reconfigure
-        if reconfigure is None:
-            return
         changes: tuple[tuple[str, type[Message], Change], ...] = (
             ("MemberAdd", MemberAddRequest, self._add),
             ("MemberRemove", MemberRemoveRequest, self._remove),
@@ -75,12 +69,12 @@ class ClusterService(V3Service):
             ("MemberPromote", MemberPromoteRequest, self._promote),
         )
         for name, kind, change in changes:
-            server.unary(f"/etcdserverpb.Cluster/{name}", partial(self._start, kind, change, reconfigure))
+            server.unary(f"/etcdserverpb.Cluster/{name}", partial(self._start, kind, change))
 
     def member_list(self, call: UnaryCall, body: bytes) -> None:
         """List the members. With ``linearizable``, confirm first that this member's list is current."""
         if parse(MemberListRequest, body).linearizable:
-            self.node.reads.wait(lambda error: call.run_deferred(partial(self._list, call, error)))
+            self.reader.linearizable.wait(lambda error: call.run_deferred(partial(self._list, call, error)))
         else:
             self._list(call, None)
 
@@ -88,58 +82,50 @@ class ClusterService(V3Service):
         if error is not None:
             call.fail(error.code, error.message)
             return
-        if self.users.enabled:  # the read may have waited for AuthEnable
+        if self.gate.users.enabled:  # the read may have waited for AuthEnable
             self.gate.check(USER, call, final=True)
-        members = _messages(self.node.cluster.listed())
-        self.reply(call, 0, MemberListResponse(members=members).SerializeToString())
+        members = _messages(self.cluster.listed())
+        self.responder.reply(call, 0, MemberListResponse(members=members).SerializeToString())
 
     # --- changes ------------------------------------------------------------------------------------------
 
-    def _start(
-        self, kind: type[Message], change: Change, reconfigure: Reconfigure, call: UnaryCall, body: bytes
-    ) -> None:
+    def _start(self, kind: type[Message], change: Change, call: UnaryCall, body: bytes) -> None:
         """Start a change. The call is answered when the change is applied or refused."""
         request = parse(kind, body)
-        answer = self._answer(call, partial(change, reconfigure, request))
-        self._blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=request.ByteSize())
+        answer = self._answer(call, partial(change, request))
+        self.blocking_calls.start(call, answer, result_of=asyncio.Task.result, name_bytes=request.ByteSize())
 
     async def _answer(self, call: UnaryCall, change: Callable[[_Caller], Awaitable[Message]]) -> bytes:
         async def check() -> None:
-            if self._check_change is not None:
-                await self._check_change(call)
+            if self.check_change is not None:
+                await self.check_change(call)
             self.gate.check_root(call)  # last, because the other check may wait for a password
 
         async def confirm() -> None:  # a follower that is behind may not have applied AuthEnable
-            await self.node.catch_up()
+            await self.reader.catch_up()
             await check()
 
         await check()
-        token = token_of(call.request.fields) if self.users.enabled else None
+        token = token_of(call.request.fields) if self.gate.users.enabled else None
         response = await change(_Caller(confirm, token or ""))
-        return self.header.encode(0, self.node.term) + response.SerializeToString()
+        return self.responder.header(0) + response.SerializeToString()
 
-    async def _add(
-        self, reconfigure: Reconfigure, request: MemberAddRequest, caller: _Caller
-    ) -> MemberAddResponse:
-        member, members = await reconfigure.add_member(request.peerURLs, request.isLearner, caller.confirm)
+    async def _add(self, request: MemberAddRequest, caller: _Caller) -> MemberAddResponse:
+        member, members = await self.reconfigure.add_member(
+            request.peerURLs, request.isLearner, caller.confirm
+        )
         return MemberAddResponse(member=_message(member), members=_messages(members))
 
-    async def _remove(
-        self, reconfigure: Reconfigure, request: MemberRemoveRequest, caller: _Caller
-    ) -> MemberRemoveResponse:
-        members = await reconfigure.remove_member(request.ID, caller.confirm)
+    async def _remove(self, request: MemberRemoveRequest, caller: _Caller) -> MemberRemoveResponse:
+        members = await self.reconfigure.remove_member(request.ID, caller.confirm)
         return MemberRemoveResponse(members=_messages(members))
 
-    async def _update(
-        self, reconfigure: Reconfigure, request: MemberUpdateRequest, caller: _Caller
-    ) -> MemberUpdateResponse:
-        members = await reconfigure.update_member(request.ID, request.peerURLs, caller.confirm)
+    async def _update(self, request: MemberUpdateRequest, caller: _Caller) -> MemberUpdateResponse:
+        members = await self.reconfigure.update_member(request.ID, request.peerURLs, caller.confirm)
         return MemberUpdateResponse(members=_messages(members))
 
-    async def _promote(
-        self, reconfigure: Reconfigure, request: MemberPromoteRequest, caller: _Caller
-    ) -> MemberPromoteResponse:
-        members = await reconfigure.promote_member(request.ID, caller.confirm, caller.token)
+    async def _promote(self, request: MemberPromoteRequest, caller: _Caller) -> MemberPromoteResponse:
+        members = await self.reconfigure.promote_member(request.ID, caller.confirm, caller.token)
         return MemberPromoteResponse(members=_messages(members))
 
 

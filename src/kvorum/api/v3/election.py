@@ -9,19 +9,18 @@ Source: etcd ``server/etcdserver/api/v3election/election.go``, ``client/v3/concu
 """
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, final
 from weakref import WeakValueDictionary
 
 from kvorum import errors
-from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
 from kvorum.api.v3.election_observer import UNSURE, KeptValues, Leadership, Subscription
 from kvorum.api.v3.local_client import created_at, get, put
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
 from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
-from kvorum.api.v3.service import Methods, V3Service, parse
+from kvorum.api.v3.service import Methods, Responder, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError, known_error
@@ -37,7 +36,7 @@ from kvorum.proto.v3election_pb2 import (
 )
 from kvorum.proto.wire import delimited, varint
 from kvorum.runtime.tasks import checkpoint, lanes
-from kvorum.server.node import Node
+from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.range import mod_revision_of
 
 ELECTION_OBSERVER_QUEUE_BYTES: Final = 4 * 1024 * 1024
@@ -59,20 +58,18 @@ class _Leader:
 
 
 @final
-class ElectionService(V3Service):
+@dataclass(kw_only=True, eq=False)
+class ElectionService:
     """Handles Campaign, Proclaim, Leader, Observe, Resign."""
 
-    def __init__(
-        self, node: Node, gate: Gate, blocking_calls: BlockingCalls, streams: LongLivedStreams, queues: Queues
-    ) -> None:
-        super().__init__(node, gate)
-        self._queues: Final = queues
-        self._client: Final = queues.client
-        self._blocking_calls: Final = blocking_calls
-        self._streams: Final = streams
-        self._kept: Final = KeptValues(node.memory.election_values)
-        self._unsent: Final[WeakValueDictionary[tuple[bytes, int], _Leader]] = WeakValueDictionary()
-        """The leaders that Observe calls have read and not yet sent, by key and revision."""
+    responder: Responder
+    reader: Reader
+    queues: Queues
+    blocking_calls: BlockingCalls
+    streams: LongLivedStreams
+    kept: KeptValues
+    _unsent: WeakValueDictionary[tuple[bytes, int], _Leader] = field(default_factory=WeakValueDictionary)
+    """The leaders that Observe calls have read and not yet sent, by key and revision."""
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -83,20 +80,20 @@ class ElectionService(V3Service):
         server.stream("/v3electionpb.Election/Observe", self.observe, "server_stream")
 
     def _header(self, revision: int) -> bytes:
-        return self.header.encode(revision, self.node.term)
+        return self.responder.header(revision)
 
     # --- campaigns --------------------------------------------------------------------------------------
 
     def campaign(self, call: UnaryCall, body: bytes) -> None:
         """Answer once the client's key leads."""
         request = parse(CampaignRequest, body)
-        entry = QueueEntry(self._queues)
+        entry = QueueEntry(self.queues)
         name_bytes = len(request.name)
-        self._blocking_calls.start(call, self._campaign(call, request, entry), entry, name_bytes=name_bytes)
+        self.blocking_calls.start(call, self._campaign(call, request, entry), entry, name_bytes=name_bytes)
 
     async def _campaign(self, call: UnaryCall, request: CampaignRequest, entry: QueueEntry) -> bytes:
         name = request.name
-        lease = await self._client.session(call, request.lease, len(request.value))
+        lease = await self.queues.client.session(call, request.lease, len(request.value))
         revision = await entry.join(call, _nomination(queue_key(name, lease), request.value, lease))
         del request  # thousands of calls may wait, and each may have a long value
         try:
@@ -115,12 +112,12 @@ class ElectionService(V3Service):
         if not request.HasField("leader"):
             raise ERR_MISSING_LEADER_KEY
         name_bytes = len(request.leader.name)
-        self._blocking_calls.start(call, self._answer_proclaim(call, request), name_bytes=name_bytes)
+        self.blocking_calls.start(call, self._answer_proclaim(call, request), name_bytes=name_bytes)
 
     async def _answer_proclaim(self, call: UnaryCall, request: ProclaimRequest) -> bytes:
         leader = request.leader
         size = len(leader.key) + len(request.value)
-        lease = await self._client.session(call, leader.lease, size)
+        lease = await self.queues.client.session(call, leader.lease, size)
         return self._header(await self._proclaim(call, leader.key, leader.rev, request.value, lease))
 
     async def _proclaim(
@@ -132,7 +129,7 @@ class ElectionService(V3Service):
             EtcdError: ERR_NOT_LEADER, or as KV.Txn.
         """
         request = TxnRequest(compare=[created_at(key, create_revision)], success=[put(key, value, lease)])
-        revision, response = await self._client.txn(call, request)
+        revision, response = await self.queues.client.txn(call, request)
         if not response.succeeded:
             raise ERR_NOT_LEADER
         return revision
@@ -143,11 +140,11 @@ class ElectionService(V3Service):
         if not request.HasField("leader"):
             raise ERR_MISSING_LEADER_KEY
         name_bytes = len(request.leader.name)
-        self._blocking_calls.start(call, self._resign(call, request.leader), name_bytes=name_bytes)
+        self.blocking_calls.start(call, self._resign(call, request.leader), name_bytes=name_bytes)
 
     async def _resign(self, call: UnaryCall, leader: LeaderKey) -> bytes:
-        await self._client.session(call, leader.lease, len(leader.key))
-        revision, _ = await self._client.txn(
+        await self.queues.client.session(call, leader.lease, len(leader.key))
+        revision, _ = await self.queues.client.txn(
             call,
             TxnRequest(
                 compare=[created_at(leader.key, leader.rev)],
@@ -167,14 +164,14 @@ class ElectionService(V3Service):
                 call.fail(errors.UNKNOWN, error.message)
             else:
                 begin = partial(self._leader_steps, call, prefix)
-                reads = self.node.background_jobs.reads
-                SteppedAnswer(call, begin, self.reply_in_pieces, reads, len(prefix)).start()
+                reads = self.reader.long_reads
+                SteppedAnswer(call, begin, self.responder.reply_in_pieces, reads, len(prefix)).start()
 
-        self.node.reads.wait(answer, len(prefix))
+        self.reader.linearizable.wait(answer, len(prefix))
 
     def _leader_steps(self, call: UnaryCall, prefix: bytes) -> Steps[tuple[int, list[bytes]]]:
         try:
-            revision, kv = yield from self._client.read_first_created(call, prefix)
+            revision, kv = yield from self.queues.client.read_first_created(call, prefix)
         except EtcdError as refused:
             raise without_code(refused) from None
         if kv is None:
@@ -192,15 +189,15 @@ class ElectionService(V3Service):
             raise EtcdError(errors.INTERNAL, "grpc: client closed the stream without a request")
         prefix = parse(LeaderRequest, body).name + b"/"
         del body  # thousands of calls may wait, and each may have a long name
-        with self._streams.track(call), self._blocking_calls.track(call, len(prefix)):
+        with self.streams.track(call), self.blocking_calls.track(call, len(prefix)):
             woken = asyncio.Event()
             leadership = Leadership(
                 partial(lanes().events.wake, call.connection, woken.set),
                 ELECTION_OBSERVER_QUEUE_BYTES,
-                self._client.shared_key,
-                self._kept,
+                self.queues.client.shared_key,
+                self.kept,
             )
-            subscription = Subscription(self.node.key_observers, prefix, leadership)
+            subscription = Subscription(self.queues.client.key_observers, prefix, leadership)
             try:
                 await self._send_leaders(call, prefix, leadership, subscription, woken)
             except EtcdError as error:  # the stream ends without it, as in etcd; the client observes again
@@ -232,14 +229,14 @@ class ElectionService(V3Service):
         self, call: StreamCall, prefix: bytes, leadership: Leadership, subscription: Subscription
     ) -> _Leader | None:
         """Queue the current leader. While the caller keeps the result, other calls get the same copy."""
-        await self._client.linearizable_read(call)
+        await self.queues.client.linearizable_read(call)
         subscription.observe_election()
         leadership.start_read()
-        revision, kv = await self._client.first_created(call, prefix)
+        revision, kv = await self.queues.client.first_created(call, prefix)
         if kv is None:
             leadership.store_read(revision, None)
             return None
-        key = self._client.shared_key(kv)
+        key = self.queues.client.shared_key(kv)
         leader = self._unsent.setdefault((key, mod_revision_of(kv)), _Leader(kv))
         subscription.observe_leader(key)
         leadership.start_read()  # the answer is current, whatever changed during the read
@@ -253,7 +250,7 @@ class ElectionService(V3Service):
             # All observers share the value, which may be long.
             head = self._header(revision) + _KV_TAG + varint(len(kv))
             while not call.write_pieces(head, [kv]):
-                if self._kept.pool.is_full:
+                if self.kept.pool.is_full:
                     raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
                 await call.drained()
             if leadership.queued:  # thousands of observers may have as many values

@@ -15,16 +15,17 @@ from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks, kv_requests
 from kvorum.api.v3.kept_values import ValueKeepingPuts
 from kvorum.api.v3.range_stream import RangeStreams
-from kvorum.api.v3.service import Methods, Reply, V3Service, parse
+from kvorum.api.v3.service import Methods, Reply, Responder, Writes, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
-from kvorum.base import limits
 from kvorum.base.pieces import Piece
 from kvorum.base.steps import Steps
+from kvorum.cluster.membership import Cluster
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import CompactionRequest
 from kvorum.server import requests
-from kvorum.server.node import Node
+from kvorum.server.maintenance.background_jobs import BackgroundJobs
+from kvorum.server.reads.reader import Reader
 from kvorum.server.timed_out import TimedOutProposals
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply import txn
@@ -35,25 +36,37 @@ from kvorum.state.auth.store import LENIENT_VERSIONS
 
 
 @final
-class KvService(V3Service):
+class KvService:
     """Handles Range, RangeStream, Put, DeleteRange, Txn, Compact."""
 
     def __init__(
         self,
-        node: Node,
-        gate: Gate,
         *,
-        max_txn_ops: int = limits.MAX_TXN_OPS,
-        max_request_bytes: int = limits.MAX_REQUEST_BYTES,
+        gate: Gate,
+        responder: Responder,
+        writes: Writes,
+        reader: Reader,
+        cluster: Cluster,
+        background_jobs: BackgroundJobs,
+        max_txn_ops: int,
+        max_request_bytes: int,
     ) -> None:
-        super().__init__(node, gate)
-        self._times: Final = node.times.ranges
+        self._gate: Final = gate
+        self._users: Final = gate.users
+        self._responder: Final = responder
+        self._writes: Final = writes
+        self._reader: Final = reader
+        self._cluster: Final = cluster
+        self._background_jobs: Final = background_jobs
+        self._times: Final = reader.times
         self._max_txn_ops: Final = max_txn_ops
         self._requests: Final = kv_requests.KvRequests(max_txn_ops)
-        self._streams: Final = RangeStreams(node, gate, max_request_bytes)
-        timed_out = TimedOutProposals(node.position, node.reads)
+        self._streams: Final = RangeStreams(
+            gate=gate, responder=responder, reader=reader, chunk_bytes=max_request_bytes
+        )
+        timed_out = TimedOutProposals(writes.proposer.position, reader.linearizable)
         self._kept_values: Final = ValueKeepingPuts(
-            timed_out, node.propose, node.quota_bytes, max_request_bytes
+            timed_out, writes.proposer.propose, writes.quota.limit_bytes, max_request_bytes
         )
 
     def register(self, server: Methods) -> None:
@@ -75,16 +88,16 @@ class KvService(V3Service):
         """Write a key."""
         request, body = self._requests.put(call, body)
         kv_checks.check_put(request)
-        if not self.node.has_room_for(request.cost_bytes):
+        if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
         through = partial(self._kept_values.propose, 1) if request.ignore_value else None
-        self.propose_body(call, requests.PUT, body, Reply(self, call), request, through)
+        self._writes.propose_body(call, requests.PUT, body, Reply(self._responder, call), request, through)
 
     def delete_range(self, call: UnaryCall, body: bytes) -> None:
         """Delete the keys of a range."""
         request, body = self._requests.delete(call, body)
         kv_checks.check_delete(request)
-        self.propose_body(call, requests.DELETE_RANGE, body, Reply(self, call), request)
+        self._writes.propose_body(call, requests.DELETE_RANGE, body, Reply(self._responder, call), request)
 
     def txn(self, call: UnaryCall, body: bytes) -> None:
         """Run a transaction. One that only reads needs no log entry."""
@@ -93,17 +106,19 @@ class KvService(V3Service):
         if request.is_read_only:
             self._read(call, request, len(body) + request.memory_bytes)
             return
-        if not self.node.has_room_for(request.cost_bytes):
+        if not self._writes.quota.has_room_for(request.cost_bytes):
             raise errors.ERR_NO_SPACE
         if request.writes > 1:
             kv_checks.refuse_lost_keys(request)  # in any cluster: a member of etcd may join and get the log
         parsed: object = request
-        if not self.node.position.leader:  # thousands may wait for one, so they are decoded again later
+        if (
+            not self._writes.proposer.position.leader
+        ):  # thousands may wait for one, so they are decoded again later
             parsed, call.parsed = body, None
-        if self.node.cluster.version in LENIENT_VERSIONS:
+        if self._cluster.version in LENIENT_VERSIONS:
             body = for_lenient_members(body, request)
         through = partial(self._kept_values.propose, kept_values) if kept_values else None
-        self.propose_body(call, requests.TXN, body, Reply(self, call), parsed, through)
+        self._writes.propose_body(call, requests.TXN, body, Reply(self._responder, call), parsed, through)
 
     def _read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read of ``size`` bytes, after a majority has confirmed it unless it is serializable."""
@@ -111,14 +126,14 @@ class KvService(V3Service):
         if request.serializable:
             self._times.run(partial(read, None))
         else:
-            self.node.reads.wait(read, size)
+            self._reader.linearizable.wait(read, size)
 
     def answer_read(self, call: UnaryCall, request: RangeOp | TxnOp, size: int) -> None:
         """Answer a read that needs no further confirmation: at once, or in steps if it has many keys."""
-        view, times = self.node.view(), self._times
+        view, times = self._reader.view(), self._times
         try:
-            if self.users.enabled:
-                self.gate.check_request(call, request)
+            if self._users.enabled:
+                self._gate.check_request(call, request)
             if isinstance(request, RangeOp):
                 response = ranges.execute_if_small(view, request)
             else:
@@ -131,8 +146,10 @@ class KvService(V3Service):
             return
         if response is None:
             begin = partial(self._read_in_steps, call, request)
-            reply = partial(self._reply_to_long_read, isinstance(request, RangeOp), self.node.timers.time())
-            SteppedAnswer(call, begin, reply, self.node.background_jobs.reads, size).start()
+            reply = partial(
+                self._reply_to_long_read, isinstance(request, RangeOp), self._reader.timers.time()
+            )
+            SteppedAnswer(call, begin, reply, self._reader.long_reads, size).start()
             return
         if isinstance(request, RangeOp):
             times.answered += 1
@@ -140,38 +157,38 @@ class KvService(V3Service):
         else:
             times.txns += 1
             times.txn_arrivals += call.started
-        call.reply(self.header.encode(view.revision, self.node.position.term) + response)
+        call.reply(self._responder.header(view.revision) + response)
 
     def _read_in_steps(self, call: UnaryCall, request: RangeOp | TxnOp) -> Steps[tuple[int, list[Piece]]]:
-        if self.users.enabled:  # permissions may have changed while the read waited for its turn
-            self.gate.check_request(call, request)
-        keeps = self.node.background_jobs.reads.keeps
+        if self._users.enabled:  # permissions may have changed while the read waited for its turn
+            self._gate.check_request(call, request)
+        keeps = self._reader.long_reads.keeps
         if isinstance(request, RangeOp):
-            return ranges.execute_in_steps(self.node.view(), request, keeps)
-        return txn.read_in_steps(self.node.view(), request, keeps)
+            return ranges.execute_in_steps(self._reader.view(), request, keeps)
+        return txn.read_in_steps(self._reader.view(), request, keeps)
 
     def _reply_to_long_read(
         self, is_range: bool, began: float, call: UnaryCall, revision: int, pieces: Sequence[Piece]
     ) -> None:
-        now = self.node.timers.time()
+        now = self._reader.timers.time()
         if is_range:
             self._times.observe(now - began, call.started)
         else:
             self._times.requests.observe(("true", "ReadonlyTxn"), now - call.started)
-        self.reply_in_pieces(call, revision, pieces)
+        self._responder.reply_in_pieces(call, revision, pieces)
 
     def compact(self, call: UnaryCall, body: bytes) -> None:
         """Compact the history of keys. With ``physical``, answer after the revisions are deleted."""
         request = parse(CompactionRequest, body)
-        done = partial(self._compacted, call) if request.physical else Reply(self, call)
-        self.propose(call, requests.COMPACTION, request, done)
+        done = partial(self._compacted, call) if request.physical else Reply(self._responder, call)
+        self._writes.propose(call, requests.COMPACTION, request, done)
 
     def _compacted(self, call: UnaryCall, result: Result) -> None:
         if result.error is not None:
-            self.answer(call, result)
+            self._responder.answer(call, result)
         else:
-            answer = partial(self.answer, call, result)
-            self.node.background_jobs.when_compacted(partial(call.run_deferred, answer))
+            answer = partial(self._responder.answer, call, result)
+            self._background_jobs.when_compacted(partial(call.run_deferred, answer))
 
 
 @final

@@ -5,6 +5,7 @@ A follower forwards renewals and TimeToLive requests to the leader. Source: etcd
 """
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, final
 
@@ -12,7 +13,7 @@ from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, V3Service, parse
+from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.api.v3.stepped_answer import SteppedAnswer
 from kvorum.base.keyset import number_of
 from kvorum.base.steps import Steps
@@ -29,7 +30,8 @@ from kvorum.proto.rpc_pb2 import (
 )
 from kvorum.proto.wire import delimited, varint
 from kvorum.server import requests
-from kvorum.server.node import Node
+from kvorum.server.leases.keeper import Leases
+from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.range import STEP_KEYS, Sorter
 
@@ -43,16 +45,17 @@ _STATUS_ID_TAG: Final = b"\x08"
 
 
 @final
-class LeaseService(V3Service):
+@dataclass(kw_only=True, eq=False)
+class LeaseService:
     """Handles LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive, LeaseLeases."""
 
-    def __init__(
-        self, node: Node, gate: Gate, streams: LongLivedStreams, blocking_calls: BlockingCalls
-    ) -> None:
-        super().__init__(node, gate)
-        self._blocking_calls: Final = blocking_calls
-        self._leases: Final = node.leases
-        self._streams: Final = streams
+    gate: Gate
+    responder: Responder
+    writes: Writes
+    reader: Reader
+    leases: Leases
+    streams: LongLivedStreams
+    blocking_calls: BlockingCalls
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -60,21 +63,21 @@ class LeaseService(V3Service):
         server.unary("/etcdserverpb.Lease/LeaseRevoke", self.revoke)
         server.stream("/etcdserverpb.Lease/LeaseKeepAlive", self.keep_alive)
         server.unary("/etcdserverpb.Lease/LeaseTimeToLive", self.time_to_live)
-        server.unary("/etcdserverpb.Lease/LeaseLeases", self.leases)
+        server.unary("/etcdserverpb.Lease/LeaseLeases", self.list_leases)
 
     def grant(self, call: UnaryCall, body: bytes) -> None:
         """Grant a lease. Choose its ID if the request names none."""
         request = parse(LeaseGrantRequest, body)
-        if not self.node.has_room_for(LEASE_COST_BYTES):
+        if not self.writes.quota.has_room_for(LEASE_COST_BYTES):
             call.fail(errors.ERR_NO_SPACE.code, errors.ERR_NO_SPACE.message)
             return
         if not request.ID:
-            request.ID = self._leases.choose_id()
-        self.propose(call, requests.LEASE_GRANT, request)
+            request.ID = self.leases.choose_id()
+        self.writes.propose(call, requests.LEASE_GRANT, request)
 
     def revoke(self, call: UnaryCall, body: bytes) -> None:
         """Revoke a lease and delete its keys."""
-        self.propose(call, requests.LEASE_REVOKE, parse(LeaseRevokeRequest, body))
+        self.writes.propose(call, requests.LEASE_REVOKE, parse(LeaseRevokeRequest, body))
 
     # --- keepalives ---------------------------------------------------------------------------------------
 
@@ -86,7 +89,7 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: ERR_NO_LEADER, ERR_TIMEOUT, ERR_STOPPED, or a message cannot be parsed.
         """
-        with self._streams.track(call):
+        with self.streams.track(call):
             while await self._renew_next(call):
                 pass
 
@@ -96,7 +99,7 @@ class LeaseService(V3Service):
         Renewals that must wait (on a follower, all of them) wait together. Requests with long unknown fields
         are not kept meanwhile.
         """
-        batch_size = partial(self._leases.batches.batch_size, call.connection)
+        batch_size = partial(self.leases.batches.batch_size, call.connection)
         lease_ids, refused = _parse_all(await call.read_some(batch_size))
         count = len(lease_ids)
         if count:
@@ -106,17 +109,17 @@ class LeaseService(V3Service):
         return count
 
     async def _renew_some(self, call: StreamCall, lease_ids: list[int]) -> None:
-        leases = self._leases
+        leases = self.leases
         # Made before the renewals: a lease that is answered as alive must have existed at the header's
         # revision.
-        header = self.header.encode(self.node.revision, self.node.position.term)
-        refused = self.gate.check_renewal(call, lease_ids) if self.users.enabled else None
+        header = self.responder.header(self.reader.revision)
+        refused = self.gate.check_renewal(call, lease_ids) if self.gate.users.enabled else None
         ttls = await leases.renew_if_leader(lease_ids, call.connection)
         if None in ttls:
             first = ttls.index(None)
             await _write(call, [*map(partial(_keep_alive_response, header), lease_ids[:first], ttls[:first])])
             del lease_ids[:first], ttls[:first]
-            if self.users.enabled and await leases.wait_for_changes(lease_ids):
+            if self.gate.users.enabled and await leases.wait_for_changes(lease_ids):
                 refused = self.gate.check_renewal(call, lease_ids) or refused  # a new lease has its keys now
                 del ttls[len(lease_ids) :]
             left = [lease_id for lease_id, ttl in zip(lease_ids, ttls, strict=True) if ttl is None]
@@ -131,33 +134,33 @@ class LeaseService(V3Service):
     def time_to_live(self, call: UnaryCall, body: bytes) -> None:
         """Return a lease's remaining TTL and, if requested, its keys. Only the leader knows the TTL."""
         request = parse(LeaseTimeToLiveRequest, body)
-        if self.users.enabled and request.keys:
+        if self.gate.users.enabled and request.keys:
             self.gate.check_lease_keys(call, [request.ID])
-        lessor = self.node.lessor
-        if lessor.primary and request.keys and self._leases.has_long_answer(request.ID):
-            self.node.reads.wait(partial(self._answer_in_steps, call, request.ID))
-        elif lessor.primary and self._leases.is_alone() and not self._is_changing(request):
-            self._reply_ttl(call, self._leases.describe(request.ID, request.keys))
+        lessor = self.leases.lessor
+        if lessor.primary and request.keys and self.leases.has_long_answer(request.ID):
+            self.reader.linearizable.wait(partial(self._answer_in_steps, call, request.ID))
+        elif lessor.primary and self.leases.is_alone() and not self._is_changing(request):
+            self._reply_ttl(call, self.leases.describe(request.ID, request.keys))
         else:
-            answer = partial(self._answer_for_leader, call, request, self.users.revision)
-            self._blocking_calls.start(call, self._ttl_from_leader(call, request), result_of=answer)
+            answer = partial(self._answer_for_leader, call, request, self.gate.users.revision)
+            self.blocking_calls.start(call, self._ttl_from_leader(call, request), result_of=answer)
 
     def _is_changing(self, request: LeaseTimeToLiveRequest) -> bool:
         """Return whether a long write may have changed the answer only in part."""
-        return self.node.is_finishing_write and (request.keys or self._leases.may_change(request.ID))
+        return self.reader.is_finishing_write and (request.keys or self.leases.may_change(request.ID))
 
     def _reply_ttl(self, call: UnaryCall, response: LeaseTimeToLiveResponse) -> None:
-        self.reply(call, self.node.revision, response.SerializeToString())
+        self.responder.reply(call, self.reader.revision, response.SerializeToString())
 
     def _answer_in_steps(self, call: UnaryCall, lease_id: int, error: EtcdError | None) -> None:
         """Answer for a lease with very many keys, after a majority has confirmed the leader."""
-        if error is None and not self.node.lessor.primary:
+        if error is None and not self.leases.lessor.primary:
             error = errors.ERR_LEADER_CHANGED()
         if error is not None:
             call.fail(error.code, error.message)
         else:
             begin = partial(self._ttl_steps, call, lease_id)
-            SteppedAnswer(call, begin, self.reply_in_pieces, self.node.background_jobs.reads).start()
+            SteppedAnswer(call, begin, self.responder.reply_in_pieces, self.reader.long_reads).start()
 
     def _ttl_steps(self, call: UnaryCall, lease_id: int) -> Steps[tuple[int, list[bytes]]]:
         """Return the remaining TTL of a lease, and its keys in order.
@@ -165,17 +168,17 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: the leader or the permissions changed while the call waited for its turn.
         """
-        yield from self.node.wait_for_lease_keys()
-        if not self.node.lessor.primary:
+        yield from self.reader.wait_for_lease_keys()
+        if not self.leases.lessor.primary:
             raise errors.ERR_LEADER_CHANGED
-        if self.users.enabled:
+        if self.gate.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
-        revision = self.node.revision
-        return revision, (yield from self._leases.describe_in_steps(lease_id))
+        revision = self.reader.revision
+        return revision, (yield from self.leases.describe_in_steps(lease_id))
 
     async def _ttl_from_leader(self, call: UnaryCall, request: LeaseTimeToLiveRequest) -> bytes:
         """Return the leader's answer, without header and keys. Raises EtcdError."""
-        response = await self._leases.time_to_live(request.ID, request.keys, call.connection)
+        response = await self.leases.time_to_live(request.ID, request.keys, call.connection)
         return response.SerializeToString()
 
     def _answer_for_leader(
@@ -184,9 +187,9 @@ class LeaseService(V3Service):
         """Return the answer with what the leader told. If the keys are wanted, send it in steps."""
         described = told.result()
         if not request.keys:
-            return self.header.encode(self.node.revision, self.node.position.term) + described
+            return self.responder.header(self.reader.revision) + described
         begin = partial(self._key_steps, call, request.ID, users_revision, described)
-        SteppedAnswer(call, begin, self.reply_in_pieces, self.node.background_jobs.reads).start()
+        SteppedAnswer(call, begin, self.responder.reply_in_pieces, self.reader.long_reads).start()
         return None
 
     def _key_steps(
@@ -197,35 +200,35 @@ class LeaseService(V3Service):
         Raises:
             EtcdError: the user may not read all of the keys, or permissions have changed.
         """
-        yield from self.node.wait_for_lease_keys()
-        if self.users.enabled:
+        yield from self.reader.wait_for_lease_keys()
+        if self.gate.users.enabled:
             self.gate.check_lease_keys(call, [lease_id])
-            if self.users.revision != users_revision:
+            if self.gate.users.revision != users_revision:
                 raise errors.ERR_AUTH_OLD_REVISION
-        revision = self.node.revision
-        if lease_id not in self.node.lessor or not LeaseTimeToLiveResponse.FromString(described).grantedTTL:
+        revision = self.reader.revision
+        if lease_id not in self.leases.lessor or not LeaseTimeToLiveResponse.FromString(described).grantedTTL:
             # The lease did not exist at some moment of the call. The TTL and the keys may not fit together.
             missing = LeaseTimeToLiveResponse(ID=lease_id, TTL=LEASE_NOT_FOUND_TTL)
             return revision, [missing.SerializeToString()]
-        return revision, [described, *(yield from self._leases.keys_in_steps(lease_id))]
+        return revision, [described, *(yield from self.leases.keys_in_steps(lease_id))]
 
-    def leases(self, call: UnaryCall, body: bytes) -> None:
+    def list_leases(self, call: UnaryCall, body: bytes) -> None:
         """Answer with the IDs of all leases, in order of expiry."""
         parse(LeaseLeasesRequest, body)
         SteppedAnswer(
-            call, partial(self._list_steps, call), self.reply_in_pieces, self.node.background_jobs.reads
+            call, partial(self._list_steps, call), self.responder.reply_in_pieces, self.reader.long_reads
         ).start()
 
     def _list_steps(self, call: UnaryCall) -> Steps[tuple[int, list[bytes]]]:
-        revision, lessor = self.node.revision, self.node.lessor
+        revision, lessor = self.reader.revision, self.leases.lessor
         names = lessor.names()
         sorter: Sorter[tuple[float, int]] = Sorter(tuple, descending=False, limit=0)
-        step = _CHECKED_LEASES_PER_STEP if self.users.enabled else STEP_KEYS
+        step = _CHECKED_LEASES_PER_STEP if self.gate.users.enabled else STEP_KEYS
         for at in range(0, len(names), step):
             if at:
                 yield
             some = [*map(number_of, names[at : at + step])]
-            if self.users.enabled:
+            if self.gate.users.enabled:
                 self.gate.check_lease_keys(call, some)
             sorter.add(lessor.expiries(some))
         pieces: list[bytes] = []

@@ -8,6 +8,7 @@ applied.
 import asyncio
 from collections.abc import Callable
 from copy import copy
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar, final
 
@@ -29,11 +30,14 @@ from kvorum.proto.rpc_pb2 import (
     TxnResponse,
 )
 from kvorum.runtime.callbacks import settle
-from kvorum.runtime.memory import long_bytes
+from kvorum.runtime.memory import Pool, long_bytes
 from kvorum.runtime.scheduler import scheduler_of
 from kvorum.server import requests
-from kvorum.server.node import Node
+from kvorum.server.key_observers import KeyObservers
+from kvorum.server.leases.keeper import Leases
 from kvorum.server.propose import Done
+from kvorum.server.proposer import Proposer, Quota
+from kvorum.server.reads.reader import Reader
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.alarms import LEASE_COST_BYTES
 from kvorum.state.apply.applier import Result
@@ -74,14 +78,18 @@ def _without_other_value(result: Result, own: bytes) -> Result:
 
 
 @final
+@dataclass(kw_only=True, eq=False)
 class LocalClient:
     """Sends requests to this member with the permissions of the call that it works for."""
 
-    def __init__(self, node: Node, gate: Gate, max_txn_ops: int) -> None:
-        self.node: Final = node
-        self._gate: Final = gate
-        self._max_txn_ops: Final = max_txn_ops
-        self._wake: Final = scheduler_of(node.timers).requests.wake
+    gate: Gate
+    proposer: Proposer
+    quota: Quota
+    reader: Reader
+    leases: Leases
+    key_observers: KeyObservers
+    long_requests: Pool
+    max_txn_ops: int
 
     async def txn(
         self, call: UnaryCall, request: TxnRequest, succeeded: Done = _ignore
@@ -95,9 +103,9 @@ class LocalClient:
             EtcdError: as KV.Txn.
         """
         opened = txn_of(request)
-        if not self.node.has_room_for(opened.cost_bytes):
+        if not self.quota.has_room_for(opened.cost_bytes):
             raise errors.ERR_NO_SPACE
-        kv_checks.check_txn(opened, self._max_txn_ops)
+        kv_checks.check_txn(opened, self.max_txn_ops)
 
         def applied(result: Result) -> Result:
             if result.error is None and result.body.startswith(_SUCCEEDED):
@@ -107,10 +115,10 @@ class LocalClient:
             return result
 
         body = request.SerializeToString()
-        with self.node.memory.long_requests.reserve(long_bytes(_COPIES * len(body))):
+        with self.long_requests.reserve(long_bytes(_COPIES * len(body))):
             result = await self._apply(call, requests.TXN, body, opened, applied)
         response = TxnResponse.FromString(joined((result.body, *result.rest)))
-        return result.revision or self.node.revision, response
+        return result.revision or self.reader.revision, response
 
     async def session(self, call: UnaryCall, lease: int, request_bytes: int = 0) -> int:
         """Return the lease for a call's key: the one that the call names, or a new one without keepalives.
@@ -122,11 +130,11 @@ class LocalClient:
         """
         if lease != NO_LEASE:
             return lease
-        if not self.node.has_room_for(LEASE_COST_BYTES):
+        if not self.quota.has_room_for(LEASE_COST_BYTES):
             raise errors.ERR_NO_SPACE
-        lease = self.node.leases.choose_id()
+        lease = self.leases.choose_id()
         grant = LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_SECONDS)
-        with self.node.memory.long_requests.reserve(long_bytes(request_bytes)):
+        with self.long_requests.reserve(long_bytes(request_bytes)):
             await self._apply(call, requests.LEASE_GRANT, grant.SerializeToString())
         return lease
 
@@ -139,14 +147,14 @@ class LocalClient:
         applied: Callable[[Result], Result] = lambda result: result,
     ) -> Result:
         """Propose a request. Its result passes ``applied`` at once, also after the end of the call."""
-        user = self._gate.log_identity(call)
-        if user and self._gate.must_check_entry(number, body, parsed, user):
+        user = self.gate.log_identity(call)
+        if user and self.gate.must_check_entry(number, body, parsed, user):
             await self.linearizable_read(call, len(body))
-            user = self._gate.log_identity(call)
-            self._gate.check_entry(number, body, parsed, user)
+            user = self.gate.log_identity(call)
+            self.gate.check_entry(number, body, parsed, user)
 
         def propose(done: Done) -> None:
-            self.node.propose(number, body, lambda result: done(applied(result)), parsed, user)
+            self.proposer.propose(number, body, lambda result: done(applied(result)), parsed, user)
 
         result = await self._answer(call, propose)
         if result.error is not None:
@@ -156,7 +164,11 @@ class LocalClient:
     async def _answer(self, call: UnaryCall | StreamCall, ask: Callable[[Callable[[T], None]], object]) -> T:
         """Pass a callback to ``ask``, and return what the callback is called with."""
         answered: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        ask(lambda answer: self._wake(call.connection, partial(settle, answered, answer)))
+        ask(
+            lambda answer: scheduler_of(self.reader.timers).requests.wake(
+                call.connection, partial(settle, answered, answer)
+            )
+        )
         return await answered
 
     def delete_as_root(self, key: bytes, conditions: list[Compare], done: Done) -> None:
@@ -169,17 +181,19 @@ class LocalClient:
         )
 
         def applied(result: Result) -> None:
-            self._wake(self, partial(done, result))
+            scheduler_of(self.reader.timers).requests.wake(self, partial(done, result))
 
         try:
-            self.node.propose(requests.TXN, request.SerializeToString(), applied, None, self.node.auth.root())
+            self.proposer.propose(
+                requests.TXN, request.SerializeToString(), applied, None, self.proposer.root()
+            )
         except errors.EtcdError as error:
             refusal = Result(0, b"", error.with_traceback(None))
-            self.node.timers.call_later(_REFUSAL_SECONDS, partial(applied, refusal))
+            self.reader.timers.call_later(_REFUSAL_SECONDS, partial(applied, refusal))
 
     async def linearizable_read(self, call: UnaryCall | StreamCall, request_bytes: int = 0) -> None:
         """Wait like ``Reader.linearizable_read``. Thousands of calls may wait for the same answer."""
-        error = await self._answer(call, partial(self.node.reads.wait, request_bytes=request_bytes))
+        error = await self._answer(call, partial(self.reader.linearizable.wait, request_bytes=request_bytes))
         if error is not None:
             raise copy(error)
 
@@ -189,7 +203,7 @@ class LocalClient:
         Raises:
             EtcdError: as KV.Range.
         """
-        self._gate.check_range(call, prefix, prefix_end(prefix) or b"\0")
+        self.gate.check_range(call, prefix, prefix_end(prefix) or b"\0")
 
     async def first_created(
         self, call: UnaryCall | StreamCall | None, prefix: bytes
@@ -204,12 +218,12 @@ class LocalClient:
             EtcdError: the client may not read the range.
         """
         while True:
-            revision, kv = await self.node.background_jobs.reads.finish(
+            revision, kv = await self.reader.long_reads.finish(
                 self if call is None else call.connection, lambda: self.read_first_created(call, prefix)
             )
             if kv is None:
                 return revision, None
-            key, view = ranges.key_of(kv), self.node.view()
+            key, view = ranges.key_of(kv), self.reader.view()
             if self.exists(key, ranges.create_revision_of(kv)):
                 return view.revision, view.get(key)
 
@@ -223,8 +237,8 @@ class LocalClient:
         self, call: UnaryCall | StreamCall | None, request: RangeOp
     ) -> Steps[tuple[int, bytes | None]]:
         if call is not None:
-            self._gate.check_range(call, request.key, request.range_end)
-        revision, kvs, _, _ = yield from ranges.select_in_steps(self.node.view(), request)
+            self.gate.check_range(call, request.key, request.range_end)
+        revision, kvs, _, _ = yield from ranges.select_in_steps(self.reader.view(), request)
         return revision, kvs[0] if kvs else None
 
     async def newest_before(
@@ -243,7 +257,7 @@ class LocalClient:
             limit=1,
             max_create_revision=create_revision - 1,
         )
-        revision, serialized = await self.node.background_jobs.reads.finish(
+        revision, serialized = await self.reader.long_reads.finish(
             call.connection, lambda: self._read_first(call, request)
         )
         if serialized is None:
@@ -252,7 +266,7 @@ class LocalClient:
 
     def shared_key(self, kv: bytes) -> bytes:
         """Return the key of a serialized KeyValue as the index has it. Thousands of calls may keep it."""
-        return self.node.view().shared_key(ranges.key_of(kv))
+        return self.reader.view().shared_key(ranges.key_of(kv))
 
     async def deletion(self, call: UnaryCall, key: bytes) -> None:
         """Wait until a key that exists is deleted."""
@@ -260,17 +274,17 @@ class LocalClient:
 
         def changed(_key: bytes, kv: bytes | None) -> None:
             if kv is None:
-                self._wake(call.connection, partial(settle, gone, None))
+                scheduler_of(self.reader.timers).requests.wake(call.connection, partial(settle, gone, None))
 
-        observer = self.node.key_observers.observe_key(key, changed)
+        observer = self.key_observers.observe_key(key, changed)
         try:
             await gone
         finally:
-            self.node.key_observers.remove(observer)
+            self.key_observers.remove(observer)
 
     def exists(self, key: bytes, create_revision: int) -> bool:
         """Return whether a key still has this create revision. The read is serializable."""
-        kv = self.node.view().get(key)
+        kv = self.reader.view().get(key)
         return kv is not None and ranges.create_revision_of(kv) == create_revision
 
 

@@ -11,34 +11,34 @@ to read all keys of the queue, and all writes would wait meanwhile.
 Source: etcd ``server/etcdserver/api/v3lock/lock.go``, ``client/v3/concurrency/mutex.go``.
 """
 
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, final
 
 from kvorum import errors
-from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls, without_code
 from kvorum.api.v3.local_client import created_at, get, put
 from kvorum.api.v3.queues import QueueEntry, Queues, queue_key
-from kvorum.api.v3.service import Methods, V3Service, parse
+from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.errors import EtcdError, known_error
 from kvorum.net.grpc.server import UnaryCall
 from kvorum.proto.rpc_pb2 import DeleteRangeRequest, TxnRequest
 from kvorum.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
 from kvorum.server import requests
-from kvorum.server.node import Node
 from kvorum.state.apply.applier import Result
 
 ERR_SESSION_EXPIRED: Final = known_error(errors.UNKNOWN, "mutex: session is expired")
 
 
 @final
-class LockService(V3Service):
+@dataclass(kw_only=True, eq=False)
+class LockService:
     """Handles Lock and Unlock."""
 
-    def __init__(self, node: Node, gate: Gate, blocking_calls: BlockingCalls, queues: Queues) -> None:
-        super().__init__(node, gate)
-        self._queues: Final = queues
-        self._blocking_calls: Final = blocking_calls
+    responder: Responder
+    writes: Writes
+    queues: Queues
+    blocking_calls: BlockingCalls
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
@@ -48,19 +48,19 @@ class LockService(V3Service):
     def lock(self, call: UnaryCall, body: bytes) -> None:
         """Answer when the client's key is the oldest under the name."""
         request = parse(LockRequest, body)
-        entry = QueueEntry(self._queues)
+        entry = QueueEntry(self.queues)
         name_bytes = len(request.name)
-        self._blocking_calls.start(call, self._lock(call, request, entry), entry, name_bytes=name_bytes)
+        self.blocking_calls.start(call, self._lock(call, request, entry), entry, name_bytes=name_bytes)
 
     async def _lock(self, call: UnaryCall, request: LockRequest, entry: QueueEntry) -> bytes:
-        client = self._queues.client
+        client = self.queues.client
         lease = await client.session(call, request.lease)
         client.check_read(call, request.name + b"/")
         await entry.join(call, _creation(queue_key(request.name, lease), lease))
         revision, own = await entry.wait(call)
         if own is None:
             raise ERR_SESSION_EXPIRED
-        return self.header.encode(revision, self.node.term) + LockResponse(key=own[0]).SerializeToString()
+        return self.responder.header(revision) + LockResponse(key=own[0]).SerializeToString()
 
     def unlock(self, call: UnaryCall, body: bytes) -> None:
         """Delete the key that a Lock call returned."""
@@ -69,7 +69,7 @@ class LockService(V3Service):
             raise without_code(errors.ERR_EMPTY_KEY())
         request = DeleteRangeRequest(key=key)
         try:
-            self.propose(call, requests.DELETE_RANGE, request, partial(self._unlocked, call))
+            self.writes.propose(call, requests.DELETE_RANGE, request, partial(self._unlocked, call))
         except EtcdError as refused:
             raise without_code(refused) from None
 
@@ -77,7 +77,7 @@ class LockService(V3Service):
         if result.error is not None:
             call.fail(errors.UNKNOWN, result.error.message)
         else:
-            self.reply(call, result.revision or self.node.revision, b"")
+            self.responder.reply(call, result.revision or self.responder.revision, b"")
 
 
 def _creation(key: bytes, lease: int) -> TxnRequest:

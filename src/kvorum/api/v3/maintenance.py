@@ -5,6 +5,7 @@ Source: etcd ``server/etcdserver/api/v3rpc/maintenance.go``.
 
 import asyncio
 import hashlib
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, final
 
@@ -12,9 +13,10 @@ from kvorum import ETCD_VERSION, errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3.blocking_calls import BlockingCalls
 from kvorum.api.v3.request_checks import SNAPSHOT
-from kvorum.api.v3.service import Methods, V3Service, parse
+from kvorum.api.v3.service import Methods, Responder, Writes, parse
 from kvorum.base import limits
 from kvorum.cluster.leader_transfer import LeaderTransfer
+from kvorum.cluster.membership import Cluster
 from kvorum.errors import RESOURCE_EXHAUSTED, UNKNOWN, EtcdError
 from kvorum.net.grpc.server import StreamCall, UnaryCall
 from kvorum.proto.rpc_pb2 import (
@@ -37,7 +39,8 @@ from kvorum.proto.rpc_pb2 import (
     StatusResponse,
 )
 from kvorum.server import requests
-from kvorum.server.node import Node
+from kvorum.server.maintenance.background_jobs import BackgroundJobs
+from kvorum.server.position import MemberPosition
 from kvorum.server.snapshots.transfer import SnapshotSource, TransferError
 from kvorum.server.versions.downgrade import Downgrade
 from kvorum.state.apply.alarms import NONE, name_of
@@ -71,116 +74,126 @@ class _Download:
 
 
 @final
-class MaintenanceService(V3Service):
-    """Handles Alarm, Status, Defragment, Hash, HashKV, Snapshot, MoveLeader, Downgrade."""
+@dataclass(kw_only=True, eq=False)
+class StatusService:
+    """Handles Alarm and Status of the Maintenance service."""
 
-    def __init__(
-        self,
-        node: Node,
-        gate: Gate,
-        log: Logger,
-        leader_transfer: LeaderTransfer | None,
-        blocking_calls: BlockingCalls,
-        snapshots: SnapshotSource | None = None,
-    ) -> None:
-        super().__init__(node, gate)
-        self._log: Final = log
-        self._downgrade: Final = Downgrade(node.cluster, node.propose, node.linearizable_read)
-        self._leader_transfer: Final = leader_transfer
-        self._blocking_calls: Final = blocking_calls
-        self._snapshots: Final = snapshots
-        self._downloads: Final[set[_Download]] = set()
+    gate: Gate
+    responder: Responder
+    writes: Writes
+    cluster: Cluster
+    position: MemberPosition
 
     def register(self, server: Methods) -> None:
         """Register the service's methods."""
         server.unary("/etcdserverpb.Maintenance/Alarm", self.alarm)
         server.unary("/etcdserverpb.Maintenance/Status", self.status)
-        server.unary("/etcdserverpb.Maintenance/Defragment", self.defragment)
-        server.unary("/etcdserverpb.Maintenance/Hash", self.hash)
-        server.unary("/etcdserverpb.Maintenance/HashKV", self.hash_kv)
-        server.unary("/etcdserverpb.Maintenance/Downgrade", self.downgrade)
-        if self._snapshots is not None:
-            server.stream(SNAPSHOT, partial(self.snapshot, self._snapshots), "server_stream")
-        if self._leader_transfer is not None:
-            server.unary(
-                "/etcdserverpb.Maintenance/MoveLeader", partial(self.move_leader, self._leader_transfer)
-            )
 
     def alarm(self, call: UnaryCall, body: bytes) -> None:
         """List, raise or disarm alarms. Changes need root. As in etcd, even a list goes through the log."""
         request = parse(AlarmRequest, body)
-        if request.action != AlarmRequest.AlarmAction.GET and self.users.enabled:
+        if request.action != AlarmRequest.AlarmAction.GET and self.gate.users.enabled:
             self.gate.check_root(call)
         is_new = request.action == AlarmRequest.AlarmAction.ACTIVATE
-        if is_new and len(self.node.alarms) >= limits.MAX_ALARMS:
+        if is_new and len(self.writes.quota.alarms) >= limits.MAX_ALARMS:
             raise errors.ERR_REQUEST_TOO_MANY_REQUESTS
-        if is_new and request.alarm not in AlarmType.values() and self.node.cluster.version in _KNOWN_ALARMS:
+        if is_new and request.alarm not in AlarmType.values() and self.cluster.version in _KNOWN_ALARMS:
             raise errors.ERR_NOT_CAPABLE
         if is_new and request.alarm == AlarmType.NONE:  # only members of etcd 3.4 would store it
             request.action = AlarmRequest.AlarmAction.DEACTIVATE
-        self.propose(call, requests.ALARM, request)
+        self.writes.propose(call, requests.ALARM, request)
 
     def status(self, call: UnaryCall, body: bytes) -> None:
         """Return version, leader, Raft's indexes, sizes and errors, as this member knows them."""
         parse(StatusRequest, body)
-        node, cluster = self.node, self.node.cluster
+        position, quota, cluster = self.position, self.writes.quota, self.cluster
         response = StatusResponse(
             version=ETCD_VERSION,
-            leader=node.leader,
-            raftIndex=node.committed_index,
-            raftAppliedIndex=node.applied_index,
-            raftTerm=node.term,
-            dbSize=node.db_size_bytes,
-            dbSizeInUse=node.db_size_in_use_bytes,
-            isLearner=node.is_learner,
+            leader=position.leader,
+            raftIndex=position.committed_index,
+            raftAppliedIndex=position.applied_index,
+            raftTerm=position.term,
+            dbSize=quota.size_bytes,
+            dbSizeInUse=quota.in_use_bytes,
+            isLearner=cluster.is_learner,
             storageVersion=cluster.storage_version,
-            dbSizeQuota=node.quota_bytes or -1,
+            dbSizeQuota=quota.limit_bytes or -1,
             downgradeInfo=DowngradeInfo(
                 enabled=cluster.downgrade_target is not None, targetVersion=cluster.downgrade_target or ""
             ),
         )
-        if not node.leader:
+        if not position.leader:
             response.errors.append("etcdserver: no leader")
         response.errors.extend(
-            f"memberID:{raised.memberID} alarm:{name_of(raised.alarm)} " for raised in node.alarms.of(NONE)
+            f"memberID:{raised.memberID} alarm:{name_of(raised.alarm)} " for raised in quota.alarms.of(NONE)
         )
-        self.reply(call, node.revision, response.SerializeToString())
+        self.responder.reply(call, self.responder.revision, response.SerializeToString())
+
+
+@final
+@dataclass(kw_only=True, eq=False)
+class MaintenanceService:
+    """Handles Defragment, Hash, HashKV, Snapshot, MoveLeader, Downgrade."""
+
+    gate: Gate
+    responder: Responder
+    cluster: Cluster
+    background_jobs: BackgroundJobs
+    downgrades: Downgrade
+    blocking_calls: BlockingCalls
+    log: Logger
+    leader_transfer: LeaderTransfer | None
+    snapshots: SnapshotSource | None
+    _downloads: set[_Download] = field(default_factory=set)
+
+    def register(self, server: Methods) -> None:
+        """Register the service's methods."""
+        server.unary("/etcdserverpb.Maintenance/Defragment", self.defragment)
+        server.unary("/etcdserverpb.Maintenance/Hash", self.hash)
+        server.unary("/etcdserverpb.Maintenance/HashKV", self.hash_kv)
+        server.unary("/etcdserverpb.Maintenance/Downgrade", self.downgrade)
+        if self.snapshots is not None:
+            server.stream(SNAPSHOT, partial(self.snapshot, self.snapshots), "server_stream")
+        if self.leader_transfer is not None:
+            server.unary(
+                "/etcdserverpb.Maintenance/MoveLeader", partial(self.move_leader, self.leader_transfer)
+            )
 
     def defragment(self, call: UnaryCall, body: bytes) -> None:
         """Free the unused pages of this member's database. The response has no header, as in etcd."""
         parse(DefragmentRequest, body)
 
         async def answer() -> bytes:
-            await self.node.background_jobs.defragmenter.run()
+            await self.background_jobs.defragmenter.run()
             return DefragmentResponse().SerializeToString()
 
-        self._blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
 
     def hash(self, call: UnaryCall, body: bytes) -> None:
         """Return a checksum of the whole backend. Only members of the same implementation can be compared."""
         parse(HashRequest, body)
 
         async def answer() -> bytes:
-            revision = self.node.revision
-            response = HashResponse(hash=await self.node.background_jobs.hashes.hash_backend(call.connection))
-            return self.header.encode(revision, self.node.term) + response.SerializeToString()
+            revision = self.responder.revision
+            response = HashResponse(hash=await self.background_jobs.hashes.hash_backend(call.connection))
+            return self.responder.header(revision) + response.SerializeToString()
 
-        self._blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
 
     def hash_kv(self, call: UnaryCall, body: bytes) -> None:
         """Return a checksum of all keys up to a revision. It is equal on all healthy members."""
         request = parse(HashKVRequest, body)
 
         async def answer() -> bytes:
-            result = await self.node.background_jobs.hashes.hash_kv(request.revision, call.connection)
+            result = await self.background_jobs.hashes.hash_kv(request.revision, call.connection)
             response = HashKVResponse(
                 hash=result.hash,
                 compact_revision=result.compact_revision,
                 hash_revision=result.hash_revision,
             )
-            return self.header.encode(result.revision, self.node.term) + response.SerializeToString()
+            return self.responder.header(result.revision) + response.SerializeToString()
 
-        self._blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
 
     async def snapshot(self, snapshots: SnapshotSource, call: StreamCall) -> None:
         """Send the database as a bbolt file, followed by its SHA-256 in the last blob, as etcd does."""
@@ -191,11 +204,11 @@ class MaintenanceService(V3Service):
         try:
             outgoing = await snapshots.open()
         except (OSError, TransferError) as error:
-            self._log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
+            self.log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
             raise EtcdError(UNKNOWN, str(error)) from None
         download = _Download(call)
         self._downloads.add(download)
-        version = self.node.cluster.storage_version
+        version = self.cluster.storage_version
         try:
             digest = hashlib.sha256()
             remaining = outgoing.size
@@ -209,7 +222,7 @@ class MaintenanceService(V3Service):
                     download.sent_bytes += len(blob)
             await call.write(SnapshotResponse(blob=digest.digest(), version=version).SerializeToString())
         except OSError as error:
-            self._log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
+            self.log.warn(_SNAPSHOT_FAILED, error=error, client=call.peer)
             raise EtcdError(UNKNOWN, str(error)) from None
         finally:
             self._downloads.remove(download)
@@ -232,7 +245,7 @@ class MaintenanceService(V3Service):
             await leader_transfer.move_leader(request.targetID)
             return MoveLeaderResponse().SerializeToString()
 
-        self._blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
 
     def downgrade(self, call: UnaryCall, body: bytes) -> None:
         """Validate, enable or cancel a downgrade of the cluster."""
@@ -243,14 +256,14 @@ class MaintenanceService(V3Service):
 
         async def answer() -> bytes:
             if action == actions.VALIDATE:
-                version = await self._downgrade.validate(target)
+                version = await self.downgrades.validate(target)
             elif action == actions.ENABLE:
-                version = await self._downgrade.enable(target)
+                version = await self.downgrades.enable(target)
             elif action == actions.CANCEL:
-                version = await self._downgrade.cancel()
+                version = await self.downgrades.cancel()
             else:
                 raise EtcdError(UNKNOWN, "etcdserver: unknown method")
-            header = self.header.encode(self.node.revision, self.node.term)
+            header = self.responder.header(self.responder.revision)
             return header + DowngradeResponse(version=version).SerializeToString()
 
-        self._blocking_calls.start(call, answer(), result_of=asyncio.Task.result)
+        self.blocking_calls.start(call, answer(), result_of=asyncio.Task.result)

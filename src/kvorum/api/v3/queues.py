@@ -86,7 +86,7 @@ class Queues:
             return True
         if place is not None and place.mod_revision >= found.mod_revision:
             return False
-        return not (found.create_revision in self._granted or self.client.node.leases.is_alone())
+        return not (found.create_revision in self._granted or self.client.leases.is_alone())
 
     def enter(self, created: CreatedKey, mod_revision: int, *, is_new: bool) -> _Place:
         """Count a call that uses a key, and return the key's place."""
@@ -141,13 +141,13 @@ class Queues:
         if not delete:
             self._forget(place)
             return
-        if self.client.node.leases.is_alone():  # a later put cannot be that of a repetition elsewhere
+        if self.client.leases.is_alone():  # a later put cannot be that of a repetition elsewhere
             place.mod_revision = self._current_mod_revision(place)
         self._delete(place)
 
     def _current_mod_revision(self, place: _Place) -> int:
         """Return when a key was put last, or 0 if it was deleted."""
-        kv = self.client.node.view().get(place.key)
+        kv = self.client.reader.view().get(place.key)
         return mod_revision_of(kv) if kv is not None and self.client.exists(*place.created) else 0
 
     def _must_delete(self, place: _Place) -> bool:

@@ -1,20 +1,21 @@
 """The method RangeStream of the KV service. Source: etcd ``server/etcdserver/v3_server.go``."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar, final
 
 from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.api.v3 import kv_checks
-from kvorum.api.v3.service import V3Service, parse
+from kvorum.api.v3.service import Responder, parse
 from kvorum.base.steps import Steps
 from kvorum.errors import EtcdError
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import RangeRequest
 from kvorum.proto.wire import varint
 from kvorum.runtime import failpoint
-from kvorum.server.node import Node
+from kvorum.server.reads.reader import Reader
 from kvorum.state.apply import range as ranges
 from kvorum.state.apply.decode import range_of
 from kvorum.state.apply.operations import RangeOp
@@ -30,12 +31,14 @@ _RANGE_RESPONSE_TAG: Final = b"\x0a"
 
 
 @final
-class RangeStreams(V3Service):
+@dataclass(kw_only=True, eq=False)
+class RangeStreams:
     """Handles RangeStream."""
 
-    def __init__(self, node: Node, gate: Gate, chunk_bytes: int) -> None:
-        super().__init__(node, gate)
-        self._chunk_bytes: Final = chunk_bytes
+    gate: Gate
+    responder: Responder
+    reader: Reader
+    chunk_bytes: int
 
     async def range_stream(self, call: StreamCall) -> None:
         """Stream a range in chunks, all at the revision of the first chunk.
@@ -58,7 +61,7 @@ class RangeStreams(V3Service):
         if request.is_bounded:
             raise EtcdError(errors.UNIMPLEMENTED, "RangeStream does not support revision filters")
         if not request.serializable:
-            await self.node.linearizable_read(request_bytes=len(body))
+            await self.reader.linearizable_read(request_bytes=len(body))
         with call.keeping(len(body)):
             del body
             await self._stream_range(call, request)
@@ -67,9 +70,9 @@ class RangeStreams(V3Service):
         """Send the whole answer of a RangeStream."""
         if request.range_end and (request.count_only or not ranges.is_by_key(request)):
             # One chunk has all sorted keys. etcd sorts each chunk alone, and then misses some keys.
-            execute = partial(ranges.execute_in_steps, keeps=self.node.background_jobs.reads.keeps)
+            execute = partial(ranges.execute_in_steps, keeps=self.reader.long_reads.keeps)
             revision, pieces = await self._read(call, request, execute)
-            pieces = [self.header.encode(revision, self.node.position.term), *pieces]
+            pieces = [self.responder.header(revision), *pieces]
             head = _RANGE_RESPONSE_TAG + varint(sum(map(len, pieces)))
             call.queue_pieces([head, *pieces])
             return
@@ -90,11 +93,11 @@ class RangeStreams(V3Service):
             if call.is_congested:  # by the chunks of other streams, since this read waits
                 return _not_yet()
             self.gate.check_range(call, request.key, request.range_end)  # the read may have waited for long
-            return read(self.node.view(), request)
+            return read(self.reader.view(), request)
 
         while True:
             await call.caught_up()
-            chunk = await self.node.background_jobs.reads.finish(call.connection, begin)
+            chunk = await self.reader.long_reads.finish(call.connection, begin)
             if chunk is not None:
                 return chunk
 
@@ -106,7 +109,7 @@ class RangeStreams(V3Service):
         chunk = INITIAL_STREAM_CHUNK_LIMIT
         request.sort_order = RangeRequest.SortOrder.NONE
         request.sort_target = RangeRequest.SortTarget.KEY
-        select = partial(ranges.select_in_steps, max_bytes=self._chunk_bytes)
+        select = partial(ranges.select_in_steps, max_bytes=self.chunk_bytes)
         while True:
             request.limit = min(chunk, total_limit - sent) if total_limit > 0 else chunk
             if failpoint.enabled:
@@ -118,15 +121,15 @@ class RangeStreams(V3Service):
             done = not more or sent + len(kvs) == total_limit
             out = ranges.encode(kvs, sent + count if done else 0, more and done)
             if done:
-                out = self.header.encode(head_revision, self.node.position.term) + out
+                out = self.responder.header(head_revision) + out
             call.queue_pieces([_RANGE_RESPONSE_TAG + varint(len(out)), out])
             if done:
                 return
             sent += len(kvs)
             request.key = ranges.key_of(kvs[-1]) + b"\0"
-            if len(out) < self._chunk_bytes // 2:
+            if len(out) < self.chunk_bytes // 2:
                 chunk = min(request.limit * 2, MAX_STREAM_CHUNK_LIMIT)
-            elif len(out) > self._chunk_bytes * 2:
+            elif len(out) > self.chunk_bytes * 2:
                 chunk = max(1, request.limit // 2)
             del kvs, out  # the client may never read on
 

@@ -1,4 +1,4 @@
-"""The base class of the v3 services, and functions to parse requests and encode answers."""
+"""What the v3 services share: parsing requests, proposing them, and answering."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -11,16 +11,18 @@ from kvorum import errors
 from kvorum.api.gate import Gate
 from kvorum.base import limits
 from kvorum.base.pieces import Piece
-from kvorum.base.subclasses import mypyc_attr
 from kvorum.errors import EtcdError, KnownError
 from kvorum.net.grpc.call_counters import BIDI_STREAM
 from kvorum.net.grpc.connection import StreamHandler, UnaryHandler
 from kvorum.net.grpc.server import UnaryCall, unreadable_message
 from kvorum.proto.elements import takes_long_to_parse
 from kvorum.proto.rpc_pb2 import TxnRequest
-from kvorum.server.node import Node
+from kvorum.server.header import Header
+from kvorum.server.position import MemberPosition
 from kvorum.server.propose import Done
-from kvorum.server.reads.linearizable import Read
+from kvorum.server.proposer import Proposer, Quota
+from kvorum.server.reads.linearizable import LinearizableReads, Read
+from kvorum.server.reads.reader import Reader
 from kvorum.state.apply.applier import Result
 
 M = TypeVar("M", bound=Message)
@@ -37,23 +39,50 @@ class Methods(Protocol):
         """Register a coroutine for "/service/method". ``kind`` is its ``grpc_type`` in metrics."""
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
-class V3Service:
-    """Base class of the services. The subclasses contain the handlers."""
+@final
+class Responder:
+    """Answers calls, with the header that begins each response."""
 
-    def __init__(self, node: Node, gate: Gate) -> None:
-        self.node: Final = node
-        self.gate: Final = gate
-        self.users: Final = gate.users
-        self.header: Final = node.header
+    def __init__(self, header: Header, position: MemberPosition, reader: Reader) -> None:
+        self._header: Final = header
+        self._position: Final = position
+        self._reader: Final = reader
+
+    @property
+    def revision(self) -> int:
+        """The revision of a response that has none of its own."""
+        return self._reader.revision
+
+    def header(self, revision: int) -> bytes:
+        """Return the encoded header of a response at ``revision``."""
+        return self._header.encode(revision, self._position.term)
 
     def reply(self, call: UnaryCall, revision: int, body: bytes) -> None:
         """Answer with a header at ``revision`` and the response's other fields."""
-        call.reply(self.header.encode(revision, self.node.position.term) + body)
+        call.reply(self.header(revision) + body)
 
     def reply_in_pieces(self, call: UnaryCall, revision: int, pieces: Sequence[Piece]) -> None:
         """Answer like ``reply``, with a large response in several pieces."""
-        call.reply_in_pieces([self.header.encode(revision, self.node.position.term), *pieces])
+        call.reply_in_pieces([self.header(revision), *pieces])
+
+    def answer(self, call: UnaryCall, result: Result) -> None:
+        """Answer with the result of the applied request."""
+        Reply(self, call)(result)
+
+
+@final
+class Writes:
+    """Proposes the requests of calls, each with the identity of its user."""
+
+    def __init__(
+        self, *, gate: Gate, responder: Responder, proposer: Proposer, quota: Quota, reads: LinearizableReads
+    ) -> None:
+        self.proposer: Final = proposer
+        self.quota: Final = quota
+        self._gate: Final = gate
+        self._users: Final = gate.users
+        self._responder: Final = responder
+        self._reads: Final = reads
 
     def propose(
         self, call: UnaryCall, number: int, request: Message, done: Done | None = None, parsed: object = None
@@ -63,7 +92,7 @@ class V3Service:
         Raises:
             EtcdError: as ``Proposer.propose`` and ``Gate.log_identity``.
         """
-        self.propose_body(call, number, known_fields(request), done or Reply(self, call), parsed)
+        self.propose_body(call, number, known_fields(request), done or Reply(self._responder, call), parsed)
 
     def propose_body(
         self,
@@ -78,13 +107,13 @@ class V3Service:
 
         ``through`` is called instead of ``Proposer.propose``.
         """
-        user = self.gate.log_identity(call) if self.users.enabled else b""
-        if user and self.gate.must_check_entry(number, body, parsed, user):
-            through = through or self.node.propose
+        user = self._gate.log_identity(call) if self._users.enabled else b""
+        if user and self._gate.must_check_entry(number, body, parsed, user):
+            through = through or self.proposer.propose
             propose = partial(self._propose_allowed, through, call, number, body, done, parsed)
-            self.node.reads.wait(partial(_run_deferred, call, propose), len(body))
+            self._reads.wait(partial(_run_deferred, call, propose), len(body))
         elif through is None:
-            self.node.proposer.propose(number, body, done, parsed, user)
+            self.proposer.propose(number, body, done, parsed, user)
         else:
             through(number, body, done, parsed, user)
 
@@ -101,43 +130,40 @@ class V3Service:
         """Propose a request only if its user has the permission now. This member knows the newest users."""
         if error is not None:
             raise error
-        user = self.gate.log_identity(call)
-        self.gate.check_entry(number, body, parsed, user)
+        user = self._gate.log_identity(call)
+        self._gate.check_entry(number, body, parsed, user)
         through(number, body, done, parsed, user)
-
-    def answer(self, call: UnaryCall, result: Result) -> None:
-        """Answer with the result of the applied request."""
-        Reply(self, call)(result)
 
 
 @final
 class Reply:
     """Answers a call with the result of its request. Compiled, it is faster than ``partial``."""
 
-    __slots__ = ("_call", "_service")
+    __slots__ = ("_call", "_responder")
 
-    def __init__(self, service: V3Service, call: UnaryCall) -> None:
-        self._service: Final = service
+    def __init__(self, responder: Responder, call: UnaryCall) -> None:
+        self._responder: Final = responder
         self._call: Final = call
 
     def __call__(self, result: Result) -> None:
         """Send the answer."""
-        service, call = self._service, self._call
+        responder, call = self._responder, self._call
         if result.error is not None:
             call.fail(result.error.code, result.error.message)
         elif result.rest:
-            service.reply_in_pieces(call, result.revision, [result.body, *result.rest])
+            responder.reply_in_pieces(call, result.revision, [result.body, *result.rest])
         else:
-            node = service.node
-            call.revision = revision = result.revision or node.revision
-            call.reply(node.header.encode(revision, node.position.term) + result.body)
+            call.revision = revision = result.revision or responder.revision
+            call.reply(responder.header(revision) + result.body)
 
 
 def _run_deferred(call: UnaryCall, read: Read, error: EtcdError | None) -> None:
     call.run_deferred(partial(read, error))
 
 
-async def apply_request(node: Node, number: int, body: bytes, user: bytes, parsed: object = None) -> Result:
+async def apply_request(
+    proposer: Proposer, number: int, body: bytes, user: bytes, parsed: object = None
+) -> Result:
     """Propose a request and wait until it is applied.
 
     Raises:
@@ -149,7 +175,7 @@ async def apply_request(node: Node, number: int, body: bytes, user: bytes, parse
         if not applied.done():
             applied.set_result(result)
 
-    node.propose(number, body, done, parsed, user)
+    proposer.propose(number, body, done, parsed, user)
     result = await applied
     if result.error is not None:
         raise result.error

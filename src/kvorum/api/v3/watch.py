@@ -19,14 +19,16 @@ from typing import Final, final
 
 from kvorum.api.gate import Gate
 from kvorum.api.v3.long_lived_streams import LongLivedStreams
-from kvorum.api.v3.service import Methods, V3Service, parse
+from kvorum.api.v3.service import Methods, parse
 from kvorum.base import limits
 from kvorum.errors import ERR_REQUEST_TOO_MANY_REQUESTS, INTERNAL, UNAVAILABLE
 from kvorum.net.grpc.server import StreamCall
 from kvorum.proto.rpc_pb2 import WatchRequest
 from kvorum.runtime import failpoint
 from kvorum.runtime.scheduler import scheduler_of
-from kvorum.server.node import Node
+from kvorum.runtime.timers import Timers
+from kvorum.server.observe.durations import WatchTimes
+from kvorum.state.watch.hub import WatchHub
 from kvorum.state.watch.response import LongResponse
 from kvorum.state.watch.stream import WatchStream
 
@@ -65,20 +67,24 @@ class _Feed:
 
 
 @final
-class WatchService(V3Service):
+class WatchService:
     """Handles Watch requests and writes the hub's responses to the connections.
 
     Invariant: a stream with queued responses is in the hub's list (``WatchHub.take_ready``), in ``_ready``,
     or blocked. In the first two cases a flush is scheduled.
     """
 
-    def __init__(self, node: Node, gate: Gate, streams: LongLivedStreams) -> None:
-        super().__init__(node, gate)
-        self._hub: Final = node.watch_hub
+    def __init__(
+        self, *, gate: Gate, hub: WatchHub, streams: LongLivedStreams, timers: Timers, times: WatchTimes
+    ) -> None:
+        self._gate: Final = gate
+        self._timers: Final = timers
+        self._times: Final = times
+        self._hub: Final = hub
         self._streams: Final = streams
         self._feeds: Final[dict[WatchStream, _Feed]] = {}
         self._ready: Final[deque[WatchStream]] = deque()
-        self._lanes: Final = scheduler_of(node.timers)
+        self._lanes: Final = scheduler_of(timers)
         self._behind: Final[dict[_Feed, float]] = {}
         """The streams whose queues have no room, and since when. The oldest come first."""
         self._is_checking = False
@@ -95,7 +101,7 @@ class WatchService(V3Service):
             EtcdError: the client requires a leader and there is none, or a message cannot be parsed.
         """
         with self._streams.track(call):
-            stream = self._hub.open_stream(self.node.timers.time(), call.connection)
+            stream = self._hub.open_stream(self._timers.time(), call.connection)
             stream.caller = call
             feed = self._feeds[stream] = _Feed(call, stream)
             try:
@@ -128,7 +134,7 @@ class WatchService(V3Service):
         while (body := await call.read()) is not None:
             began = time.perf_counter()
             self._handle(call, stream, parse(WatchRequest, body))
-            self.node.times.watches.control.observe(time.perf_counter() - began)
+            self._times.control.observe(time.perf_counter() - began)
             del body  # it may be long, and the next request may never come
             while stream.backlogged:
                 feed.backlog_cleared = asyncio.get_running_loop().create_future()
@@ -140,14 +146,16 @@ class WatchService(V3Service):
         if kind == "create_request":
             asked = request.create_request
             refusal = None
-            if self.users.enabled and asked.start_revision >= 0:  # the hub refuses a negative one, like etcd
-                refusal = self.gate.watch_refusal(call, asked.key, asked.range_end)
+            if (
+                self._gate.users.enabled and asked.start_revision >= 0
+            ):  # the hub refuses a negative one, like etcd
+                refusal = self._gate.watch_refusal(call, asked.key, asked.range_end)
             if not call.chain.authorized(call, asked.key, asked.range_end, refusal):
                 stream.refuse(ERR_REQUEST_TOO_MANY_REQUESTS.message)
             elif refusal is not None:
                 stream.refuse(refusal.go_text())
             else:
-                stream.create(asked, self.node.timers.time())
+                stream.create(asked, self._timers.time())
         elif kind == "cancel_request":
             stream.cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":
@@ -205,21 +213,21 @@ class WatchService(V3Service):
         if feed.blocked or self._behind:
             self._note_room(feed)
         if writes:
-            self.node.times.watches.observe(time.perf_counter() - began, writes)
+            self._times.observe(time.perf_counter() - began, writes)
 
     def _note_room(self, feed: _Feed) -> None:
         """Note since when a client has not made room in its queue."""
         if feed.stream.has_room:
             self._behind.pop(feed, None)
             return
-        self._behind.setdefault(feed, self.node.timers.time())
+        self._behind.setdefault(feed, self._timers.time())
         if not self._is_checking:
             self._is_checking = True
-            self.node.timers.call_later(_CHECK_SECONDS, self._check_queues)
+            self._timers.call_later(_CHECK_SECONDS, self._check_queues)
 
     def _check_queues(self) -> None:
         """End the streams that have been behind for too long, if the hub is full."""
-        timers = self.node.timers
+        timers = self._timers
         if self._hub.is_full:
             late = timers.time() - _READING_SECONDS
             for feed, since in list(self._behind.items()):

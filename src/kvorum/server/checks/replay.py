@@ -147,17 +147,17 @@ class Replica:
             log=log,
         )
         self._applier: Final = Applier(
-            store,
-            self.cluster,
-            self.lessor,
-            auth,
-            lambda _revision, _changes: None,
-            KeyObservers(log),
-            _no_time,
-            log,
-            V2Applier(self.v2, self.cluster),
+            store=store,
+            membership=self.cluster,
+            lessor=self.lessor,
+            auth=auth,
+            notify=lambda _revision, _changes: None,
+            observers=KeyObservers(log),
+            clock=_no_time,
+            log=log,
+            v2=V2Applier(self.v2, self.cluster),
+            is_awaited=lambda: with_responses,
         )
-        self._applier.is_awaited = lambda: with_responses
         inert = _InertHost(store)
         self._reconfigure: Final = Reconfigure(
             _Configuration(decode_conf_state(store.conf_state)),

@@ -10,6 +10,8 @@ from typing import final
 from kvorum.base.steps import Steps
 from kvorum.errors import ERR_LEADER_CHANGED, ERR_TIMEOUT, EtcdError
 from kvorum.runtime.callbacks import settle
+from kvorum.runtime.timers import Timers
+from kvorum.server.observe.durations import RangeTimes
 from kvorum.server.reads.linearizable import HealthCheck, LinearizableReads, Read
 from kvorum.server.reads.long_reads import LongReads
 from kvorum.server.stalls import Stalls
@@ -25,6 +27,8 @@ class Reader:
     linearizable: LinearizableReads
     long_reads: LongReads
     stalls: Stalls
+    timers: Timers
+    times: RangeTimes
 
     @property
     def revision(self) -> int:

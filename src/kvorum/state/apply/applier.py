@@ -222,6 +222,7 @@ class Applier:
         observers: called after ``notify``, in steps if a revision has many changes or observers.
         clock: tells the lessor when leases expire; no stored data depends on it.
         v2: applies v2 requests, which are unknown without it.
+        is_awaited: returns whether a call waits for the response to the current request.
     """
 
     def __init__(
@@ -235,11 +236,11 @@ class Applier:
         clock: Callable[[], float],
         log: Logger,
         v2: V2Applier | None = None,
+        is_awaited: Callable[[], bool] = lambda: True,
     ) -> None:
         self.alarms: Final = Alarms(store.table(b"alarm"))
         self._request_bytes = 0
-        self.is_awaited: Callable[[], bool] = lambda: True
-        """Returns whether a call waits for the response to the current request."""
+        self.is_awaited = is_awaited
         self._store: Final = store
         self._lessor: Final = lessor
         self._notify: Final = notify

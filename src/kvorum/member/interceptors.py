@@ -45,8 +45,8 @@ class MemberInterceptors:
         self.slow_calls: Final = SlowCalls(
             meter=self.meter,
             callers=callers,
-            timeline=node.timeline,
-            proposals=node.proposals,
+            timeline=node.ready.timeline,
+            proposals=node.proposer.proposals,
             position=node.position,
             timers=node.timers,
             log=log,

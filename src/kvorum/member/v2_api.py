@@ -50,17 +50,17 @@ class V2Api:
         """``is_explicit``: ``--enable-v2`` is given, so the users of v3 do not guard this API."""
         v2 = node.v2
         responses = V2Responses(node.position, node.cluster.id)
-        credentials = Credentials(v2, node.catch_up, V2Passwords(passwords), log)
-        v3 = V3Users(gate, passwords, node.catch_up)
+        credentials = Credentials(v2, node.reader.catch_up, V2Passwords(passwords), log)
+        v3 = V3Users(gate, passwords, node.reader.catch_up)
         access = V2Access(credentials, None if is_explicit else v3, log)
         self.access: Final = access
-        self.membership: Final = MembershipAccess(v3, access, node.catch_up, log)
+        self.membership: Final = MembershipAccess(v3, access, node.reader.catch_up, log)
         """Decides whether a request may change members, for the v2 and the v3 API."""
         keys = KeyOperations(v2, responses, LongPolls(v2, responses, log))
-        self._keys: Final = KeysHandler(keys, responses, access, node.linearizable_read, time.time_ns)
+        self._keys: Final = KeysHandler(keys, responses, access, node.reader.linearizable_read, time.time_ns)
         self._auth: Final = AuthHandlers(responses, credentials, access, node.background_jobs.reads)
         self._members: Final = MembersHandler(
-            responses, self.membership, node.cluster, node.reconfigure, lambda: node.leader
+            responses, self.membership, node.cluster, node.reconfigure, lambda: node.position.leader
         )
         self._stats: Final = StatsHandlers(
             node.position, v2, node.cluster, peers, name, time.time_ns, node.timers.time
