@@ -57,9 +57,9 @@ _BUCKET_SHIFT: Final = 12
 """A bucket holds revisions to delete from 4,096 consecutive main revisions."""
 
 
-def _records(packed: bytes) -> Iterator[bytes]:
+def _records(packed: bytes) -> list[bytes]:
     """Split concatenated packed revisions."""
-    return (packed[at : at + REVISION_BYTES] for at in range(0, len(packed), REVISION_BYTES))
+    return [packed[at : at + REVISION_BYTES] for at in range(0, len(packed), REVISION_BYTES)]
 
 
 @final
@@ -155,27 +155,25 @@ class Compaction:
             # Set here and not in the constructor: the compactions before this one are complete only now.
             self._position = after_main(max(store.finished_compact_revision - 1, 0))
         cursor = store.backend.txn.cursor(store.backend.key_db)
-        more = cursor.set_range(self._position)
         size = 0
-        for _ in range(count):
-            if size >= STEP_BYTES:
-                break
-            packed = cursor.key() if more else self._bound
+        packed: bytes
+        kv: bytes
+        for packed, kv in cursor.iternext() if cursor.set_range(self._position) else ():
             if packed >= self._bound:
-                self._scanned = True
-                return
+                break
             self._position = packed
-            store.compaction_work += 1
-            kv = cursor.value()
+            if count <= 0 or size >= STEP_BYTES:
+                return
+            count -= 1
             size += len(kv)
+            store.compaction_work += 1
             gone = store.index.prune(key_of(kv), self._bound, COMPACTION_BATCH)
             if gone:
                 self._collect(gone)
                 if len(gone) == COMPACTION_BATCH * REVISION_BYTES:
                     # The key has more revisions to remove: visit this record again.
                     return
-            more = cursor.next()
-        self._position = cursor.key() if more else self._bound
+        self._scanned = True
 
     def _collect(self, gone: bytes) -> None:
         self._found += len(gone)
@@ -216,7 +214,7 @@ class Compaction:
         try:
             while self._doomed and count < _DELETE_RECORDS and size < STEP_BYTES:
                 packed = self._doomed.pop()
-                deleted = pop(packed, db)
+                deleted: bytes | None = pop(packed, db)
                 assert deleted is not None, "a revision of the index was not in the tree"
                 count, size = count + 1, size + len(deleted)
                 if packed > page:

@@ -95,14 +95,17 @@ class KeyHasher:
         self._keeps_tombstone = False
         self._lower = after_main(max(compact_revision, 0))
         self._position = b"\0"
-        self._keeps = False
-        """Whether a record was found that a compaction at the revision would keep."""
+        change = store.first_change(revision) if revision > 0 else b""
+        self._keeps = bool(change) and store.index.get_at(key_of(change), revision) is not None
+        """Whether a record was found that a compaction at the revision would keep. Mostly the revision's own
+        is one, which saves a search and a second checksum for each record before the first kept one."""
         self._crc = self._crc_if_none_kept = crc32c(KEY_TABLE)
 
     def step(self, records: int = SLICE_RECORDS) -> bool:
         """Hash the next records; return True when done."""
         store, lower, upper = self._store, self._lower, self._upper
-        index, crc = store.index, self._crc
+        index = store.index
+        hashed: list[bytes] = []
         # Without a compaction, the index has every record. A key without a past then has only this one.
         is_all_indexed = not store.compacting
         cursor = store.backend.txn.cursor(store.backend.key_db)
@@ -127,8 +130,9 @@ class KeyHasher:
                 key = key_of(kv)
                 if (not is_all_indexed or index.has_past(key)) and index.newest_before(key, upper) != packed:
                     continue
-            crc = crc32c(etcd_key(packed) + kv, crc)
-        self._crc = crc
+            hashed.append(etcd_key(packed))
+            hashed.append(kv)
+        self._crc = crc32c(b"".join(hashed), self._crc)
         return self._position == upper
 
     def _look_for_kept(self, packed: bytes, kv: bytes) -> None:
