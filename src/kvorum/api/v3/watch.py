@@ -195,7 +195,7 @@ class WatchService:
         """Write until the queue is empty or the call accepts no more."""
         call, stream = feed.call, feed.stream
         began = time.perf_counter()
-        writes = 0
+        queued_events, writes = self._hub.queued_events, 0
         while stream.queue:
             if failpoint.enabled:
                 failpoint.hit("beforeSendWatchResponse")
@@ -213,7 +213,8 @@ class WatchService:
         if feed.blocked or self._behind:
             self._note_room(feed)
         if writes:
-            self._times.observe(time.perf_counter() - began, writes)
+            events = queued_events - self._hub.queued_events
+            self._times.observe(time.perf_counter() - began, max(events, 1))
 
     def _note_room(self, feed: _Feed) -> None:
         """Note since when a client has not made room in its queue."""

@@ -226,10 +226,10 @@ class WatchTimes:
             "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds"
         )
 
-    def observe(self, seconds: float, responses: int) -> None:
-        """Observe some responses that were written together."""
+    def observe(self, seconds: float, events: int) -> None:
+        """Observe responses that were written together, with this many events."""
         self.total.observe(seconds)
-        self.per_response.observe(seconds / responses)
+        self.per_response.observe(seconds / events)
 
 
 @final
