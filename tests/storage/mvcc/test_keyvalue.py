@@ -29,6 +29,7 @@ def test_encoding_equals_protobufs(
     assert kv[view.value_start : view.value_end] == value
     assert keyvalue.key_of(kv) == key
     assert keyvalue.value_of(kv) == value
+    assert keyvalue.lease_of(kv) == lease
     if key and create:
         assert keyvalue.create_revision_of(kv) == create
 
@@ -41,6 +42,7 @@ def test_tombstones_are_distinguished_from_puts(key: bytes, mod: int) -> None:
     stored = keyvalue.encode_key(key)
     assert stored == kv_pb2.KeyValue(key=key).SerializeToString()
     assert keyvalue.is_delete(stored)
+    assert not keyvalue.lease_of(stored)
     assert keyvalue.is_delete(keyvalue.encode(key, 0, mod, 0, b"", 0))
     assert not keyvalue.is_delete(keyvalue.encode(key, 1, mod, 1, b"", 0))
     assert keyvalue.key_end(stored) == len(stored)

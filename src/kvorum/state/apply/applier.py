@@ -50,7 +50,7 @@ from kvorum.state.apply.v2 import V2Applier, V2Outcome
 from kvorum.state.auth import identity as identities
 from kvorum.state.lease.lessor import Lessor
 from kvorum.storage.mvcc.backend import BackendError, ReadError
-from kvorum.storage.mvcc.keyvalue import is_delete, key_of, parse
+from kvorum.storage.mvcc.keyvalue import key_of, lease_of
 from kvorum.storage.mvcc.scan import STEP_BYTES, STEP_KEYS
 from kvorum.storage.mvcc.store import CompactedError, FutureRevisionError, Store
 from kvorum.storage.mvcc.write import WriteTxn
@@ -414,15 +414,12 @@ class Applier:
             raise NotifyError(f"the watch hub failed at revision {revision}") from error
 
     def _update_lease(self, change: bytes) -> None:
-        if is_delete(change):
-            self._lessor.detach(key_of(change))
-            return
-        fields = parse(change)
+        lease = lease_of(change)
         # Data from etcd can have keys with a lease that does not exist, and a put can keep such a lease.
-        if fields.lease in self._lessor:
-            self._lessor.attach(fields.key, fields.lease)
+        if lease and lease in self._lessor:
+            self._lessor.attach(key_of(change), lease)
         else:
-            self._lessor.detach(fields.key)
+            self._lessor.detach(key_of(change))
 
     def _put(self, body: bytes, parsed: object, identity: bytes) -> Answer | LongAnswer:
         request = decode.put_of_entry(body, parsed)

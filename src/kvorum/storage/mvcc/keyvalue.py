@@ -12,7 +12,7 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from kvorum.proto.wire import SHORT_VARINTS, read_varint
+from kvorum.proto.wire import SHORT_VARINTS, int64, read_varint
 from kvorum.proto.wire import varint as varint
 
 _KEY: Final = 0x0A
@@ -144,6 +144,15 @@ def value_of(kv: bytes) -> bytes:
         return kv[at + 2 : at + 2 + length]
     length, at = read_varint(kv, at + 1)
     return kv[at : at + length]
+
+
+def lease_of(kv: bytes) -> int:
+    """Return the lease of a change, 0 for none. A deletion has none."""
+    at = _revisions_of(kv).end()
+    if at < len(kv) and kv[at] == _VALUE:
+        length, at = read_varint(kv, at + 1)
+        at += length
+    return int64(read_varint(kv, at + 1)[0]) if at < len(kv) else 0
 
 
 class KeyValueView(NamedTuple):
