@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from types import SimpleNamespace
 from typing import Final, final
 
 import pytest
@@ -53,6 +54,7 @@ class Follower:
         self.raft: Final = RawNode(RaftConfig(1, lambda n: 0), conf_state=VOTERS)
         self.wal: Final[Wal] = create(disk)
         self.position: Final = MemberPosition(1, self.raft, 0, 0.0)
+        self.commit: SimpleNamespace | None = None
         self.busy = False
         self.now = self.sync_seconds = 0.0
         self.sent: Final[list[Message]] = []
@@ -109,13 +111,13 @@ class Follower:
     def stalled_seconds(self) -> float:
         return 0.0
 
-    # the database, which never commits
+    # the database, which commits only if a test sets ``commit``
 
     def defer(self, wake: Callable[[], None]) -> None:
         pass
 
-    def next_commit(self) -> None:
-        return None
+    def next_commit(self) -> SimpleNamespace | None:
+        return self.commit
 
     # the timers
 
@@ -302,3 +304,45 @@ def test_a_disk_that_hangs_in_the_file_of_a_received_snapshot_has_stalled() -> N
     assert follower.loop.stalled_seconds == 5
     follower.run()
     assert follower.loop.stalled_seconds == 0
+
+
+def count_as_written(follower: Follower) -> None:
+    """Break Raft's account of the disk: it takes all its entries for durable."""
+    log = follower.raft.core.log
+    log.stable = log.saving = log.last_index
+
+
+def test_the_member_stops_before_it_acknowledges_entries_that_are_not_on_disk() -> None:
+    follower = Follower(MemoryDisk())
+    follower.raft.step(MESSAGES[0])
+    count_as_written(follower)
+    with pytest.raises(AssertionError, match="an acknowledgement follows the write of its entries"):
+        follower.run()
+    assert not follower.sent
+
+
+def test_the_member_stops_before_it_leaves_a_gap_in_the_log() -> None:
+    follower = Follower(MemoryDisk())
+    follower.raft.step(MESSAGES[0])
+    count_as_written(follower)
+    follower.raft.step(from_leader(MSG_APP, 2, 0, Entry(1, 3)))
+    with pytest.raises(AssertionError, match="a write continues the log on disk"):
+        follower.run()
+
+
+def test_the_member_stops_before_it_syncs_a_database_that_is_ahead_of_the_log() -> None:
+    follower = Follower(MemoryDisk())
+    follower.raft.step(MESSAGES[0])
+    count_as_written(follower)
+    follower.commit = SimpleNamespace(index=2)
+    with pytest.raises(AssertionError, match="never ahead of the log"):
+        follower.run()
+
+
+def test_an_acknowledgement_of_entries_that_a_new_leader_has_replaced_stops_no_member() -> None:
+    """It waits for the same write as the new entries."""
+    follower = Follower(MemoryDisk())
+    follower.raft.step(MESSAGES[0])
+    follower.raft.step(Message(MSG_APP, to=1, from_=3, term=2, entries=(Entry(2, 1),)))
+    follower.run()
+    assert [(message.term, message.index) for message in follower.sent] == [(1, 2), (2, 1)]

@@ -216,6 +216,7 @@ class ApplyQueue:
         """Report progress to Raft, and run the jobs that depend on the applied index."""
         assert index == self._store.consistent_index, "the store has exactly the applied entries"
         assert index <= self._raft.commit, "only committed entries are applied"
+        assert self._watch_hub.revision == self._store.revision, "the watch hub has every revision"
         assert not self._store.paused, "only a long entry pauses the store"
         assert self._waiting or not self._pool.used, "the pool counts the entries that wait"
         self._times.end()

@@ -185,6 +185,7 @@ class Proposals:
         """Return the entries queued since the last call, as one batch for Raft, or the first of very many."""
         self.times.end_turn()
         queue = self._queue
+        assert bool(queue) == bool(self._queued_bytes), "the bytes of the queue are counted"
         if self._queued_bytes > _BATCH_BYTES or len(queue) > MAX_PROPOSALS_PER_ROUND:
             return self._take_some()
         self._queue = []
@@ -280,6 +281,9 @@ class Proposals:
 
     def expire(self, now: float) -> None:
         """Answer calls past their deadline with a timeout; called on every tick with the loop's time."""
+        if calls := self._pending.values():
+            first, newest = next(iter(calls))[0], next(reversed(calls))[0]
+            assert first + len(calls) - 1 <= newest, "waiting calls are ordered by sequence number"
         marks = self._marks
         marks.append((now + self._timeout_seconds, self._proposed))
         while marks[0][0] <= now:

@@ -25,6 +25,8 @@ D. A snapshot from the leader replaces the log. First its ``.snap`` file becomes
    machine. After a crash in between, recovery finds the marker, and the received database next to the old
    one.
 
+``SyncedLog`` asserts rules A to C once for each write and each sync.
+
 Sources: Raft Figure 2, thesis §10.2.1, ``AsyncStorageWrites`` of etcd's Raft library.
 """
 
@@ -35,7 +37,7 @@ from typing import Final, Protocol, final
 
 from kvorum.raft.core import ProposalDropped
 from kvorum.raft.rawnode import RawNode, Ready, Write
-from kvorum.raft.types import EMPTY_SNAPSHOT, Entry, HardState, Message, Snapshot
+from kvorum.raft.types import EMPTY_SNAPSHOT, MSG_APP_RESP, MSG_VOTE_RESP, Entry, HardState, Message, Snapshot
 from kvorum.runtime import failpoint
 from kvorum.runtime.timers import Timers
 from kvorum.server.observe.timeline import Timeline
@@ -133,6 +135,48 @@ class _ObservedTransport:
 
 
 @final
+class SyncedLog:
+    """The last index and the term that the log has on disk, known only from the writes that have ended.
+
+    Raft keeps its own account, by which the loop acts. The assertions here compare the two, so that a mistake
+    in one of them stops the member before it promises what a crash could break.
+    """
+
+    __slots__ = ("_index", "_term")
+
+    def __init__(self, index: int, term: int) -> None:
+        self._index = index
+        self._term = term
+
+    def check_write(self, write: Write) -> None:
+        """Assert that a write leaves no gap in the log. It may replace the last entries."""
+        if entries := write.entries:
+            before = self._index if write.snapshot is EMPTY_SNAPSHOT else write.snapshot.metadata.index
+            assert entries[0].index <= before + 1, "a write continues the log on disk"
+            assert entries[-1].index - entries[0].index == len(entries) - 1, "a write has no gaps or repeats"
+
+    def add(self, write: Write) -> None:
+        """Record a write that has become durable."""
+        if write.entries:
+            self._index = write.entries[-1].index
+        elif write.snapshot is not EMPTY_SNAPSHOT:
+            self._index = write.snapshot.metadata.index
+        if write.hard_state is not None:
+            self._term = write.hard_state.term
+
+    def check_response(self, message: Message) -> None:
+        """Assert rule A. An acknowledgement of an earlier term may name entries that were replaced since."""
+        if not message.reject and (message.type == MSG_APP_RESP or message.type == MSG_VOTE_RESP):
+            assert message.term <= self._term, "a response follows the write of its term"
+            if message.type == MSG_APP_RESP and message.term == self._term:
+                assert message.index <= self._index, "an acknowledgement follows the write of its entries"
+
+    def check_covers(self, index: int) -> None:
+        """Assert rule B or C, for the index of a commit of the database or of a snapshot's marker."""
+        assert index <= self._index, "the database on disk is never ahead of the log"
+
+
+@final
 class ReadyLoop:
     """Drives Raft and the disk by the rules above.
 
@@ -157,6 +201,7 @@ class ReadyLoop:
         self._wal: Final = wal
         self._writer: Final = writer
         self._database: Final = database
+        self._synced_log: Final = SyncedLog(raft.durable_index, raft.durable_state().term)
         self._plain_transport: Final = transport
         self._transport = transport
         self._observer: Observer | None = None
@@ -338,6 +383,7 @@ class ReadyLoop:
             return
         if self._markers and self._defer_commit() >= self._markers[0][0].index:  # rule C
             marker, done = self._markers.popleft()
+            self._synced_log.check_covers(marker.index)
             self._submit(self._wal.prepare_snapshot(marker), done)
         elif self._raft.has_write():
             write = self._raft.take_write()
@@ -348,6 +394,8 @@ class ReadyLoop:
                 self._send_responses(write)
 
     def _begin_write(self, write: Write) -> None:
+        assert not self._is_writing, "one write is in progress at a time"
+        self._synced_log.check_write(write)
         if write.snapshot is EMPTY_SNAPSHOT:
             self._submit(
                 self._wal.prepare(write.hard_state, write.entries), partial(self._finish_write, write)
@@ -389,6 +437,7 @@ class ReadyLoop:
     def _finish_write(self, write: Write) -> None:
         if failpoint.enabled:
             failpoint.hit("ready_after_persist")
+        self._synced_log.add(write)
         if write.snapshot is not EMPTY_SNAPSHOT and not self._stopped:
             self._machine.install_snapshot(write.snapshot)
         self._raft.written()
@@ -398,6 +447,7 @@ class ReadyLoop:
         if write.messages and not self._stopped:
             if failpoint.enabled and not self._raft.is_leader:
                 failpoint.hit("raftBeforeFollowerSend")
+            self._synced_log.check_response(write.messages[-1])  # the newest
             self._transport.send(write.messages)
         if failpoint.enabled:
             failpoint.hit("raftBeforeAdvance")
@@ -437,6 +487,7 @@ class ReadyLoop:
         if self._database_sync_started_at is None and not self._stopped:
             commit = self._database.next_commit()
             if commit is not None and commit.index <= self._raft.durable_index:
+                self._synced_log.check_covers(commit.index)
                 self._database_sync_started_at = self._clock()
                 self._in_background(self._database.sync, self._database_synced)
 

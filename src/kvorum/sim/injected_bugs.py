@@ -39,7 +39,7 @@ from kvorum.server.proposer import Proposer
 from kvorum.server.reads import linearizable as reads
 from kvorum.server.reads.linearizable import LinearizableReads
 from kvorum.server.reads.reader import Reader
-from kvorum.server.ready import ReadyLoop
+from kvorum.server.ready import ReadyLoop, SyncedLog
 from kvorum.server.snapshots.local import Snapshots
 from kvorum.server.snapshots.transfer import SnapshotSink, SnapshotSource
 from kvorum.sim import bug_patches, process, storage_patches
@@ -114,6 +114,10 @@ _ARCHIVE: Final = {
     "think_seconds": 0.2,
 }  # fmt: skip
 _TRUST_CLOCK: Final = (WallClock, "_step", bug_patches.do_nothing)
+_NO_ASSERTIONS: Final = [
+    (SyncedLog, name, bug_patches.do_nothing) for name in ("check_response", "check_covers")
+]
+"""For bugs at which the Ready loop would stop the member before a checker could show that it finds them."""
 _ELECTIONS: Final = {
     "members": 5, "seconds": 12.0, "clients": 2, "readers": 0, "leases": 0, "watchers": 0,
     "faults": ("kill", "isolate", "split", "transfer", "delay"), "fault_seconds": 0.4, "delay_seconds": 0.02,
@@ -288,7 +292,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "send-with-earlier-write": Bug(
         "an acknowledgement is sent when the write before its own ends",
-        ((ReadyLoop, "_finish_write", storage_patches.send_with_the_earlier_write),),
+        ((ReadyLoop, "_finish_write", storage_patches.send_with_the_earlier_write), *_NO_ASSERTIONS),
         ("persist-before-send",), 3, _BUSY_CRASHES,
     ),
     "leader-counts-unsynced": Bug(
@@ -304,7 +308,7 @@ BUGS: Final[dict[str, Bug]] = {
     ),
     "database-ahead-of-log": Bug(
         "a commit of the database becomes durable before the log has its entries",
-        ((RawNode, "durable_index", storage_patches.count_entries_in_memory),),
+        ((RawNode, "durable_index", storage_patches.count_entries_in_memory), *_NO_ASSERTIONS),
         ("database-behind-log", "recovery"), 5, _SLOW_DISKS,
     ),
     "keep-unsynced-commits": Bug(

@@ -92,7 +92,7 @@ class LinearizableReads:
 
     Invariant: at most one batch is requested and not confirmed, as in etcd. Later reads wait for the next
     batch. The index of the requested batch may be too low for them, because another write may have been
-    acknowledged since that request.
+    acknowledged since that request. A batch runs only at or after its read index.
     """
 
     __slots__ = (
@@ -216,6 +216,7 @@ class LinearizableReads:
                 self._schedule_round()
                 return
             batch = confirmed[0]
+            assert 0 <= batch.index <= applied_index, "a batch runs only at or after its read index"
             reads = batch.reads[:_READS_AT_ONCE]
             del batch.reads[:_READS_AT_ONCE]
             left -= len(reads)
