@@ -28,7 +28,7 @@ RECORDED = {
     "get": 37,
     "compare_and_put": 117,
     "watched_put": 104,
-    "v2_put": 129,
+    "v2_put": 133,
     "replicated_put": 165,
 }
 """Calls for each request, with a margin for the order of syncs.

@@ -171,10 +171,7 @@ def refuse_browsers(request: HttpRequest) -> HttpResponse | None:
 
 def _has_marks(request: HttpRequest) -> bool:
     """Return whether a request has a header by which browsers are recognized."""
-    for name, _ in request.headers:  # noqa: SIM110 - a generator costs each request five calls
-        if name in _MARKS:
-            return True
-    return False
+    return any(name in _MARKS for name, _ in request.headers)
 
 
 def host_of(authority: str) -> str:
